@@ -92,20 +92,22 @@ impl BatchBuilder {
         self.buffer.reserve(Self::merged_bytes_max(batch));
         for record in &batch.decode(0).expect("a mergeable batch is uncompressed") {
             let record = record.expect("the records were validated");
-            let timestamp_delta = self.timestamp_delta(record.timestamp);
-            self.count_record(record.timestamp);
-            let offset_delta = self.header.last_offset_delta;
-            let delta_bytes = varint::long_bytes(timestamp_delta) + varint::int_bytes(offset_delta);
-            let buffer = &mut self.buffer;
-            varint::write_int(
-                buffer,
-                length_to_i32(size_of::<i8>() + delta_bytes + record.fields.len()),
-            );
-            buffer.push(0); // attributes
-            varint::write_long(buffer, timestamp_delta);
-            varint::write_int(buffer, offset_delta);
-            buffer.extend_from_slice(record.fields);
+            self.push_encoded(record.timestamp, record.fields);
         }
+    }
+
+    /// Appends a record whose key, value and headers are already encoded as `fields`.
+    pub(super) fn push_encoded(&mut self, timestamp: i64, fields: &[u8]) {
+        let timestamp_delta = self.timestamp_delta(timestamp);
+        self.count_record(timestamp);
+        let offset_delta = self.header.last_offset_delta;
+        let delta_bytes = varint::long_bytes(timestamp_delta) + varint::int_bytes(offset_delta);
+        let buffer = &mut self.buffer;
+        varint::write_int(buffer, length_to_i32(size_of::<i8>() + delta_bytes + fields.len()));
+        buffer.push(0); // attributes
+        varint::write_long(buffer, timestamp_delta);
+        varint::write_int(buffer, offset_delta);
+        buffer.extend_from_slice(fields);
     }
 
     /// Returns an upper bound on the bytes that [`BatchBuilder::merge`] appends for `batch`. Merging can lengthen the

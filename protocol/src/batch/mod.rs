@@ -24,6 +24,7 @@
 mod build;
 mod compression;
 mod deflate;
+mod encoded;
 mod error;
 mod header;
 mod inflate;
@@ -36,6 +37,7 @@ mod xerial;
 
 pub use build::BatchBuilder;
 pub use compression::{Compression, UnknownCompression};
+pub use encoded::EncodedRecord;
 pub use error::BatchError;
 pub use header::{HEADER_BYTES, Sequenced, is_empty, stamped_prefix, summary};
 pub use marker::{Decision, is_control, is_transactional};

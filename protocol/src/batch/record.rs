@@ -49,7 +49,7 @@ pub struct RecordRef<'a> {
     headers: &'a [u8],
     header_count: i32,
     /// The buffer that all of these slices point into.
-    block: &'a Bytes,
+    pub(super) block: &'a Bytes,
 }
 
 impl<'a> RecordRef<'a> {
@@ -61,7 +61,19 @@ impl<'a> RecordRef<'a> {
         body.split_off_first().ok_or("is empty")?;
         let timestamp = varint::read_long(body).ok_or("timestamp delta is not a valid varint")?;
         let offset = varint::read_int(body).ok_or("offset delta is not a valid varint")?;
-        let fields = *body;
+        Self::read_fields(offset.into(), timestamp, body, block)
+    }
+
+    /// Parses the key, value and headers, and fails if any of `fields` is left over.
+    #[inline]
+    pub(super) fn read_fields(
+        offset: i64,
+        timestamp: i64,
+        fields: &'a [u8],
+        block: &'a Bytes,
+    ) -> Result<Self, String> {
+        let mut rest = fields;
+        let body = &mut rest;
         let key = read_optional(body, "key")?;
         let value = read_optional(body, "value")?;
         let header_count = varint::read_int(body).ok_or("header count is not a valid varint")?;
@@ -75,7 +87,6 @@ impl<'a> RecordRef<'a> {
         if !body.is_empty() {
             return Err(format!("{} bytes after its end", body.len()));
         }
-        let offset = i64::from(offset);
         Ok(Self { offset, timestamp, key, value, fields, headers, header_count, block })
     }
 
@@ -144,7 +155,10 @@ fn read_header<'a>(input: &mut &'a [u8]) -> Result<(&'a [u8], Option<&'a [u8]>),
 }
 
 #[inline]
-fn read_optional<'a>(input: &mut &'a [u8], field: &str) -> Result<Option<&'a [u8]>, String> {
+pub(super) fn read_optional<'a>(
+    input: &mut &'a [u8],
+    field: &str,
+) -> Result<Option<&'a [u8]>, String> {
     let length =
         varint::read_int(input).ok_or_else(|| format!("{field} length is not a valid varint"))?;
     if length == -1 {

@@ -1,5 +1,6 @@
 //! A validated record batch and its operations.
 
+use super::encoded::EncodedRecord;
 use super::header::{CONTROL, Header, LOG_APPEND_TIME, TRANSACTIONAL};
 use super::{
     BatchBuilder, BatchError, Compression, HEADER_BYTES, Record, RecordRef, Records, Sequenced,
@@ -122,15 +123,14 @@ impl RecordBatch {
     pub fn excerpt<'a>(
         &self,
         first: i64,
-        records: impl ExactSizeIterator<Item = &'a Record>,
+        records: impl ExactSizeIterator<Item = &'a EncodedRecord>,
     ) -> Self {
         if u32::try_from(records.len()) == Ok(self.span()) {
             return self.clone();
         }
         let mut builder = BatchBuilder::new();
         for record in records {
-            let headers = record.headers.iter().map(|it| (it.name.as_str(), it.value.as_deref()));
-            builder.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), headers);
+            builder.push_encoded(record.timestamp, &record.fields);
         }
         let built = builder.finish(Compression::None);
         let header = Header {

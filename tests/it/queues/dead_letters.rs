@@ -89,6 +89,18 @@ async fn a_record_too_large_for_the_dead_letter_topic_leaves_only_its_cause_ther
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_keeps_a_record_that_fits_only_when_compressed() {
+    let (cluster, worker) = start(json!({"dead_letter_topic": "dead"})).await;
+    let value = "x".repeat(2 << 20);
+    worker
+        .call("POST topics/t/records?compression=zstd", json!({"records": [{"value": value}]}))
+        .await;
+    worker.settle("reject", &worker.receive(1).await).await;
+    assert_eq!(worker.dead_letters(1).await[0]["value"].as_str().map(str::len), Some(value.len()));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_redrive_delivers_only_the_selected_dead_records_again() {
     let (cluster, worker) = start(json!({})).await;
     worker.produce(&["a", "b", "c", "d"]).await;

@@ -6,19 +6,23 @@ use super::reader::{Chunk, LogRecord};
 use crate::broker::routing::NotServed;
 use crate::error::{Error, ErrorKind};
 use crate::queue::{DeliveryReceipt, Dispatcher, Holder, Next};
+use futures::future::select_ok;
 use protocol::TopicPartition;
 use protocol::batch::RecordBatch;
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 /// The size at which no more records are added to a response.
 pub const RECEIVE_BYTES_MAX: usize = 8 << 20;
-/// The size of the reads in one partition after which a receiver gets what was found so far.
+/// The size of the reads after which a receiver gets what was found so far. Locked records keep their reads in memory.
 const SCANNED_BYTES_MAX: usize = 16 << 20;
+/// Locked records wait for those of other partitions for at most their lock duration divided by this.
+pub(super) const LOCK_WAIT_DIVISOR: u32 = 4;
 
 /// Who receives records, and how many more.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -90,6 +94,8 @@ struct Locks<'a> {
     holder: Holder,
     until_ms: Option<i64>,
     records: Vec<(LogRecord, u16)>,
+    /// The size of the reads for these records and for those of the receiver in earlier partitions.
+    scanned_bytes: usize,
 }
 
 impl Queues {
@@ -107,21 +113,44 @@ impl Queues {
         deadline: Instant,
     ) -> Vec<(GroupId, Result<Acquired, NotServed>)> {
         let (mut pending, mut outcomes) = (Vec::new(), Vec::new());
+        let (mut cutoff, mut scanned_bytes) = (deadline, 0);
         for leader in leaders {
-            if limits.is_exhausted() {
+            if limits.is_exhausted() || (!pending.is_empty() && Instant::now() >= cutoff) {
                 break;
             }
+            let holder = limits.holder;
             let mut locks =
-                Locks { leader, holder: limits.holder, until_ms: None, records: Vec::new() };
-            let result = self.lock_records(&mut locks, limits, deadline).await;
-            if !locks.records.is_empty() {
+                Locks { leader, holder, until_ms: None, records: Vec::new(), scanned_bytes };
+            let (is_first, locking) =
+                (pending.is_empty(), self.lock_records(&mut locks, limits, deadline));
+            let result = if is_first {
+                locking.await
+            } else {
+                timeout_at(cutoff, locking).await.unwrap_or(Ok(()))
+            };
+            if let Some(until_ms) = locks.until_ms {
+                cutoff =
+                    cutoff.min(Instant::now() + leader.time_until(until_ms) / LOCK_WAIT_DIVISOR);
+                scanned_bytes = locks.scanned_bytes;
                 pending.push((locks, leader.commit()));
+                if is_first && leader.was_too_slow.swap(false, Ordering::Relaxed) {
+                    break;
+                }
             } else if result.is_err() {
                 outcomes.push((locks, result));
             }
         }
+        // The fastest partition may take until the deadline. The others must not use up its locks.
+        if cutoff < deadline {
+            drop(
+                select_ok(pending.iter().map(|(_, commit)| Box::pin(commit.wait(deadline)))).await,
+            );
+        }
         for (locks, commit) in pending {
-            outcomes.push((locks, commit.wait(deadline).await));
+            let result = commit.wait(cutoff).await;
+            let was_too_slow = result.is_err() && Instant::now() < deadline;
+            locks.leader.was_too_slow.store(was_too_slow, Ordering::Relaxed);
+            outcomes.push((locks, result));
         }
         let results = outcomes.into_iter();
         results
@@ -145,7 +174,7 @@ impl Queues {
         let Ok(mut reader) = timeout_at(deadline, leader.reader.lock()).await else {
             return Ok(());
         };
-        let (mut chunk, mut scanned_bytes) = (None::<Arc<Chunk>>, 0);
+        let mut chunk = None::<Arc<Chunk>>;
         while let Some(offset) =
             leader.update(|dispatcher, end| locks.fill(dispatcher, end, chunk.as_deref(), limits))
         {
@@ -153,12 +182,12 @@ impl Queues {
             if chunk.is_some() {
                 continue;
             }
-            if scanned_bytes >= SCANNED_BYTES_MAX || Instant::now() >= deadline {
+            if locks.scanned_bytes >= SCANNED_BYTES_MAX || Instant::now() >= deadline {
                 break;
             }
-            match Chunk::read(&self.replicas, &leader.target, offset, deadline).await {
+            match Chunk::read(self, &leader.target, offset, deadline).await {
                 Ok(read) => {
-                    scanned_bytes += read.bytes;
+                    locks.scanned_bytes += read.bytes;
                     reader.keep(chunk.insert(Arc::new(read)), &self.read_ahead);
                 }
                 // The log was trimmed meanwhile, which the next update takes into account.
@@ -192,15 +221,19 @@ impl Locks<'_> {
             };
             match (chunk.get(offset), next) {
                 (Err(gap), _) => dispatcher.skip(gap),
-                (Ok(found), Next::Read(_)) => dispatcher.admit(offset, found.record.key.as_deref()),
-                (Ok(_), Next::Deliver { alone: true, .. }) if limits.has_records => break,
+                (Ok(found), Next::Read(_)) => dispatcher.admit(offset, found.record.key()),
                 (Ok(found), Next::Deliver { alone, .. }) => {
+                    // An oversized record can fail its response, which must not cost other records a delivery.
+                    let bytes = found.record.len_bytes();
+                    if limits.has_records && (alone || bytes > RECEIVE_BYTES_MAX) {
+                        break;
+                    }
                     let until_ms =
                         *self.until_ms.get_or_insert(dispatcher.lock_end(limits.lock_ms));
                     self.records
                         .push((found.clone(), dispatcher.lock(offset, self.holder, until_ms)));
                     limits.records = if alone { 0 } else { limits.records - 1 };
-                    limits.bytes = limits.bytes.saturating_sub(found.bytes());
+                    limits.bytes = limits.bytes.saturating_sub(bytes);
                     limits.has_records = true;
                 }
             }

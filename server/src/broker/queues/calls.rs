@@ -25,6 +25,8 @@ pub(in crate::broker) struct Acquire {
 pub(in crate::broker) struct AcquireReply {
     /// Whether the broker leads any of the partitions.
     pub(super) is_leader: bool,
+    /// Whether some of those failed.
+    pub(super) has_failures: bool,
     pub(super) acquired: Vec<Acquired>,
     pub(super) limits: AcquireLimits,
 }
@@ -40,7 +42,7 @@ impl Call for Acquire {
 
 impl Message for AcquireReply {
     /// Each partition with the number of its batches.
-    type Control = (Vec<(Acquired, usize)>, AcquireLimits, bool);
+    type Control = (Vec<(Acquired, usize)>, AcquireLimits, bool, bool);
 
     fn into_parts(self) -> (Self::Control, Vec<RecordBatch>) {
         let (mut partitions, mut batches) = (Vec::new(), Vec::new());
@@ -49,11 +51,11 @@ impl Message for AcquireReply {
             batches.append(&mut acquired.batches);
             partitions.push((acquired, count));
         }
-        ((partitions, self.limits, self.is_leader), batches)
+        ((partitions, self.limits, self.is_leader, self.has_failures), batches)
     }
 
     fn from_parts(
-        (partitions, limits, is_leader): Self::Control,
+        (partitions, limits, is_leader, has_failures): Self::Control,
         batches: Bytes,
     ) -> io::Result<Self> {
         let mut batches = RecordBatch::split_stored(batches).map_err(io::Error::other)?.into_iter();
@@ -66,7 +68,7 @@ impl Message for AcquireReply {
             acquired.batches = batches.by_ref().take(count).collect();
             acquired
         });
-        Ok(Self { is_leader, acquired: acquired.collect(), limits })
+        Ok(Self { is_leader, has_failures, acquired: acquired.collect(), limits })
     }
 }
 

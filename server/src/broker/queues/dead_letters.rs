@@ -5,14 +5,14 @@
 
 use super::Queues;
 use super::leader::QueueLeader;
-use super::reader::Chunk;
+use super::reader::{Chunk, LogRecord};
 use crate::broker::replicas::{AppendOptions, Idempotence, NewRecord};
 use crate::broker::routing::NotServed;
 use crate::error::{Error, ErrorKind};
 use crate::queue::{DyingRecord, QueueSettings, names};
 use futures::future::join_all;
 use protocol::TopicName;
-use protocol::batch::{Compression, Record};
+use protocol::batch::{Compression, RecordRef};
 use raft::Acks;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,10 @@ use tokio::time::{Instant, sleep};
 pub(super) const WRITERS_MAX: usize = 32;
 /// The maximum number of dead letters that one partition has in flight.
 const LETTERS_MAX: usize = 64;
+/// The maximum number of headers of a record that is copied to its dead letter.
+const HEADERS_MAX: usize = 4096;
+/// The maximum size of a record whose dead letter is compressed, which happens on the async runtime.
+const COMPRESSED_RECORD_BYTES_MAX: usize = 8 << 20;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The prefix of the headers that describe the failure (KIP-1191).
@@ -75,13 +79,13 @@ impl Queues {
         leader.commit().wait(Instant::now() + WRITE_TIMEOUT).await?;
         let _writer = self.dead_letter_writers.acquire().await;
         let deadline = Instant::now() + WRITE_TIMEOUT;
-        let chunk = &Chunk::read(&self.replicas, &leader.target, first.offset, deadline).await?;
+        let chunk = &Chunk::read(self, &leader.target, first.offset, deadline).await?;
         let settings = &leader.update(|dispatcher, _| Arc::clone(&dispatcher.settings));
         let mut writes = Vec::new();
         for dying in dying.iter().filter(|it| chunk.offsets.contains(&it.offset)) {
             writes.push(async move {
                 // Compaction may have removed the record. Its dead letter still tells of the failure.
-                let record = chunk.get(dying.offset).ok().map(|found| &found.record);
+                let record = chunk.get(dying.offset).ok();
                 self.write_letter(leader, settings, dying, record, deadline).await?;
                 leader.update(|dispatcher, _| dispatcher.mark_dead(dying.offset));
                 Ok(())
@@ -95,7 +99,7 @@ impl Queues {
         leader: &QueueLeader,
         settings: &QueueSettings,
         dying: &DyingRecord,
-        record: Option<&Record>,
+        record: Option<&LogRecord>,
         deadline: Instant,
     ) -> Result<(), Error> {
         let Some(topic) = &settings.dead_letter_topic else { return Ok(()) };
@@ -113,7 +117,7 @@ impl Queues {
         leader: &QueueLeader,
         topic: &TopicName,
         dying: &DyingRecord,
-        record: Option<&Record>,
+        record: Option<&LogRecord>,
         deadline: Instant,
     ) -> Result<(), Error> {
         let key = format!(
@@ -123,23 +127,28 @@ impl Queues {
             dying.offset,
             dying.serial
         );
+        // The record may fit into a batch only when it is compressed.
+        let compression = record
+            .filter(|it| it.record.len_bytes() <= COMPRESSED_RECORD_BYTES_MAX)
+            .map_or(Compression::None, |it| it.batch.compression());
         let mut append = self.replicas.append(
             topic.clone(),
             None,
-            Compression::None,
+            compression,
             Idempotence::Key(key.into_bytes()),
         )?;
-        let causes = cause_headers(leader, dying);
-        let mut headers: Vec<(&str, Option<&[u8]>)> = Vec::new();
-        let mut letter = NewRecord::default();
-        if let Some(record) = record {
-            (letter.key, letter.value) = (record.key.as_deref(), record.value.as_deref());
-            let own =
-                record.headers.iter().filter(|header| !header.name.starts_with(HEADER_PREFIX));
-            headers.extend(own.map(|header| (header.name.as_str(), header.value.as_deref())));
+        let (record, causes) = (record.map(|it| it.record.decode()), cause_headers(leader, dying));
+        let own: Vec<_> =
+            record.iter().flat_map(RecordRef::headers).take(HEADERS_MAX + 1).collect();
+        if own.len() > HEADERS_MAX {
+            let message = format!("the record has more than {HEADERS_MAX} headers");
+            return Err(Error::new(ErrorKind::RecordTooLarge, message));
         }
+        let mut headers: Vec<_> = own.iter().map(|(name, value)| (&**name, *value)).collect();
+        headers.retain(|(name, _)| !name.starts_with(HEADER_PREFIX));
         headers.extend(causes.iter().map(|(name, value)| (name.as_str(), Some(value.as_bytes()))));
-        append.push(letter, &headers.iter().copied())?;
+        let (key, value) = record.map(|it| (it.key, it.value)).unwrap_or_default();
+        append.push(NewRecord { key, value, ..NewRecord::default() }, &headers.iter().copied())?;
         let result =
             append.send(AppendOptions { acks: Acks::Quorum, expected_end: None, deadline }).await?;
         result.common_error().cloned().map_or(Ok(()), Err)

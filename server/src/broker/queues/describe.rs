@@ -121,7 +121,7 @@ impl Serve<GetQueueStats> for Queues {
             if view.start_offset < view.end_offset
                 && Instant::now() < deadline
                 && let Ok(chunk) =
-                    Chunk::read(&self.replicas, &leader.target, view.start_offset, deadline).await
+                    Chunk::read(self, &leader.target, view.start_offset, deadline).await
             {
                 let oldest = chunk.get(view.start_offset).or_else(|gap| chunk.get(gap.end));
                 view.oldest_timestamp = oldest.ok().map(|it| it.record.timestamp);

@@ -11,6 +11,7 @@ use protocol::TopicPartition;
 use raft::{Group, GroupId, Term};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use storage::planted;
 use tokio::sync::{Notify, watch};
@@ -32,6 +33,8 @@ pub struct QueueLeader {
     pub(super) state: Mutex<State>,
     /// Held while records are read and locked, so that concurrent receivers do not read the same ones.
     pub(super) reader: tokio::sync::Mutex<Reader>,
+    /// Whether the last receiver did not wait for its locks here. The next one that starts here asks no other partition.
+    pub(super) was_too_slow: AtomicBool,
     /// Wakes the driver when there is something to replicate.
     pub(super) changed: Notify,
     /// Wakes the writer of dead letters.
@@ -108,6 +111,7 @@ impl QueueLeader {
             origin: (Instant::now(), now_ms),
             state: Mutex::new(state),
             reader: tokio::sync::Mutex::default(),
+            was_too_slow: AtomicBool::new(false),
             changed: Notify::new(),
             has_dying: Notify::new(),
             committed: watch::Sender::new(0),

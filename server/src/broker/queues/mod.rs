@@ -66,6 +66,7 @@ pub struct Queues {
     /// For each subscription, the right to wait for records on behalf of this node's long polls.
     watchers: Mutex<BTreeMap<Subscription, Arc<Semaphore>>>,
     read_ahead: Arc<Semaphore>,
+    decompressions: Arc<Semaphore>,
     dead_letter_writers: Semaphore,
     tasks: Tasks,
 }
@@ -87,6 +88,7 @@ impl Queues {
             leaders: Mutex::default(),
             watchers: Mutex::default(),
             read_ahead: Arc::new(Semaphore::new(reader::READ_AHEAD_BYTES_MAX)),
+            decompressions: Arc::new(Semaphore::new(reader::DECOMPRESSIONS_MAX)),
             dead_letter_writers: Semaphore::new(dead_letters::WRITERS_MAX),
             tasks,
         })

@@ -1,16 +1,16 @@
 //! Reads the committed records of a partition for a queue, and keeps the latest reads decoded for the next receivers.
 
-use crate::broker::replicas::Replicas;
+use super::Queues;
 use crate::broker::routing::{NotServed, Target};
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::error::{Error, ErrorKind};
 use crate::tasks::blocking;
-use protocol::batch::{BatchError, Compression, Record, RecordBatch};
+use protocol::batch::{BatchError, Compression, EncodedRecord, RecordBatch};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 /// The maximum memory of the chunks that all queues on a node keep between requests.
 pub(super) const READ_AHEAD_BYTES_MAX: usize = 16 << 20;
@@ -22,24 +22,17 @@ const CHUNK_RECORDS_MAX: usize = 2048;
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// The number of chunks that a reader keeps: one for unread records and one for redeliveries.
 const CHUNKS_MAX: usize = 2;
+/// The size of a decompressed batch above which a chunk copies about this much of it, instead of keeping all of it.
+const SHARED_BATCH_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of chunks that a node decompresses concurrently.
+pub(super) const DECOMPRESSIONS_MAX: usize = 4;
 
-/// A decoded record with its place in the log.
+/// A record with its place in the log.
 #[derive(Clone)]
 pub(super) struct LogRecord {
     pub(super) offset: u64,
-    pub(super) record: Record,
+    pub(super) record: EncodedRecord,
     pub(super) batch: Arc<RecordBatch>,
-}
-
-impl LogRecord {
-    /// Returns the approximate encoded size.
-    pub(super) fn bytes(&self) -> usize {
-        let len = |field: &Option<bytes::Bytes>| field.as_ref().map_or(0, bytes::Bytes::len) + 4;
-        let Record { key, value, headers, .. } = &self.record;
-        len(key)
-            + len(value)
-            + headers.iter().map(|it| it.name.len() + len(&it.value)).sum::<usize>()
-    }
 }
 
 /// All committed records in a range of offsets.
@@ -53,13 +46,13 @@ pub(super) struct Chunk {
 impl Chunk {
     /// Reads a chunk that starts at `offset`, which must be below the last stable offset.
     pub(super) async fn read(
-        replicas: &Replicas,
+        queues: &Queues,
         target: &Target,
         offset: u64,
         deadline: Instant,
     ) -> Result<Self, NotServed> {
         let batches =
-            Box::pin(replicas.read_committed(target, offset, READ_BYTES, deadline)).await?;
+            Box::pin(queues.replicas.read_committed(target, offset, READ_BYTES, deadline)).await?;
         let failed = |reason: &dyn std::fmt::Display| {
             Error::new(
                 ErrorKind::PartitionBroken,
@@ -69,7 +62,17 @@ impl Chunk {
         let chunk = if batches.iter().all(|batch| batch.compression() == Compression::None) {
             Self::decode(offset, batches)
         } else {
-            blocking(move || Self::decode(offset, batches)).await.map_err(|error| failed(&error))?
+            let permit = timeout_at(deadline, Arc::clone(&queues.decompressions).acquire_owned());
+            let permit = permit.await.map_err(|_elapsed| {
+                let message = format!("{}: timed out waiting to decompress a batch", target.name);
+                Error::new(ErrorKind::ReadTimedOut, message)
+            })?;
+            let decode = move || {
+                // The thread continues even if the request is cancelled.
+                let _permit = permit;
+                Self::decode(offset, batches)
+            };
+            blocking(decode).await.map_err(|error| failed(&error))?
         };
         let chunk = chunk.map_err(|error| failed(&error))?;
         if chunk.offsets.is_empty() {
@@ -83,15 +86,29 @@ impl Chunk {
         let mut chunk = Self { offsets: from..from, records: Vec::new(), bytes: 0 };
         for batch in batches.into_iter().map(Arc::new) {
             let decoded = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?;
-            chunk.bytes += decoded.len_bytes();
+            let is_compressed = batch.compression() != Compression::None;
+            let copies = is_compressed && decoded.len_bytes() > SHARED_BATCH_BYTES_MAX;
+            chunk.bytes += batch.bytes().len();
+            if is_compressed && !copies {
+                chunk.bytes += decoded.len_bytes();
+            }
+            let mut copied_bytes = 0;
             for record in decoded.iter_from(from.cast_signed()) {
                 let record = record?;
                 let offset = record.offset.cast_unsigned();
-                if chunk.records.len() == CHUNK_RECORDS_MAX {
+                if chunk.records.len() == CHUNK_RECORDS_MAX
+                    || copied_bytes >= SHARED_BATCH_BYTES_MAX
+                {
                     return Ok(Self { offsets: from..offset, ..chunk });
                 }
-                let record = record.to_record();
-                chunk.bytes += size_of::<LogRecord>() + size_of_val(record.headers.as_slice());
+                let record = if copies {
+                    EncodedRecord::copied(&record)
+                } else {
+                    EncodedRecord::shared(&record)
+                };
+                let own_bytes = if copies { record.len_bytes() } else { 0 };
+                copied_bytes += own_bytes;
+                chunk.bytes += size_of::<LogRecord>() + own_bytes;
                 chunk.records.push(LogRecord { offset, record, batch: Arc::clone(&batch) });
             }
             chunk.offsets.end = batch.next_offset().cast_unsigned();
@@ -139,6 +156,41 @@ impl Reader {
     pub(super) fn evict_if_idle(&mut self) {
         if !std::mem::take(&mut self.is_used) {
             self.chunks.clear();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::batch::BatchBuilder;
+
+    #[test]
+    fn headers_take_only_their_encoded_size() {
+        let mut builder = BatchBuilder::new();
+        builder.push(7, Some(b"k"), None, std::iter::repeat_n(("", None), 100_000));
+        let chunk = Chunk::decode(0, vec![builder.finish(Compression::Zstd)]).unwrap();
+        assert!((200_000..210_000).contains(&chunk.bytes), "{}", chunk.bytes);
+        let record = &chunk.get(0).unwrap().record;
+        assert_eq!((record.key(), record.decode().headers().count()), (Some(&b"k"[..]), 100_000));
+    }
+
+    #[test]
+    fn a_large_compressed_batch_is_read_in_chunks_that_fit_the_cache() {
+        let value = |offset: u64| vec![u8::try_from(offset).unwrap(); 1 << 20];
+        let mut builder = BatchBuilder::new();
+        (0..18).for_each(|offset| builder.push(0, None, Some(&value(offset)), []));
+        let batch = builder.finish(Compression::Zstd);
+        for offsets in [0..4, 5..9, 16..18] {
+            let chunk = Chunk::decode(offsets.start, vec![batch.clone()]).unwrap();
+            assert_eq!(chunk.offsets, offsets);
+            assert!(chunk.bytes < READ_AHEAD_BYTES_MAX / CHUNKS_MAX);
+            for offset in offsets {
+                assert_eq!(
+                    chunk.get(offset).unwrap().record.decode().value.unwrap(),
+                    value(offset)
+                );
+            }
         }
     }
 }

@@ -4,7 +4,7 @@
 //! A long poll waits with calls that lock nothing. Only one receiver per queue and node makes those calls, so a single
 //! record does not wake all idle workers.
 
-use super::acquire::{AcquireLimits, Acquired};
+use super::acquire::{AcquireLimits, Acquired, LOCK_WAIT_DIVISOR};
 use super::calls::{Acquire, AcquireReply, AwaitRecords};
 use super::leader::QueueLeader;
 use super::settle::check_range;
@@ -148,21 +148,34 @@ impl Queues {
         let mut limits =
             AcquireLimits::new(holder, receive.lock_ms, receive.records_max, receive.bytes_max);
         let (mut acquired, mut failure, mut is_served) = (Vec::new(), None, false);
+        let lock = Duration::from_millis(receive.lock_ms.unwrap_or(queue.settings.lock_ms));
+        let (mut has_failures, mut locked_since) = (false, Instant::now());
         for broker in &sources.brokers {
+            let now = Instant::now();
+            let mut deadline = now + ACQUIRE_TIMEOUT;
+            if acquired.is_empty() {
+                locked_since = now;
+            } else {
+                let cutoff = locked_since + lock / LOCK_WAIT_DIVISOR;
+                if limits.is_exhausted() || now >= cutoff {
+                    break;
+                }
+                deadline = deadline.min(cutoff + REPLY_TIME);
+            }
             let call =
                 Acquire { queue: queue.name.clone(), groups: sources.groups.clone(), limits };
-            match self.call_broker(*broker, call, Instant::now() + ACQUIRE_TIMEOUT).await {
+            match self.call_broker(*broker, call, deadline).await {
                 Ok(reply) => {
-                    (limits, is_served) = (reply.limits, is_served || reply.is_leader);
-                    acquired.extend(reply.acquired);
+                    is_served |= reply.is_leader;
+                    has_failures |= reply.has_failures;
+                    if !reply.acquired.is_empty() {
+                        limits = reply.limits;
+                        acquired.extend(reply.acquired);
+                    }
                 }
-                Err(error) => failure = Some(error),
-            }
-            if limits.is_exhausted() {
-                break;
+                Err(error) => (failure, has_failures) = (Some(error), true),
             }
         }
-        let has_failures = failure.is_some();
         let no_leader = || {
             Error::new(
                 ErrorKind::NoLeader,
@@ -215,16 +228,22 @@ impl Serve<Acquire> for Queues {
         let Acquire { queue, groups, mut limits } = call;
         let leaders = self.leaders_among(&queue, groups);
         let deadline = deadline.checked_sub(REPLY_TIME).unwrap_or(deadline);
-        let (mut acquired, mut failure) = (Vec::new(), None);
+        let (mut acquired, mut failures) = (Vec::new(), Vec::new());
         for (_, result) in self.acquire(&leaders, &mut limits, deadline).await {
             match result {
                 Ok(records) => acquired.push(records),
-                Err(error) => failure = Some(error),
+                Err(error) => failures.push(error),
             }
         }
-        match failure {
-            Some(error) if acquired.is_empty() => Err(error),
-            Some(_) | None => Ok(AcquireReply { is_leader: !leaders.is_empty(), acquired, limits }),
+        let has_failures = !failures.is_empty();
+        // If the failed partitions used up the limits, the others were not asked.
+        let have_all_failed =
+            acquired.is_empty() && (failures.len() == leaders.len() || limits.is_exhausted());
+        match failures.pop() {
+            Some(error) if have_all_failed => Err(error),
+            Some(_) | None => {
+                Ok(AcquireReply { is_leader: !leaders.is_empty(), has_failures, acquired, limits })
+            }
         }
     }
 }
