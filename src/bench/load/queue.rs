@@ -128,7 +128,7 @@ impl QueueLoad {
                 return Ok(response.body);
             }
             let (status, delay) = (response.status, backoff.next(None));
-            if !matches!(status, 404 | 429 | 503) || Instant::now() + delay >= deadline {
+            if !matches!(status, 404 | 429 | 503 | 504) || Instant::now() + delay >= deadline {
                 let body = String::from_utf8_lossy(&response.body);
                 return Err(failure(broker, format!("HTTP {status}: {body}")));
             }
