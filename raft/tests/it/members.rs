@@ -78,6 +78,10 @@ async fn removed_replica_rejoins_as_a_new_incarnation() {
     assert_eq!(voters_of(&cluster, 1).await, [1, 2, 3]);
     cluster.make_leader(NodeId(3), 1).await;
     cluster.produce(1, &["third"]).await;
+    wait_until("node 1 knows the new leader", async || {
+        (group(1).leader() == Some(NodeId(3))).then_some(())
+    })
+    .await;
     let result = group(1).linearize(test_deadline()).await;
     assert_eq!(result, Err(ReadRefused::NotLeader { leader: Some(NodeId(3)) }));
     assert_eq!(group(3).watermark().high_watermark.get(), 3);

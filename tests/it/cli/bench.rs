@@ -15,6 +15,10 @@ static RUN_LOCK: Mutex<()> = Mutex::new(());
 fn command(line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.args(line.split_whitespace()).env_remove("OTTLA_FORMAT").env_remove("OTTLA_SERVER");
+    if line.starts_with("bench queue") {
+        // An election on a busy machine would leave records locked that no worker has received.
+        command.env("OTTLA_ELECTION_MIN_MS", "3000").env("OTTLA_ELECTION_MAX_MS", "5000");
+    }
     command.stdin(Stdio::null());
     command
 }

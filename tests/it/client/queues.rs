@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Starts a cluster with a queue on one partition that has these records. No lock expires by default.
 async fn start(nodes: usize, records: &str) -> (Site, Client, Queue) {
-    let site = Site::start(nodes, &[]).await;
+    let site = Site::start(nodes, &["--election-min-ms=3000", "--election-max-ms=5000"]).await;
     site.run_ok("topic create t -p 1").await;
     site.produce("t", 0, records).await;
     let servers: Vec<String> = site.cluster.nodes.iter().map(|node| node.http.clone()).collect();

@@ -68,6 +68,11 @@ impl Options {
         Self { nodes: 3, engine, flags: Vec::new() }
     }
 
+    /// Lengthens the election timeouts, so that a busy machine does not cause elections.
+    pub fn with_stable_leaders(self) -> Self {
+        self.with_flag("--election-min-ms", 3000).with_flag("--election-max-ms", 5000)
+    }
+
     pub fn with_flag(mut self, flag: &str, value: u64) -> Self {
         self.flags.push(flag.to_owned());
         self.flags.push(value.to_string());

@@ -39,7 +39,7 @@ async fn assert_every_state(worker: &Worker, locked: &[Value], unread: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_state_survives_a_killed_leader() {
-    let mut cluster = Cluster::start(Options::three("segment")).await;
+    let mut cluster = Cluster::start(Options::three("segment").with_stable_leaders()).await;
     let locked = create_every_state(&worker_on(&cluster, 0)).await;
     let leader = cluster.leader("t", 0).await;
     cluster.kill(leader);
@@ -47,8 +47,10 @@ async fn every_state_survives_a_killed_leader() {
 }
 
 async fn every_state_survives_a_restart_of_all_nodes_from_checkpoints(engine: &'static str) {
-    let mut cluster =
-        Cluster::start(Options::three(engine).with_flag("--segment-bytes", 65_536)).await;
+    let mut cluster = Cluster::start(
+        Options::three(engine).with_stable_leaders().with_flag("--segment-bytes", 65_536),
+    )
+    .await;
     let worker = worker_on(&cluster, 0);
     let locked = create_every_state(&worker).await;
     // Each of these seals a segment, whose checkpoint covers all updates of the queue.
@@ -58,12 +60,18 @@ async fn every_state_survives_a_restart_of_all_nodes_from_checkpoints(engine: &'
     (0..3).for_each(|node| cluster.kill(node));
     (0..3).for_each(|node| cluster.start_node(node));
     cluster.wait_until_healthy().await;
+    // The balancer would otherwise move the leadership during the assertions.
+    eventually("the preferred replica leads", async || {
+        let partition = cluster.describe("t").await?["partitions"][0].take();
+        (partition["leader"].as_u64()? == partition["replicas"][0].as_u64()?).then_some(())
+    })
+    .await;
     assert_every_state(&worker_on(&cluster, 1), &locked, 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_acknowledgement_without_a_quorum_is_unknown_and_can_be_repeated() {
-    let mut cluster = Cluster::start(Options::three("segment")).await;
+    let mut cluster = Cluster::start(Options::three("segment").with_stable_leaders()).await;
     let locked = create_every_state(&worker_on(&cluster, 0)).await;
     let leader = cluster.leader("t", 0).await;
     let (worker, follower) = (worker_on(&cluster, leader), (leader + 1) % 3);
@@ -82,6 +90,23 @@ async fn an_acknowledgement_without_a_quorum_is_unknown_and_can_be_repeated() {
     })
     .await;
     worker.wait_for_counts(json!({"acknowledged_total": 2})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_partition_does_not_fail_a_receive_from_the_others() {
+    let cluster = Cluster::start(Options::three("segment").with_stable_leaders()).await;
+    let worker = worker_on(&cluster, 0);
+    worker.create(json!({})).await;
+    // Each broker gets one of these empty partitions, which need no other broker.
+    worker.0.create_topic("local", json!({"partitions": 3, "replication_factor": 1})).await;
+    worker.produce(&["stalled"]).await;
+    let leader = cluster.leader("t", 0).await;
+    let worker = worker_on(&cluster, leader);
+    worker.call("PATCH queues/q", json!({"topics": ["t", "local"]})).await;
+    worker.wait_for_counts(json!({"ready": 1})).await;
+    cluster.pause((leader + 1) % 3).await;
+    cluster.pause((leader + 2) % 3).await;
+    worker.assert_nothing_to_receive().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -113,7 +113,7 @@ async fn a_lagging_follower_sends_the_consumer_back_to_the_leader() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_is_cut_off_ends_a_waiting_fetch() {
     let options = Options { flags: vec!["--rack=b".to_owned()], ..Options::three("segment") };
-    let cluster = harness::Cluster::start(options).await;
+    let cluster = harness::Cluster::start(options.with_stable_leaders()).await;
     cluster.create_topic("t", 1, serde_json::json!({})).await;
     let leader = cluster.leader("t", 0).await;
     let mut follower = Connection::connect(&cluster.nodes[(leader + 1) % 3].kafka).await;

@@ -21,6 +21,7 @@ const RACKS: [&str; 4] = ["a", "b", "c", "b"];
 async fn start(feature_level: u32) -> Cluster {
     let cluster = Cluster::start_with(4, |config| {
         config.rack = Some(RACKS[usize::try_from(config.node_id).unwrap() - 1].to_owned());
+        crate::http::cluster::stable_leaders(config);
         config.feature_level = feature_level;
         config.balance_every = std::time::Duration::ZERO;
     })

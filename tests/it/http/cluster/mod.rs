@@ -20,6 +20,12 @@ use tokio_util::sync::CancellationToken;
 use crate::harness::free_addresses;
 pub use crate::harness::{DEADLINE, eventually};
 
+/// Lengthens the election timeouts, so that a busy machine does not cause elections.
+pub fn stable_leaders(config: &mut Config) {
+    config.election_min = std::time::Duration::from_secs(3);
+    config.election_max = std::time::Duration::from_secs(5);
+}
+
 /// The nodes of the cluster under test.
 pub struct Cluster {
     pub servers: Vec<Option<Server>>,

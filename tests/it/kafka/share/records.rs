@@ -108,7 +108,7 @@ async fn fetched_bytes_count_against_the_consumer_quota() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_delivers_only_unacknowledged_records_and_keeps_their_counts() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, crate::http::cluster::stable_leaders).await;
     create_topic(cluster.broker(0), "t", 1).await;
     produce(cluster.broker(0), &topic_partition("t", 0), &["a", "b"]).await;
     let create = cluster.client(0).request(Method::PUT, "/v1/queues/q");
