@@ -5,6 +5,7 @@ from dataclasses import dataclass
 FSYNC, CACHE = "majority-fsync", "majority-cache"
 ROUND_TRIP_MS = 20
 BATCHES_IN_FLIGHT = 5
+FULL_TIMING = "--duration 15 --warm-max 600 --rounds 3"
 
 
 @dataclass(frozen=True)
@@ -37,7 +38,7 @@ class Peer:
         """Returns no arguments if the plan has no step for this system."""
         full = dict.fromkeys([*(step.rpartition(":")[0] for step in self.steps), *self.more_steps])
         steps = ",".join(self.steps if short else full)
-        timing = f"--duration {self.short_seconds} --warm 3 --rounds 1" if short else "--duration 15 --rounds 3"
+        timing = f"--duration {self.short_seconds} --warm 3 --rounds 1" if short else FULL_TIMING
         return f"--only {self.name} --steps {steps} {self.options} {timing}".split() if steps else []
 
 
@@ -95,11 +96,11 @@ PARTS: dict[str, tuple[Bench | Peer, ...]] = {
         # Small requests come first, because they bring the JVM's request path to full speed for the other cells.
         comparison(
             "kafka",
-            f"{CACHE}:small-transactions:70",
-            f"{FSYNC}:batched:15",
-            f"{CACHE}:batched:15",
-            f"{CACHE}:live:5",
-            f"{CACHE}:catch-up:15",
+            f"{CACHE}:small-transactions:420",
+            f"{FSYNC}:batched:120",
+            f"{CACHE}:batched:120",
+            f"{CACHE}:live:120",
+            f"{CACHE}:catch-up:120",
         ),
         comparison("nats", f"{FSYNC}:single:5", f"{FSYNC}:batched:5", f"{CACHE}:single:5"),
         comparison("rabbitmq", f"{FSYNC}:single:5", f"{FSYNC}:batched:5"),
@@ -108,7 +109,7 @@ PARTS: dict[str, tuple[Bench | Peer, ...]] = {
     "end-to-end": (
         end_to_end("ottla"),
         end_to_end("ottla-kafka", f"{FSYNC}:end-to-end:5"),
-        end_to_end("kafka", f"{CACHE}:end-to-end:70"),
+        end_to_end("kafka", f"{CACHE}:end-to-end:420"),
         end_to_end("nats"),
         end_to_end("rabbitmq"),
     ),
