@@ -122,6 +122,12 @@ bugs! {
     DeadBeforeDeadLetter = "dead-before-dead-letter" "a failed record is finished before its dead letter is written";
     DeliveriesForgotten = "deliveries-forgotten"  "a new leader counts the deliveries of a queue's records from zero";
     LocksForgotten      = "locks-forgotten"       "a new leader delivers records that HTTP workers have locked";
+    RewindPastCommit    = "rewind-past-commit"    "a lost poll response is redelivered although the member has committed its records";
+    ReplacedUnfenced    = "replaced-unfenced"     "a process whose member id another process has taken over can still commit";
+    MemberUnchecked     = "member-unchecked"      "the member of a Kafka commit is checked before a wait and not when it is applied";
+    NeverRepacked       = "never-repacked"        "one old record keeps all later entries of a compacted log on disk";
+    EpochSkipsEmptied   = "epoch-skips-emptied"   "a leader epoch ends after its last record that compaction has kept";
+    OffsetsAsRecords    = "offsets-as-records"    "markers, aborted records and gaps are counted as records";
 }
 
 impl Bug {

@@ -15,7 +15,8 @@ pub enum EntryKind {
     /// One record batch (Kafka's RecordBatch v2). This crate reads only its 61-byte header.
     Data = 2,
     /// A replicated trim, whose payload is the new log start offset as 8 big-endian bytes. A trim that removes all
-    /// records starts a new segment, so that everything before it can be purged.
+    /// records starts a new segment, so that everything before it can be purged. A longer payload is a
+    /// [pack or an index of packs](crate::pack), which also let the log be purged.
     Trim = 3,
     /// A command of the group's own state machine.
     Command = 4,

@@ -9,6 +9,7 @@
 //!     ├── State ── sled: votes, committed, purge points, checkpoints, catalogue, identity
 //!     ├── space ── tracks free disk space and keeps a reserve
 //!     └── disk ── the file system abstraction, with a seeded faulty disk for tests
+//!   pack ── entries that hold the remaining records of a compacted prefix
 //!   durations ── histograms of durations
 //!   codec ── the only module that uses bincode
 //!   sabotage ── a re-export of the `planted` crate: bugs for builds that verify the test harness
@@ -32,6 +33,7 @@ pub mod fuzzing;
 mod ids;
 mod log;
 mod memory;
+pub mod pack;
 mod roll;
 mod space;
 mod state;

@@ -290,6 +290,11 @@ pub fn is_empty(batch: &[u8]) -> bool {
     Header::read(batch).is_ok_and(|header| header.record_count == 0)
 }
 
+/// Returns the number of records that a batch still has, or 0 if its header is invalid. Reads only the 61-byte header.
+pub fn record_count(batch: &[u8]) -> u32 {
+    Header::read(batch).and_then(|header| header.checked_record_count()).unwrap_or(0)
+}
+
 /// The producer and sequence number range of a batch from an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Sequenced {

@@ -39,7 +39,7 @@ pub use build::BatchBuilder;
 pub use compression::{Compression, UnknownCompression};
 pub use encoded::EncodedRecord;
 pub use error::BatchError;
-pub use header::{HEADER_BYTES, Sequenced, is_empty, stamped_prefix, summary};
+pub use header::{HEADER_BYTES, Sequenced, is_empty, record_count, stamped_prefix, summary};
 pub use marker::{Decision, is_control, is_transactional};
 pub use record::{HeaderRefs, Record, RecordHeader, RecordRef};
 pub use record_batch::RecordBatch;

@@ -118,6 +118,7 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Reads at most `count_max` entry headers starting at `from`. Non-data entries include their verified payload.
     /// Data entries include only the record batch header, which cannot be verified against the frame's CRC on its own.
+    /// Packs and their indexes are cut to the same length.
     fn headers(
         &self,
         segment: SegmentId,

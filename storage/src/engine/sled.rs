@@ -16,7 +16,9 @@
 
 use super::{Engine, Frame, KnownSegmentState, NextFrames, RecoverError, SegmentId};
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
-use crate::{EntryKind, GroupId, Header, Index, MemoryPart, Offset, Position, StoredEntry, Term};
+use crate::{
+    EntryKind, GroupId, Header, Index, MemoryPart, Offset, Position, StoredEntry, Term, pack,
+};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::{HEADER_BYTES as BATCH_HEADER_BYTES, stamped_prefix};
@@ -175,7 +177,7 @@ impl SledEngine {
         let (mut frame, crc) =
             decode_header(index, row).ok_or_else(|| corrupt("invalid frame header"))?;
         let len = usize::try_from(frame.header.payload_len).map_err(io::Error::other)?;
-        if matches!(mode, FrameReadMode::Header) && frame.header.kind == EntryKind::Data {
+        if matches!(mode, FrameReadMode::Header) && pack::is_cut_in_headers(&frame.header) {
             // The first row always contains the whole record batch header.
             let header = row.get(FRAME_HEADER_BYTES..).unwrap_or_default();
             let header = header.get(..len.min(BATCH_HEADER_BYTES)).unwrap_or(header);
@@ -272,7 +274,7 @@ impl SledEngine {
 #[derive(Clone, Copy)]
 enum FrameReadMode {
     Payload,
-    /// The header, and the full payload only for non-data entries.
+    /// The header, and the full payload only for entries without batches.
     Header,
 }
 

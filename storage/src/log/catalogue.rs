@@ -22,6 +22,9 @@ pub(crate) struct SealedSegmentMeta {
     /// version that did not record it.
     #[serde(skip)]
     pub(crate) appended_ms: Option<i64>,
+    /// The part of `bytes` that is in data entries, if it is known.
+    #[serde(skip)]
+    pub(crate) batch_bytes: Option<u64>,
 }
 
 impl SealedSegmentMeta {
@@ -49,6 +52,8 @@ pub(crate) struct ActiveSegmentMeta {
     pub(crate) terms: Terms,
     /// The time at which the last record was appended, by this node's clock.
     pub(crate) appended_ms: Option<i64>,
+    /// The part of `bytes` that is in data entries.
+    pub(crate) batch_bytes: u64,
 }
 
 impl ActiveSegmentMeta {
@@ -63,6 +68,7 @@ impl ActiveSegmentMeta {
             bytes: 0,
             terms: Terms::default(),
             appended_ms: None,
+            batch_bytes: 0,
         }
     }
 
@@ -81,6 +87,9 @@ impl ActiveSegmentMeta {
         self.first_timestamp = self.first_timestamp.or(data_timestamp(header));
         self.max_timestamp = self.max_timestamp.max(header.max_timestamp);
         self.bytes += frame_bytes(header.payload_len);
+        if header.kind == EntryKind::Data {
+            self.batch_bytes += frame_bytes(header.payload_len);
+        }
         self.terms.push(header.position);
     }
 
@@ -112,6 +121,7 @@ impl ActiveSegmentMeta {
             bytes: self.bytes,
             terms: self.terms,
             appended_ms: self.appended_ms,
+            batch_bytes: Some(self.batch_bytes),
         })
     }
 }
@@ -292,6 +302,7 @@ mod tests {
             bytes: 300,
             terms,
             appended_ms: None,
+            batch_bytes: None,
         };
         assert_eq!(codec::encode(&SegmentRow::Sealed(old.clone())), OLD_ROW);
         assert_eq!(codec::decode::<SegmentRow>(OLD_ROW).unwrap(), SegmentRow::Sealed(old.clone()));

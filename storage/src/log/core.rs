@@ -4,6 +4,7 @@
 //! queue. `inner` is held only briefly, never during disk I/O. The commit thread acquires only `inner`.
 
 use super::catalogue::{Catalogue, SealedSegmentMeta, SegmentRow, TruncationEffect};
+use super::packed::ActivePacks;
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
@@ -55,6 +56,7 @@ pub(super) struct Inner {
     pub(super) next_offset: Offset,
     pub(super) terms: Terms,
     pub(super) catalogue: Catalogue,
+    pub(super) packs: Option<ActivePacks>,
     pub(super) tail: TailCache,
     pub(super) watermarks: Watermarks,
     /// Incremented when entries are removed. A reader checks it after disk I/O to detect that it must start over.
@@ -74,7 +76,7 @@ impl Inner {
         self.last.map_or(Index::ZERO, |last| last.index.next())
     }
 
-    /// Returns the offset of the first record.
+    /// Returns the offset of the first record that is not in a pack.
     pub(super) fn first_offset(&self) -> Offset {
         self.purged.map_or(Offset::ZERO, |marker| marker.next_offset)
     }
@@ -146,6 +148,10 @@ impl LogCore {
 
     /// Records a failed read, and returns the error to report to the reader.
     pub(super) fn record_read_failure(&self, first: Index, error: &io::Error) -> io::Error {
+        // The files of a removed log disappear under its readers, which says nothing about the disk.
+        if let Some(Failure { reason, fault: None }) = self.failure.get() {
+            return io::Error::other(reason.clone());
+        }
         let error = with_log_name(&self.name, error);
         let (fault, reason) = (Fault::of(&error), error.to_string());
         self.shared.totals.record_fault(fault);
@@ -239,6 +245,7 @@ impl LogCore {
     /// Records that a segment is durable and sealed. If it has too many terms to fit in a row, the row stays `Created`
     /// and the segment is scanned at the next start.
     pub(crate) fn record_sealed(&self, sealed: &SealedSegmentMeta) -> io::Result<()> {
+        self.put_batch_bytes(sealed)?;
         self.put_row(sealed.first, &SegmentRow::Sealed(sealed.clone()))
     }
 
@@ -273,7 +280,8 @@ impl LogCore {
     /// Records the purge point. No segment below it may be removed until this row is durable.
     pub(crate) fn record_purged(&self, marker: &Marker) -> io::Result<()> {
         let key = group_key(self.group);
-        self.shared.state.put(Table::Purged, &key, &codec::encode(marker))
+        self.shared.state.put(Table::Purged, &key, &codec::encode(marker))?;
+        self.purge_summaries(marker)
     }
 
     pub(crate) fn record_removed(&self, removed: &[Index]) -> io::Result<()> {

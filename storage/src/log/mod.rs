@@ -12,8 +12,10 @@ mod catalogue;
 mod checkpoint;
 mod core;
 mod open;
+mod packed;
 mod read;
 mod rewrite;
+mod summaries;
 mod tail_cache;
 mod terms;
 mod watermarks;
@@ -25,10 +27,12 @@ use catalogue::ActiveSegmentMeta;
 pub(crate) use catalogue::SegmentRow;
 pub(crate) use catalogue::{SealedSegmentMeta, TruncationEffect};
 pub(crate) use open::{interrupted_removals, remove_group};
+use rewrite::Rewritten;
 pub(crate) use tail_cache::TailCacheBudget;
 
 use crate::backing::group_key;
 use crate::commit::{Completion, OpKind};
+use crate::pack::PackIndex;
 use crate::{
     Entry, Fault, FlushPolicy, GroupId, Header, Index, Marker, Offset, Position, Roll, StoredEntry,
     Table, Term, codec, fault, planted,
@@ -127,8 +131,9 @@ impl Log {
         self.core.entries(range, bytes_max)
     }
     /// Reads the entries in `range` for applying them to the state machine. Data payloads are cut to the record batch
-    /// header ([`protocol::batch::HEADER_BYTES`]), whose base offset and leader epoch may not be set. Other payloads
-    /// are complete. Returns at least one entry if the range is not empty.
+    /// header ([`protocol::batch::HEADER_BYTES`]), whose base offset and leader epoch may not be set. Packs and
+    /// their indexes are cut to the same length, and other payloads are complete. Returns at least one entry if the
+    /// range is not empty.
     pub fn headers(&self, range: Range<Index>, count_max: usize) -> io::Result<Vec<StoredEntry>> {
         self.core.headers(range, count_max)
     }
@@ -139,6 +144,22 @@ impl Log {
     /// Returns the last index of each term, in ascending order.
     pub fn terms(&self) -> Vec<(Term, Index)> {
         self.core.terms()
+    }
+    /// Returns the first offset of each term, in ascending order. Among the packed offsets, only terms that have some are
+    /// listed.
+    pub fn term_starts(&self) -> io::Result<Vec<(Term, Offset)>> {
+        let packs = self.packs();
+        let mut starts = packs.as_ref().map_or_else(Vec::new, |packs| packs.epochs().to_vec());
+        let packed_end = packs.map_or(Offset::ZERO, |packs| packs.end());
+        let mut start = self.state().purged.map_or(Offset::ZERO, |purged| purged.next_offset);
+        for (term, last) in self.terms() {
+            let is_new = starts.last().is_none_or(|(previous, _)| *previous < term);
+            if is_new && start >= packed_end {
+                starts.push((term, start));
+            }
+            start = self.next_offset_after(last)?;
+        }
+        Ok(starts)
     }
     /// Returns the offset of the first record after `index`, or the purge point's next offset if `index` is purged.
     pub fn next_offset_after(&self, index: Index) -> io::Result<Offset> {
@@ -154,6 +175,34 @@ impl Log {
     pub fn read(&self, from: Offset, below: Offset, bytes_max: usize) -> io::Result<Vec<Bytes>> {
         self.core.read(from, below, bytes_max)
     }
+    /// Returns the headers of the next batches that overlap the offsets `from..below`, as [`Log::headers`] does. Batches
+    /// without records may be omitted. The result is empty only if no batch is left in the range.
+    pub fn batch_headers(
+        &self,
+        from: Offset,
+        below: Offset,
+        count_max: usize,
+    ) -> io::Result<Vec<StoredEntry>> {
+        self.core.batch_headers(from, below, count_max)
+    }
+
+    /// Returns the first offset that the log has, in a pack or in an entry of its own.
+    pub fn first_offset(&self) -> Offset {
+        let inner = self.core.lock();
+        inner.packs.as_ref().map_or(inner.first_offset(), |packs| packs.index.start())
+    }
+
+    /// Returns the index of the packs from which the start of the log is read, if there are any.
+    pub fn packs(&self) -> Option<Arc<PackIndex>> {
+        self.core.packs()
+    }
+
+    /// Serves the offsets that the committed [`PackIndex`] at `position` covers from its packs, also after the log is
+    /// reopened. Does nothing if a later index is active, or if the log was purged beyond what this one needs.
+    pub fn activate_packs(&self, position: Position) -> io::Result<()> {
+        self.core.activate_packs(position)
+    }
+
     /// Returns whether the entries starting at `from` are in memory, so that reading them does not block on the disk.
     pub fn is_cached(&self, from: Index) -> bool {
         from >= self.core.lock().tail.first()
@@ -162,8 +211,10 @@ impl Log {
     /// Returns whether the records starting at offset `from` are in memory, so that reading them does not block on the
     /// disk.
     pub fn is_offset_cached(&self, from: Offset) -> bool {
-        let tail = &self.core.lock().tail;
-        tail.get(tail.first()).is_some_and(|first| first.header.base_offset <= from)
+        let inner = self.core.lock();
+        let is_packed = inner.packs.as_ref().is_some_and(|packs| from < packs.index.end());
+        let first = inner.tail.get(inner.tail.first());
+        !is_packed && first.is_some_and(|first| first.header.base_offset <= from)
     }
 
     /// Seals the active segment if it has entries, and waits until it is durable. The next append starts a new segment.
@@ -184,7 +235,18 @@ impl Log {
         end: Index,
         edit: &mut dyn FnMut(&StoredEntry) -> io::Result<Option<Bytes>>,
     ) -> io::Result<u64> {
-        self.core.rewrite(end, edit)
+        self.core.rewrite(end, Rewritten::Data, edit)
+    }
+
+    /// Rewrites a sealed segment as [`Log::rewrite`] does, but passes the batches in its active packs to `edit` instead
+    /// of its data entries.
+    pub fn rewrite_packs(
+        &self,
+        end: Index,
+        edit: &mut dyn FnMut(&StoredEntry) -> io::Result<Option<Bytes>>,
+    ) -> io::Result<u64> {
+        let Some(packs) = self.packs() else { return Ok(0) };
+        self.core.rewrite(end, Rewritten::Packs(&packs), edit)
     }
     /// Returns the header of the first data entry that ends after `from` and whose max timestamp is at least
     /// `timestamp`, in milliseconds.
@@ -243,6 +305,29 @@ impl Log {
     pub fn segment_ends(&self) -> (Vec<SealedEnd>, Option<SealedEnd>) {
         self.core.segment_ends()
     }
+    /// Returns the ends of the packs and segments that hold the log's records, in the order of their offsets and in the
+    /// form of [`Log::segment_ends`]. Their sizes count only record batches, except in a segment that an earlier release
+    /// sealed and that [`Log::measure_batches`] has not read.
+    pub fn record_ends(&self) -> io::Result<(Vec<SealedEnd>, Option<SealedEnd>)> {
+        self.core.record_ends()
+    }
+
+    /// Reads the size of the batches in the sealed segments for which it is not known.
+    pub fn measure_batches(&self) -> io::Result<()> {
+        self.core.measure_batches()
+    }
+
+    /// Remembers the number of records in a range of offsets, until the range is purged or truncated. The row becomes
+    /// durable with a later flush.
+    pub fn put_record_count(&self, offsets: Range<Offset>, count: u64) -> io::Result<()> {
+        self.core.put_record_count(offsets, count)
+    }
+
+    /// Returns the number that [`Log::put_record_count`] stored for exactly this range.
+    pub fn record_count(&self, offsets: Range<Offset>) -> io::Result<Option<u64>> {
+        self.core.record_count(offsets)
+    }
+
     /// Returns the index range of each segment, in ascending order.
     pub fn segment_ranges(&self) -> Vec<Range<Index>> {
         self.core.segment_ranges()

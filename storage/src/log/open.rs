@@ -12,6 +12,8 @@
 
 use super::catalogue::{ActiveSegmentMeta, Catalogue, SegmentRow};
 use super::core::{Inner, LogCore, durable_mark, row_key};
+use super::packed::packs_key;
+use super::summaries::{load_batch_bytes, remove_summaries};
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
@@ -35,6 +37,8 @@ impl LogCore {
         let inner = opener.finish().map_err(|error| with_log_name(name, &error))?;
         let core = Arc::new(Self::new(group, name, Arc::clone(shared), inner));
         core.drop_checkpoints_beyond_the_log()?;
+        core.truncate_record_counts(core.state().next_offset)?;
+        core.restore_packs()?;
         Ok(core)
     }
 }
@@ -72,6 +76,7 @@ impl<'a> LogOpener<'a> {
             self.open_segment(&mut catalogue, *first, segments.get(position + 1).copied())?;
         }
         self.check_durable_end(&catalogue)?;
+        load_batch_bytes(&self.shared.state, self.group, &mut catalogue)?;
         Ok(self.build_inner(catalogue))
     }
 
@@ -240,6 +245,7 @@ impl<'a> LogOpener<'a> {
             tail: TailCache::new(next, Arc::clone(&self.shared.budget)),
             watermarks: Watermarks::new(next),
             catalogue,
+            packs: None,
             generation: 0,
             cursors: VecDeque::new(),
         }
@@ -262,6 +268,8 @@ pub(crate) fn remove_group(engine: &dyn Engine, state: &State, group: GroupId) -
         state.delete(table, &key)?;
     }
     state.delete(Table::Node, &super::core::durable_key(group))?;
+    state.delete(Table::Node, &packs_key(group))?;
+    remove_summaries(state, group)?;
     // Delete the marker row last. sled preserves the order of writes.
     state.delete(Table::Node, &removal_key(group))?;
     state.durable_flush()

@@ -8,7 +8,7 @@
 use super::core::LogCore;
 use super::tail_cache::CachedEntry;
 use crate::engine::SegmentId;
-use crate::{EntryKind, Header, Index, Offset, StoredEntry, planted};
+use crate::{EntryKind, Header, Index, Offset, StoredEntry, pack, planted};
 use bytes::Bytes;
 use protocol::batch::{self, HEADER_BYTES};
 use std::io;
@@ -16,6 +16,8 @@ use std::ops::Range;
 
 /// The number of headers read at a time during a search.
 const SEARCH_HEADERS: usize = 1024;
+/// The number of headers read at a time when few batches are wanted, which commands may separate.
+const SHORT_SEARCH_HEADERS: usize = 16;
 /// The maximum number of consumer read positions cached per log.
 const CURSORS_MAX: usize = 32;
 
@@ -102,7 +104,8 @@ impl LogCore {
         }
     }
 
-    pub(super) fn read(
+    /// Reads batches from data entries, and ignores packs.
+    pub(super) fn read_entries(
         &self,
         from: Offset,
         below: Offset,
@@ -121,7 +124,8 @@ impl LogCore {
                 return None;
             }
             if header.kind != EntryKind::Data || header.next_offset() <= from {
-                return Some(remaining);
+                // No batch can follow at `below`, but packs and commands can, and there may be many of them.
+                return (header.base_offset < below).then_some(remaining);
             }
             let previous_cursor = cursor;
             cursor = Some((header.next_offset(), header.position.index.next()));
@@ -146,7 +150,38 @@ impl LogCore {
         Ok(batches)
     }
 
-    pub(super) fn find_timestamp(
+    /// Reads the headers of data entries that overlap `from..below`, and ignores packs.
+    pub(super) fn entry_batch_headers(
+        &self,
+        from: Offset,
+        below: Offset,
+        count_max: usize,
+    ) -> io::Result<Vec<StoredEntry>> {
+        loop {
+            let generation = self.lock().generation;
+            let mut entries = Vec::new();
+            if let Some(start) = self.find_offset(from)? {
+                // Each batch has at least one offset, so a short range does not read far beyond its end.
+                let offsets = usize::try_from(below.get().saturating_sub(from.get()));
+                let chunk =
+                    offsets.unwrap_or(usize::MAX).clamp(SHORT_SEARCH_HEADERS, SEARCH_HEADERS);
+                let end = self.lock().next_index();
+                self.walk(start..end, LogReadMode::Headers(chunk), |entry| {
+                    let header = entry.header;
+                    if header.kind == EntryKind::Data && header.base_offset < below {
+                        entries.push(entry);
+                    }
+                    (header.next_offset() < below && entries.len() < count_max).then_some(chunk)
+                })?;
+            }
+            if self.lock().generation == generation {
+                return Ok(entries);
+            }
+        }
+    }
+
+    /// Searches the data entries, and ignores packs.
+    pub(super) fn find_entry_timestamp(
         &self,
         timestamp: i64,
         from: Offset,
@@ -325,7 +360,7 @@ impl LogCore {
         let mut entries = Vec::with_capacity(cached.len());
         for cached in cached {
             entries.push(match mode {
-                LogReadMode::Headers(_) if cached.header.kind == EntryKind::Data => {
+                LogReadMode::Headers(_) if pack::is_cut_in_headers(&cached.header) => {
                     let CachedEntry { header, mut payload, .. } = cached;
                     payload.truncate(HEADER_BYTES);
                     StoredEntry { header, payload }

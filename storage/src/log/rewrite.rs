@@ -4,19 +4,31 @@
 //! time. The commit thread is not involved, because a sealed segment is durable and receives no appends, and the engine
 //! handles a concurrent removal.
 
-use super::catalogue::{SealedSegmentMeta, SegmentRow};
+use super::catalogue::SealedSegmentMeta;
 use super::core::LogCore;
+use super::packed::as_entry;
 use crate::engine::segment::frame_bytes;
 use crate::engine::{Frame, SegmentId};
+use crate::pack::{self, PackIndex};
 use crate::{EntryKind, Index, StoredEntry};
 use bytes::Bytes;
-use protocol::batch;
+use protocol::batch::{self, RecordBatch};
+use std::cmp::Ordering;
 use std::io;
 
 /// The number of payload bytes that are read and passed to the engine at a time.
 const CHUNK_BYTES: usize = 1 << 20;
 
 type EntryRewriter<'a> = &'a mut dyn FnMut(&StoredEntry) -> io::Result<Option<Bytes>>;
+
+/// The batches of a segment that a rewrite edits.
+#[derive(Clone, Copy)]
+pub(super) enum Rewritten<'a> {
+    /// Those in data entries.
+    Data,
+    /// Those in the packs of this index.
+    Packs(&'a PackIndex),
+}
 
 /// A sequential pass over a segment.
 struct SegmentPass<'a> {
@@ -29,7 +41,17 @@ struct SegmentPass<'a> {
 }
 
 impl LogCore {
-    pub(super) fn rewrite(&self, end: Index, edit: EntryRewriter<'_>) -> io::Result<u64> {
+    pub(super) fn rewrite(
+        &self,
+        end: Index,
+        rewritten: Rewritten<'_>,
+        edit: EntryRewriter<'_>,
+    ) -> io::Result<u64> {
+        let edit = &mut |entry: &StoredEntry| match rewritten {
+            Rewritten::Data if entry.header.kind == EntryKind::Data => edit(entry),
+            Rewritten::Packs(packs) if is_listed(packs, entry) => edit_pack(entry, edit),
+            Rewritten::Data | Rewritten::Packs(_) => Ok(None),
+        };
         self.check()?;
         let Some(sealed) = self.sealed_at(end) else { return Ok(0) };
         self.rewrite_sealed(&sealed, edit).or_else(|error| match self.sealed_at(end) {
@@ -58,33 +80,39 @@ impl LogCore {
         let Some((changed, replacement)) = new_pass().first_change(edit)? else { return Ok(0) };
         let mut replacement = Some(replacement);
         let mut pass = new_pass();
-        let (mut bytes, mut max_timestamp) = (0, -1);
+        let mut bytes = 0;
+        let mut batch_bytes = 0;
+        let mut max_timestamp = -1;
         self.shared.engine.replace(segment, &mut || {
             let mut frames = Vec::new();
             for entry in pass.next_chunk()? {
-                let index = entry.header.position.index;
-                let edited = match entry.header.kind {
-                    EntryKind::Data if index == changed => replacement.take(),
-                    EntryKind::Data if index > changed => edit(&entry)?,
-                    EntryKind::Data
-                    | EntryKind::Blank
-                    | EntryKind::Membership
-                    | EntryKind::Trim
-                    | EntryKind::Command => None,
+                let edited = match entry.header.position.index.cmp(&changed) {
+                    Ordering::Less => None,
+                    Ordering::Equal => replacement.take(),
+                    Ordering::Greater => edit(&entry)?,
                 };
                 let frame = rewritten_frame(entry, edited)?;
                 bytes += frame_bytes(frame.header.payload_len);
+                if frame.header.kind == EntryKind::Data {
+                    batch_bytes += frame_bytes(frame.header.payload_len);
+                }
                 max_timestamp = frame.header.max_timestamp.max(max_timestamp);
                 frames.push(frame);
             }
             Ok(frames)
         })?;
-        self.record_rewrite(SealedSegmentMeta { max_timestamp, bytes, ..sealed.clone() })?;
+        let batch_bytes = Some(batch_bytes);
+        self.record_rewrite(&SealedSegmentMeta {
+            max_timestamp,
+            bytes,
+            batch_bytes,
+            ..sealed.clone()
+        })?;
         Ok(sealed.bytes.saturating_sub(bytes))
     }
 
     /// Updates the catalogue after a segment was rewritten, and evicts its stale entries from the tail cache.
-    fn record_rewrite(&self, updated: SealedSegmentMeta) -> io::Result<()> {
+    fn record_rewrite(&self, updated: &SealedSegmentMeta) -> io::Result<()> {
         let mut inner = self.lock();
         let last = updated.end.position.index;
         let below = last.next().min(inner.watermarks.written());
@@ -94,7 +122,7 @@ impl LogCore {
         *current = updated.clone();
         // Write the row under the lock. A removal must first take the segment out of the catalogue, so it deletes the
         // row only after this write.
-        self.put_row(updated.first, &SegmentRow::Sealed(updated))
+        self.record_sealed(updated)
     }
 }
 
@@ -122,13 +150,40 @@ impl SegmentPass<'_> {
             if entries.is_empty() {
                 return Ok(None);
             }
-            for entry in entries.iter().filter(|entry| entry.header.kind == EntryKind::Data) {
+            for entry in &entries {
                 if let Some(edited) = edit(entry)? {
                     return Ok(Some((entry.header.position.index, edited)));
                 }
             }
         }
     }
+}
+
+fn is_listed(packs: &PackIndex, entry: &StoredEntry) -> bool {
+    packs.packs().binary_search_by_key(&entry.header.position.index, |pack| pack.index).is_ok()
+}
+
+/// Edits the batches of a pack, and returns its new payload if any of them changed.
+fn edit_pack(entry: &StoredEntry, edit: EntryRewriter<'_>) -> io::Result<Option<Bytes>> {
+    let mut batches = Vec::new();
+    let mut is_changed = false;
+    for batch in pack::decode(&entry.payload)? {
+        // Only the last batch of a pack stays without records.
+        batches.pop_if(|previous: &mut RecordBatch| previous.record_count() == 0);
+        let Some(edited) = edit(&as_entry(entry.header.position, batch.clone()))? else {
+            batches.push(batch);
+            continue;
+        };
+        let edited = RecordBatch::stored(edited).map_err(io::Error::other)?;
+        if (edited.base_offset(), edited.span()) != (batch.base_offset(), batch.span()) {
+            let message =
+                format!("the replacement of batch {} has other offsets", batch.base_offset());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+        batches.push(edited);
+        is_changed = true;
+    }
+    Ok(is_changed.then(|| pack::encode(&batches)))
 }
 
 /// Builds the frame for a rewritten entry. Its durability claim covers only earlier entries, although the whole segment
@@ -142,8 +197,11 @@ fn rewritten_frame(entry: StoredEntry, edited: Option<Bytes>) -> io::Result<Fram
                 let index = header.position.index;
                 io::Error::new(io::ErrorKind::InvalidData, format!("entry {index}: {reason}"))
             };
-            let (span, max_timestamp) =
-                batch::summary(&edited).map_err(|error| invalid(error.to_string()))?;
+            let (span, max_timestamp) = if header.kind == EntryKind::Data {
+                batch::summary(&edited).map_err(|error| invalid(error.to_string()))?
+            } else {
+                (header.record_count, header.max_timestamp)
+            };
             if span != header.record_count {
                 let reason = format!(
                     "the replacement spans {span} offsets instead of {}",

@@ -3,12 +3,13 @@
 
 use super::catalogue::ActiveSegmentMeta;
 use super::core::{Inner, LogCore};
+use super::packed;
 use super::tail_cache::CachedEntry;
 use super::terms::Terms;
 use crate::backing::with_log_name;
 use crate::commit::{AppendStep, Completion, Op, OpKind};
 use crate::engine::{Frame, SegmentId};
-use crate::{Entry, EntryKind, Header, Index, Marker, Offset, Position, fault};
+use crate::{Entry, EntryKind, FlushPolicy, Header, Index, Marker, Offset, Position, fault, pack};
 use protocol::batch;
 use std::io;
 use std::sync::{Arc, mpsc};
@@ -63,6 +64,7 @@ impl LogCore {
         let mut headers = Vec::with_capacity(summarized.len());
         let mut steps: Vec<AppendStep> = Vec::new();
         let mut records = 0;
+        let mut policy = inner.policy;
         let durable = inner.watermarks.durable().previous();
         let now_ms = self.shared.clock.now_ms();
         for SummarizedEntry { entry, payload_len, record_count, max_timestamp } in summarized {
@@ -74,6 +76,9 @@ impl LogCore {
                 max_timestamp,
                 payload_len,
             };
+            if pack::is_index(entry.kind, &entry.payload) {
+                policy = FlushPolicy::Always;
+            }
             let trims_all = is_trim_of_everything(&entry, inner.next_offset);
             if let Some(create) = self.roll(inner, &header, trims_all) {
                 steps.push(create);
@@ -91,7 +96,7 @@ impl LogCore {
             records += u64::from(record_count);
             headers.push(header);
         }
-        (headers, OpKind::Append { steps, policy: inner.policy, next: inner.next_index(), records })
+        (headers, OpKind::Append { steps, policy, next: inner.next_index(), records })
     }
 
     /// Starts a new segment if there is no active one, if the active one has reached its limit, or if the entry trims all records
@@ -175,7 +180,7 @@ impl LogCore {
             truncation
         };
         self.push(OpKind::Truncate { next, truncation }, 0, Completion::noop());
-        Ok(())
+        self.truncate_record_counts(self.state().next_offset)
     }
 
     /// Recomputes the summary of the segment that contains `last`, up to that entry. Returns `None` if a sealed segment
@@ -231,6 +236,7 @@ impl LogCore {
         let remove = {
             let mut inner = self.lock();
             inner.purged = Some(marker);
+            inner.packs.take_if(|packs| !packed::is_usable(&packs.index, Some(marker)));
             let first = marker.first_kept();
             if first >= inner.next_index() {
                 inner.last = Some(marker.position);

@@ -18,6 +18,7 @@ mod engine_power_cuts;
 mod engine_segment;
 mod log_faults;
 mod log_model;
+mod log_packs;
 mod log_power_cuts;
 mod log_shortages;
 mod log_stepped;

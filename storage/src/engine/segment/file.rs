@@ -11,7 +11,7 @@ use super::header::HEADER_BYTES;
 use super::window::ReadAheadBuffer;
 use crate::disk::DiskFile;
 use crate::engine::SegmentId;
-use crate::{EntryKind, Index, StoredEntry, fault, planted};
+use crate::{Index, StoredEntry, fault, pack, planted};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use protocol::batch::HEADER_BYTES as BATCH_HEADER_BYTES;
@@ -243,19 +243,14 @@ impl SegmentFile {
         let mut entries = Vec::new();
         while position < end && entries.len() < count_max {
             let frame = self.header_at(&mut buffer, position, index)?;
-            let payload = match frame.header.kind {
-                EntryKind::Data => {
-                    let len = to_usize(u64::from(frame.header.payload_len)).min(BATCH_HEADER_BYTES);
-                    Bytes::copy_from_slice(
-                        buffer.bytes(position + to_u64(FRAME_HEADER_BYTES), len)?,
-                    )
-                }
-                EntryKind::Blank | EntryKind::Membership | EntryKind::Trim | EntryKind::Command => {
-                    let len = to_usize(u64::from(frame.header.payload_len));
-                    let payload = buffer.bytes(position + to_u64(FRAME_HEADER_BYTES), len)?;
-                    self.check_payload(&frame, payload, position)?;
-                    Bytes::copy_from_slice(payload)
-                }
+            let len = to_usize(u64::from(frame.header.payload_len));
+            let start = position + to_u64(FRAME_HEADER_BYTES);
+            let payload = if pack::is_cut_in_headers(&frame.header) {
+                Bytes::copy_from_slice(buffer.bytes(start, len.min(BATCH_HEADER_BYTES))?)
+            } else {
+                let payload = buffer.bytes(start, len)?;
+                self.check_payload(&frame, payload, position)?;
+                Bytes::copy_from_slice(payload)
             };
             entries.push(StoredEntry { header: frame.header, payload });
             position += frame.frame_bytes();
