@@ -21,6 +21,12 @@ pub trait Machine: Send + 'static {
     ) -> std::io::Result<()> {
         Ok(())
     }
+    /// Returns the first offset that the machine's owner may still read after it was trimmed. The log is not purged beyond
+    /// it, so it must soon follow a trim.
+    fn retained_from(&self) -> Option<Offset> {
+        None
+    }
+
     /// Serializes the complete state so that it can be restored on any replica.
     fn checkpoint(&self) -> Vec<u8>;
     /// Replaces the state with a checkpoint. An error indicates corruption and stops the group.

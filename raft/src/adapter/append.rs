@@ -40,10 +40,11 @@ fn payload_bytes(entry: &Entry) -> usize {
     }
 }
 
-/// Returns whether an entry is a batch that a producer wrote, as opposed to a transaction marker or a command.
+/// Returns whether an entry has records that a producer wrote, as opposed to a transaction marker or a command.
 pub(crate) fn has_produced_records(entry: &Entry) -> bool {
-    let is_marker = matches!(&entry.payload, EntryPayload::Normal(data) if protocol::batch::is_control(&data.payload));
-    is_record_batch(entry) && !is_marker
+    let EntryPayload::Normal(data) = &entry.payload else { return false };
+    let is_marker = protocol::batch::is_control(&data.payload);
+    (is_record_batch(entry) && !is_marker) || storage::pack::is_pack(data.kind, &data.payload)
 }
 
 /// Returns whether an entry is a record batch.

@@ -3,7 +3,8 @@
 //! Invariants, also checked in release builds (a violation stops the group):
 //! - applied indices are consecutive;
 //! - an entry's base offset equals the next offset after the previously applied entry;
-//! - `log_start <= high watermark`, and neither decreases;
+//! - `log_start <= high watermark`, and neither decreases. Only the published log start of a replica that has installed a
+//!   snapshot can, when it receives the [packs](storage::pack) with the records before that snapshot;
 //! - a checkpoint is taken at the end of a sealed segment that is durable on this node, so after a crash it is never
 //!   ahead of the log (openraft would close such a gap by purging the whole log).
 //!
@@ -25,8 +26,9 @@ use openraft::{EntryPayload, OptionalSend};
 use protocol::batch::{self, HEADER_BYTES, RecordBatch};
 use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use storage::{EntryKind, Index, Offset, Position};
+use storage::{EntryKind, Index, Offset, Position, pack};
 
 /// The maximum number of entries applied between two watermark updates.
 const APPLY_MAX: usize = 256;
@@ -44,7 +46,10 @@ pub(crate) struct StateMachine {
     machine: Mutex<Box<dyn Machine>>,
     applied: Option<Position>,
     membership: StoredMembership,
+    /// The log start offset that the trims have set.
     log_start: Offset,
+    /// The first offset that this replica has, as of its last start, snapshot or index of packs.
+    local_start: Offset,
     next_offset: Offset,
     /// Checkpoints taken at a segment boundary that are not durable yet.
     pending: VecDeque<Checkpoint>,
@@ -65,6 +70,7 @@ impl StateMachine {
             applied: None,
             membership: StoredMembership::default(),
             log_start: Offset::ZERO,
+            local_start: replica.log.first_offset(),
             next_offset: Offset::ZERO,
             pending: VecDeque::new(),
             current: Arc::default(),
@@ -104,7 +110,7 @@ impl StateMachine {
         self.membership = checkpoint.membership.clone();
         self.replica.update_voters(&self.membership);
         self.next_offset = checkpoint.next_offset;
-        self.log_start = self.log_start.max(checkpoint.log_start).max(self.replica.purged_offset());
+        self.log_start = self.log_start.max(checkpoint.log_start);
         Ok(())
     }
 
@@ -124,11 +130,29 @@ impl StateMachine {
     }
 
     fn publish(&self) {
-        self.replica.watermark.send_replace(Watermark::new(
-            self.log_start,
-            self.next_offset,
-            self.applied,
-        ));
+        // The packs of a restarted replica may be ahead of the entries that it has applied again.
+        let log_start = self.log_start.max(self.local_start).min(self.next_offset);
+        let replica = &self.replica;
+        let lacks_log_start = self.local_start > self.log_start;
+        // Readers check the flag before the watermark, so it is set first and cleared last.
+        replica.lacks_log_start.fetch_or(lacks_log_start, Ordering::AcqRel);
+        replica.watermark.send_replace(Watermark::new(log_start, self.next_offset, self.applied));
+        replica.lacks_log_start.store(lacks_log_start, Ordering::Release);
+        self.release_below(log_start);
+    }
+
+    /// Lets the log be purged up to `log_start`, as far as the machine no longer needs those records.
+    fn release_below(&self, log_start: Offset) {
+        let previous = self.replica.released.load(Ordering::Acquire);
+        if previous == log_start.get() {
+            return;
+        }
+        let retained = self.machine.lock().expect(UNPOISONED).retained_from();
+        let released = retained.map_or(log_start, |retained| retained.min(log_start)).get();
+        self.replica.released.store(released, Ordering::Release);
+        if released > previous {
+            self.replica.purgeable.notify_one();
+        }
     }
 
     /// Applies one entry after checking that it is the next in sequence.
@@ -178,6 +202,14 @@ impl StateMachine {
                     machine.data(position, offsets.base_offset, header);
                 }
                 self.next_offset = self.next_offset.plus(u64::from(offsets.record_count));
+                Ok(Vec::new())
+            }
+            EntryKind::Trim if pack::is_pack(data.kind, &data.payload) => Ok(Vec::new()),
+            EntryKind::Trim if pack::is_index(data.kind, &data.payload) => {
+                let log = &self.replica.log;
+                log.activate_packs(position)?;
+                self.local_start = log.first_offset();
+                self.replica.purgeable.notify_one();
                 Ok(Vec::new())
             }
             EntryKind::Trim => {
@@ -239,13 +271,11 @@ impl StateMachine {
         chunk: Vec<io::Result<EntryResponder<Types>>>,
     ) -> io::Result<()> {
         let mut responses: Vec<(ApplyResponder<Types>, ApplyResult)> = Vec::new();
-        let mut trimmed = false;
         let mut ends = self.sealed_ends();
         let committed = Some(std::time::Instant::now());
         for item in chunk {
             let (entry, responder) = item?;
             self.checkpoint_at_boundary(&mut ends);
-            trimmed |= matches!(&entry.payload, EntryPayload::Normal(data) if data.kind == EntryKind::Trim);
             let result = self.apply_one(entry)?;
             if let Some(responder) = responder {
                 responses.push((responder, ApplyResult { committed, ..result }));
@@ -255,11 +285,7 @@ impl StateMachine {
         for (responder, result) in responses {
             responder.send(result);
         }
-        self.persist_pending().await?;
-        if trimmed {
-            self.replica.purgeable.notify_one();
-        }
-        Ok(())
+        self.persist_pending().await
     }
 }
 
@@ -326,7 +352,7 @@ impl RaftStateMachine<Types> for StateMachine {
         self.pending.clear();
         self.restore(&checkpoint)?;
         // The records below the checkpoint are about to be purged on this replica.
-        self.log_start = self.log_start.max(checkpoint.next_offset);
+        self.local_start = checkpoint.next_offset;
         self.publish();
         self.set_current(checkpoint);
         Ok(())

@@ -7,9 +7,10 @@ use crate::prompt_commits::PromptCommits;
 use crate::{Member, Watermark};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
-use storage::{GroupId, Index, Log, Marker, Offset, Position};
+use storage::{GroupId, Index, Log, Marker, Position};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -19,6 +20,10 @@ pub(crate) struct Replica {
     pub(crate) log: Log,
     /// Written only by the state machine.
     pub(crate) watermark: watch::Sender<Watermark>,
+    /// Whether the watermark's log start is above the group's. Written only by the state machine.
+    pub(crate) lacks_log_start: AtomicBool,
+    /// The offset below which records are no longer needed. Written only by the state machine.
+    pub(crate) released: AtomicU64,
     /// The new start of the log after a snapshot marker was installed, until the log is purged up to it.
     installed_marker: Mutex<Option<Marker>>,
     /// The index up to which the supervisor wants the log purged. The checkpoint at that index becomes the next
@@ -46,12 +51,14 @@ const UNPOISONED: &str = "no one panics while holding a replica's small locks";
 
 impl Replica {
     pub(crate) fn new(log: Log) -> Self {
-        let start = log.state().purged.map_or(Offset::ZERO, |marker| marker.next_offset);
+        let start = log.first_offset();
         let watermark = Watermark::new(start, start, None);
         Self {
             group: log.group(),
             log,
             watermark: watch::Sender::new(watermark),
+            lacks_log_start: AtomicBool::new(false),
+            released: AtomicU64::new(0),
             installed_marker: Mutex::default(),
             purge_target: Mutex::default(),
             checkpointed: Mutex::default(),
@@ -103,11 +110,6 @@ impl Replica {
             return Ok(true);
         }
         Ok(self.log.header(position.index)?.is_some_and(|header| header.position == position))
-    }
-
-    /// Returns the offset of the first record that has not been purged.
-    pub(crate) fn purged_offset(&self) -> Offset {
-        self.log.state().purged.map_or(Offset::ZERO, |marker| marker.next_offset)
     }
 
     pub(crate) fn install(&self, marker: Marker) {

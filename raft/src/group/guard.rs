@@ -23,6 +23,7 @@ use openraft::raft::AppendEntriesRequest;
 use openraft::{EntryPayload, Instant as _};
 use protocol::batch::RecordBatch;
 use std::time::Duration;
+use storage::pack::{self, PackIndex};
 use storage::{EntryKind, planted};
 
 /// The maximum by which a message's term may exceed the local term. No real cluster holds that many elections, and it
@@ -207,6 +208,14 @@ fn check_payload(entry: &Entry) -> Result<(), ProtocolViolation> {
             }
             Err(error) => violation(format!("entry {log_id}: {error}")),
         },
+        EntryKind::Trim if pack::is_pack(data.kind, &data.payload) => pack::decode(&data.payload)
+            .map(drop)
+            .or_else(|error| violation(format!("entry {log_id}: {error}"))),
+        EntryKind::Trim if pack::is_index(data.kind, &data.payload) => {
+            PackIndex::decode(&data.payload)
+                .map(drop)
+                .or_else(|error| violation(format!("entry {log_id}: {error}")))
+        }
         EntryKind::Trim if data.payload.len() != TRIM_BYTES => violation(format!(
             "entry {log_id}: invalid trim payload of {} bytes",
             data.payload.len()

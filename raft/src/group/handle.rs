@@ -2,7 +2,8 @@
 
 use super::merge::{MergeableProposal, Merger};
 use super::proposal::{
-    Ordered, Payload, Proposal, ProposalProgress, leading_term, propose_alone, propose_sequence,
+    Ordered, Payload, Proposal, ProposalProgress, leading_term, propose_alone, propose_packed,
+    propose_sequence,
 };
 use super::state::{GroupHealth, Inner};
 use crate::adapter::codec::RpcKind;
@@ -16,7 +17,9 @@ use protocol::batch::RecordBatch;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+use storage::pack::{self, PackIndex};
 use storage::{Fault, FlushPolicy, GroupId, Header, Index, Log, Offset, Roll, Term, planted};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -298,6 +301,33 @@ impl Group {
     /// Proposes advancing the log start offset to `offset`. Every replica then purges the whole segments below it.
     pub async fn trim(&self, offset: Offset, deadline: Instant) -> Outcome {
         self.propose(Proposal::with_quorum_acks(Payload::Trim(offset)), deadline).await
+    }
+
+    /// Appends copies of committed batches as a [pack](storage::pack), if this replica still leads in `term`.
+    pub async fn propose_pack(
+        &self,
+        batches: &[RecordBatch],
+        term: Term,
+        deadline: Instant,
+    ) -> Outcome {
+        propose_packed(&self.inner, pack::encode(batches), term, deadline).await
+    }
+
+    /// Makes every replica read the offsets of `index` from its packs, and purge the entries that they replace. The packs
+    /// must have been committed in `term`.
+    pub async fn propose_pack_index(
+        &self,
+        index: &PackIndex,
+        term: Term,
+        deadline: Instant,
+    ) -> Outcome {
+        propose_packed(&self.inner, index.encode(), term, deadline).await
+    }
+
+    /// Returns whether this replica has every record from the group's log start offset on. After a snapshot it lacks
+    /// earlier records, and its own log start is too high, until it has applied the trim or the packs that replace them.
+    pub fn has_log_start(&self) -> bool {
+        !self.inner.replica.lacks_log_start.load(Ordering::Acquire)
     }
 
     /// Confirms that this replica leads now and has applied everything committed before the call

@@ -164,6 +164,25 @@ pub(crate) async fn propose_alone(
         .await
 }
 
+/// Proposes a [pack or an index of packs](storage::pack) in `term`, and waits until it is applied.
+pub(crate) async fn propose_packed(
+    group: &Arc<Inner>,
+    payload: Bytes,
+    term: Term,
+    deadline: Instant,
+) -> Outcome {
+    let progress = &ProposalProgress::default();
+    let write = PreparedProposal { kind: EntryKind::Trim, payload, acks: Acks::Quorum, progress };
+    let AdmittedProposal { bytes_permit, append_lock, .. } =
+        match admit(group, &write, None, deadline).await {
+            Ok(admitted) if admitted.term == term => admitted,
+            Ok(_) => return not_leader(None).into(),
+            Err(rejection) => return rejection.into(),
+        };
+    let resources = ProposalResources { bytes_permit, append_lock, observer: None };
+    append(group, write, term, resources, deadline).await
+}
+
 /// Submits a batch to the core without retrying. It must be admitted by `admit_by`, and its commit is awaited until
 /// `deadline`.
 pub(crate) async fn propose_once(

@@ -5,14 +5,15 @@ use super::purge::purge_point;
 use super::state::Inner;
 use crate::adapter::config::Types;
 use crate::role::RoleEvent;
-use crate::{Member, NodeId, Role};
+use crate::{Member, NodeId, Role, Watermark};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage::Term;
+use storage::{Offset, Term};
 use tokio::time::{Instant, sleep_until};
 
 /// How long the other voters of a new group wait for the preferred leader before they campaign.
@@ -206,7 +207,11 @@ async fn initialize(group: &Inner, voters: &[NodeId]) {
 async fn purge(group: &Arc<Inner>) -> Option<Instant> {
     let watermark = *group.replica.watermark.borrow();
     let ends = group.log.sealed_ends();
-    let target = purge_point(&ends, &group.replica.checkpoints(), watermark)?.position.index;
+    let released = Offset::new(group.replica.released.load(Ordering::Acquire));
+    let watermark = Watermark { log_start: released.min(watermark.log_start), ..watermark };
+    let checkpoints = group.replica.checkpoints();
+    let packs = group.log.packs();
+    let target = purge_point(&ends, &checkpoints, watermark, packs.as_deref())?.position.index;
     let purged = group.log.state().purged.map(|marker| marker.position.index);
     if purged >= Some(target) {
         return None;
