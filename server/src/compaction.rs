@@ -23,16 +23,18 @@
 //! overdue are compacted regardless of this table, even in the active segment, which each replica then seals.
 //!
 //! Offsets never change. A batch keeps its offset range, and a batch that loses all its records is reduced to its
-//! header.
+//! header. Once most of a prefix consists of such headers and of commands, the leader [repacks](repack) it.
 
 mod keys;
 mod lag;
 mod pass;
+mod repack;
 
 pub use keys::{KEYS_BYTES_MAX, KEYS_MAX, LatestKeys};
 pub(crate) use lag::AppendTimes;
 pub use lag::CompactionLag;
 pub use pass::{CompactionResult, Pass};
+pub(crate) use repack::{PACKS_MAX, Packer, repack_range};
 
 use crate::retention::Extent;
 use raft::Offset;

@@ -12,7 +12,8 @@
 //! | is sealed, and at least `retention.bytes` remain without it | delete |
 //! | any other | keep |
 //!
-//! These are Kafka's rules (`UnifiedLog.deleteOldSegments`). `retention.bytes` is the minimum that remains. The age
+//! These are Kafka's rules (`UnifiedLog.deleteOldSegments`). `retention.bytes` is the minimum that remains, and
+//! counts only record batches. A [pack](storage::pack) is treated like a segment. The age
 //! limit also applies to the active segment, so that an idle topic does not keep its last records forever. Trimming the
 //! whole log starts a new segment (see [`storage::EntryKind::Trim`]), which allows the last one to be deleted.
 //!

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! After a round, each key has one record below the round's end offset, so the next round gathers keys only from that
-//! offset. A crash between two steps loses progress but never a record. Segments are swept oldest first, so the older
-//! records of a key are removed before its tombstone.
+//! offset. A crash between two steps loses progress but never a record. Packs are swept first, and then segments
+//! oldest first, so the older records of a key are removed before its tombstone.
 //!
 //! The goal never passes the last stable offset. Aborted records supersede nothing and are removed. Commit markers are
 //! emptied, so that reads skip them. Abort markers stay, because a replica that is catching up may have received the
@@ -22,7 +22,7 @@ use raft::{Index, Offset};
 use std::collections::VecDeque;
 use std::io;
 use std::mem;
-use storage::{Log, StoredEntry, planted};
+use storage::{Log, SealedEnd, StoredEntry, planted};
 
 /// The number of bytes that one gather step reads.
 const READ_BYTES: usize = 4 << 20;
@@ -39,6 +39,8 @@ pub struct Pass {
     keys_max: usize,
     phase: Phase,
     swept: CompactionResult,
+    /// The size of the batches that the latest sweep has kept.
+    live_bytes: u64,
     aborts: AbortLookup,
 }
 
@@ -55,9 +57,16 @@ enum Phase {
     /// The keys of the records below `next` have been collected.
     Gather { next: Offset, keys: LatestKeys },
     /// The listed segments remain to be swept.
-    Sweep { below: Offset, keys: LatestKeys, segments: VecDeque<Index> },
+    Sweep { below: Offset, keys: LatestKeys, segments: VecDeque<SweepStep> },
     /// The goal is reached.
     Done,
+}
+
+/// A part of the sealed segment that ends at an index.
+#[derive(Clone, Copy)]
+enum SweepStep {
+    Packs(Index),
+    Entries(Index),
 }
 
 impl Pass {
@@ -71,7 +80,8 @@ impl Pass {
         let clean = reached.upto;
         let phase = Phase::Gather { next: clean, keys: LatestKeys::new(keys_max) };
         let aborts = Box::new(|_, _| Ok(false));
-        Self { log, goal, clean, keys_max, phase, swept: CompactionResult::default(), aborts }
+        let swept = CompactionResult::default();
+        Self { log, goal, clean, keys_max, phase, swept, live_bytes: 0, aborts }
     }
 
     /// Sets how the pass recognizes aborted batches. By default it assumes that the log has none.
@@ -96,6 +106,11 @@ impl Pass {
         self.swept
     }
 
+    /// Returns the size of the batches below the goal that still have records, once the pass is complete.
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.live_bytes
+    }
+
     /// Returns the memory that the key map uses, in bytes.
     pub fn memory_bytes(&self) -> usize {
         match &self.phase {
@@ -105,8 +120,7 @@ impl Pass {
     }
 
     fn gather(&mut self, next: Offset, mut keys: LatestKeys) -> io::Result<u64> {
-        let log_start = self.log.state().purged.map_or(Offset::ZERO, |marker| marker.next_offset);
-        let mut next = next.max(log_start);
+        let mut next = next.max(self.log.first_offset());
         if next >= self.goal.upto {
             self.begin_sweep(self.goal.upto, keys)?;
             return Ok(0);
@@ -116,8 +130,7 @@ impl Pass {
         if payloads.is_empty() {
             // Only a purge removes batches below the high watermark. The next step then starts after the purged range.
             let message = format!("no batch from offset {next} to {}", self.goal.upto);
-            let purged = self.log.state().purged.is_some_and(|marker| marker.next_offset > next);
-            if !purged {
+            if self.log.first_offset() <= next {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
         }
@@ -140,22 +153,38 @@ impl Pass {
     }
 
     fn begin_sweep(&mut self, below: Offset, keys: LatestKeys) -> io::Result<()> {
-        let ends = self.log.sealed_ends();
-        if ends.last().is_none_or(|end| end.marker.next_offset < below) {
+        let packs = self.log.packs();
+        let packs = packs.as_ref().map_or(&[][..], |packs| packs.packs());
+        let covers_all = |end: &SealedEnd| {
+            let has_packs = packs.last().is_none_or(|last| last.index <= end.marker.position.index);
+            end.marker.next_offset >= below && has_packs
+        };
+        if !self.log.sealed_ends().last().is_some_and(covers_all) {
             // Segments of replicas may end at different entries.
             self.log.seal()?;
         }
         // A replica may have applied entries that it has not flushed yet, and unflushed segments are never rewritten.
         self.log.sync()?;
-        let mut segment_start = Offset::ZERO;
+        let ends = self.log.sealed_ends();
         let mut segments = VecDeque::new();
-        for end in self.log.sealed_ends() {
-            if segment_start < below {
-                segments.push_back(end.marker.position.index);
+        let mut unswept = packs;
+        for last in ends.iter().map(|end| end.marker.position.index) {
+            let (inside, later) = unswept.split_at(unswept.partition_point(|it| it.index <= last));
+            if !inside.is_empty() {
+                segments.push_back(SweepStep::Packs(last));
             }
-            segment_start = end.marker.next_offset;
+            unswept = later;
+        }
+        // Entries that the packs have replaced are no longer read, and will be purged.
+        let mut segment_start = packs.last().map_or(Offset::ZERO, |last| last.end);
+        for end in &ends {
+            if segment_start < below.min(end.marker.next_offset) {
+                segments.push_back(SweepStep::Entries(end.marker.position.index));
+            }
+            segment_start = segment_start.max(end.marker.next_offset);
         }
         self.swept.first_kept = below;
+        self.live_bytes = 0;
         self.phase = Phase::Sweep { below, keys, segments };
         Ok(())
     }
@@ -164,10 +193,10 @@ impl Pass {
         &mut self,
         below: Offset,
         keys: LatestKeys,
-        mut segments: VecDeque<Index>,
+        mut segments: VecDeque<SweepStep>,
     ) -> io::Result<u64> {
         let mut bytes = 0;
-        if let Some(end) = segments.pop_front() {
+        if let Some(step) = segments.pop_front() {
             let mut sweep = CompactionFilter {
                 below,
                 tombstones_below: self.goal.tombstones_below,
@@ -175,10 +204,20 @@ impl Pass {
                 aborts: &mut self.aborts,
                 first_kept: self.swept.first_kept,
             };
-            let removed = self.log.rewrite(end, &mut |entry| {
+            let mut edit = |entry: &StoredEntry| {
                 bytes += u64::try_from(entry.payload.len()).unwrap_or(u64::MAX);
-                sweep.edit(entry)
-            })?;
+                let edited = sweep.edit(entry)?;
+                let kept = edited.as_ref().unwrap_or(&entry.payload);
+                let has_records = !batch::is_empty(kept) && !batch::is_control(kept);
+                if has_records && entry.header.next_offset() <= below {
+                    self.live_bytes += u64::try_from(kept.len()).unwrap_or(u64::MAX);
+                }
+                Ok(edited)
+            };
+            let removed = match step {
+                SweepStep::Packs(end) => self.log.rewrite_packs(end, &mut edit)?,
+                SweepStep::Entries(end) => self.log.rewrite(end, &mut edit)?,
+            };
             self.swept.first_kept = sweep.first_kept;
             self.swept.bytes_removed += removed;
         }

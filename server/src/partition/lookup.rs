@@ -7,7 +7,8 @@ use crate::tasks::blocking;
 use protocol::api::{EpochStart, Isolation};
 use raft::{Index, Offset};
 use std::io;
-use storage::planted;
+use storage::pack::PackIndex;
+use storage::{Log, planted};
 use tokio::time::Instant;
 
 /// The maximum number of leader epochs in a partition's history. Older epochs are omitted.
@@ -129,28 +130,7 @@ impl Partition {
         high_watermark: u64,
     ) -> Result<Vec<EpochStart>, PartitionReadError> {
         let log = self.group.log().clone();
-        let read = blocking(move || {
-            let terms = log.terms();
-            let end_of = |last: Index| log.next_offset_after(last).map(Offset::get);
-            let mut end = terms.last().map_or(Ok(0), |(_, last)| end_of(*last))?;
-            let mut starts = Vec::new();
-            for (index, (term, _)) in terms.iter().enumerate().rev() {
-                let start_offset =
-                    match index.checked_sub(1).and_then(|previous| terms.get(previous)) {
-                        Some((_, last)) => end_of(*last)?,
-                        None => log.state().purged.map_or(0, |purged| purged.next_offset.get()),
-                    };
-                if start_offset < end.min(high_watermark) {
-                    starts.push(EpochStart { epoch: term.get(), start_offset });
-                }
-                end = start_offset;
-                if starts.len() == EPOCHS_MAX {
-                    break;
-                }
-            }
-            starts.reverse();
-            Ok::<_, io::Error>(starts)
-        });
+        let read = blocking(move || epoch_starts(&log, high_watermark));
         Ok(read.await.map_err(|error| PartitionReadError::Broken(error.to_string()))??)
     }
 
@@ -172,23 +152,70 @@ impl Partition {
                 end: ends.high_watermark.saturating_sub(planted_error),
             }));
         }
-        // Epochs never decrease along the log, so binary search for the first record of a later epoch.
-        let (mut low, mut high) = (ends.log_start, ends.high_watermark);
-        let mut newest = None;
-        while low < high {
-            let middle = low + (high - low) / 2;
-            let read = self.group.read(Offset::new(middle), 1).await?;
-            let Some(batch) = read.first() else { break };
-            let batch_epoch = u64::try_from(batch.leader_epoch()).unwrap_or(0);
-            if batch_epoch > epoch {
-                high = u64::try_from(batch.base_offset()).unwrap_or(0).clamp(low, middle);
-            } else {
-                newest = newest.max(Some(batch_epoch));
-                low = u64::try_from(batch.next_offset()).unwrap_or(0).max(middle + 1);
-            }
+        let starts = self.epoch_starts(ends.high_watermark).await?;
+        let (earlier, later) = starts.split_at(starts.partition_point(|it| it.epoch <= epoch));
+        let mut end = later.first().map_or(ends.high_watermark, |next| next.start_offset);
+        if planted!(EpochSkipsEmptied) {
+            end = self.end_of_last_record_below(end).await?;
         }
-        Ok(Some(EpochEnd { epoch: newest.unwrap_or(epoch), end: high }))
+        let epoch = earlier.last().map_or(epoch, |found| found.epoch);
+        Ok(Some(EpochEnd { epoch, end: end.max(ends.log_start) }))
     }
+
+    /// Returns the end of the last batch below `below` that has a record, for the planted bug
+    /// [`EpochSkipsEmptied`](storage::sabotage::Bug::EpochSkipsEmptied).
+    async fn end_of_last_record_below(&self, below: u64) -> io::Result<u64> {
+        let start = self.group.watermark().log_start;
+        let batches = self.group.read_below(start, Offset::new(below), usize::MAX).await?;
+        let last = batches.iter().rfind(|batch| batch.record_count() > 0);
+        Ok(last.map_or(start, super::end_offset).get())
+    }
+}
+
+/// Returns the leader epochs that have offsets below `below`, oldest first. They follow from the terms of the log's entries
+/// and from its index of packs, so compaction does not change them. Blocks on the disk.
+pub(crate) fn epoch_starts(log: &Log, below: u64) -> io::Result<Vec<EpochStart>> {
+    loop {
+        let purged = log.state().purged;
+        let packs = log.packs();
+        let starts = read_epoch_starts(log, packs.as_deref(), below)?;
+        // After a purge, the first terms would seem to begin where the remaining entries do.
+        if log.state().purged == purged {
+            return Ok(starts);
+        }
+    }
+}
+
+fn read_epoch_starts(
+    log: &Log,
+    packs: Option<&PackIndex>,
+    below: u64,
+) -> io::Result<Vec<EpochStart>> {
+    let entries_start = packs.map_or_else(|| log.first_offset(), PackIndex::end).get();
+    let terms = log.terms();
+    let end_of = |last: Index| log.next_offset_after(last).map(Offset::get);
+    let mut end = terms.last().map_or(Ok(0), |(_, last)| end_of(*last))?;
+    let mut starts = Vec::new();
+    for (index, (term, _)) in terms.iter().enumerate().rev() {
+        let previous = index.checked_sub(1).and_then(|previous| terms.get(previous));
+        let start_offset = previous.map_or(Ok(0), |(_, last)| end_of(*last))?.max(entries_start);
+        if start_offset < end.min(below) {
+            starts.push(EpochStart { epoch: term.get(), start_offset });
+        }
+        end = start_offset;
+        if starts.len() == EPOCHS_MAX {
+            break;
+        }
+    }
+    for (term, start) in packs.iter().flat_map(|packs| packs.epochs()).rev() {
+        // An epoch may begin in the packs and continue in the entries.
+        starts.pop_if(|later| later.epoch == term.get());
+        if start.get() < below && starts.len() < EPOCHS_MAX {
+            starts.push(EpochStart { epoch: term.get(), start_offset: start.get() });
+        }
+    }
+    starts.reverse();
+    Ok(starts)
 }
 
 // Method names of earlier releases.

@@ -4,12 +4,11 @@
 //! A replica's progress is not persisted. After a restart, the node makes one pass over each compacted log, at the
 //! normal throttled rate.
 
+use super::repack::Repack;
 use crate::broker::cluster::Cluster;
 use crate::broker::replicas::Replicas;
 use crate::broker::routing::Router;
-use crate::compaction::{
-    AppendTimes, CompactionLag, CompactionPolicy, CompactionResult, KEYS_BYTES_MAX, Pass,
-};
+use crate::compaction::{AppendTimes, CompactionLag, CompactionPolicy, KEYS_BYTES_MAX, Pass};
 use crate::config::{Config, LiveConfig};
 use crate::metadata::Image;
 use crate::partition::{AbortCursor, Command, ReplicatedState};
@@ -96,6 +95,7 @@ impl Compactor {
             }
             for replica in &replicas {
                 self.compact_replica(replica).await;
+                stopping.run_until_cancelled(Box::pin(self.repack(replica))).await;
             }
         }
     }
@@ -208,11 +208,13 @@ impl Compactor {
         }
         let outcome = run_pass(pass, &self.memory, &self.stopping).await;
         self.memory.set(0);
+        replica.state.transactions.counts.forget_compacted();
         match outcome {
             Ok(None) => {}
-            Ok(Some(swept)) => {
+            Ok(Some(pass)) => {
+                let swept = pass.swept();
                 tracing::debug!(partition, ?goal, ?swept, took = ?started_at.elapsed(), "compacted");
-                replica.state.compactions.set_reached(goal);
+                replica.state.compactions.set_reached(goal, pass.live_bytes());
                 if replica.is_compact_only {
                     let trim = self.trim_compacted(group, swept.first_kept);
                     self.stopping.run_until_cancelled(trim).await;
@@ -223,8 +225,19 @@ impl Compactor {
         }
     }
 
-    /// Trims the prefix of a log that no longer has any records. Otherwise the headers of empty batches would
-    /// accumulate forever.
+    async fn repack(&self, replica: &CompactedReplica) {
+        let CompactedReplica { group, state, .. } = replica;
+        let image = self.router.image();
+        let partition = group.name();
+        match (Repack { replicas: &self.replicas, image: &image, group, state }).run().await {
+            Ok(None) => {}
+            Ok(Some(offsets)) => tracing::debug!(partition, ?offsets, "repacked"),
+            // The log is unchanged for its readers, and the next check starts again.
+            Err(error) => tracing::info!(partition, %error, "repacking was interrupted"),
+        }
+    }
+
+    /// Trims the prefix of a log that no longer has any records, which frees it without copying anything.
     async fn trim_compacted(&self, group: &Group, first_kept: Offset) {
         let log_start = group.watermark().log_start;
         let frees_segments = group.log().sealed_ends().iter().any(|end| {
@@ -252,13 +265,13 @@ async fn first_timestamp(group: &Group, offset: Offset) -> Option<i64> {
     Some(batches.first()?.max_timestamp()).filter(|timestamp| *timestamp >= 0)
 }
 
-/// Runs a throttled pass on blocking threads, and keeps `memory` at the pass's memory use. Returns `None` if the pass
-/// is cancelled.
+/// Runs a throttled pass on blocking threads, and keeps `memory` at the pass's memory use. Returns the complete pass, or
+/// `None` if it is cancelled.
 async fn run_pass(
     mut pass: Pass,
     memory: &MemoryGauge,
     stopping: &CancellationToken,
-) -> std::io::Result<Option<CompactionResult>> {
+) -> std::io::Result<Option<Pass>> {
     loop {
         // A running step is never cancelled, because it holds the log.
         let step = blocking(move || {
@@ -268,12 +281,16 @@ async fn run_pass(
         let (returned, step) = step.await.map_err(std::io::Error::other)?;
         pass = returned;
         memory.set(pass.memory_bytes());
-        let Some(bytes) = step? else { return Ok(Some(pass.swept())) };
-        let pause = sleep(Duration::from_secs(1).mul_f64(throttle_seconds(bytes)));
-        if stopping.run_until_cancelled(pause).await.is_none() {
+        let Some(bytes) = step? else { return Ok(Some(pass)) };
+        if stopping.run_until_cancelled(throttle(bytes)).await.is_none() {
             return Ok(None);
         }
     }
+}
+
+/// Waits for as long as `bytes` take at the rate limit.
+pub(super) async fn throttle(bytes: u64) {
+    sleep(Duration::from_secs(1).mul_f64(throttle_seconds(bytes))).await;
 }
 
 /// Returns the number of seconds that reading `bytes` may take at the rate limit.

@@ -5,9 +5,11 @@ use crate::broker::cluster::Cluster;
 use crate::broker::routing::Router;
 use crate::config::LiveConfig;
 use crate::retention::{Extent, Retention};
+use crate::tasks::blocking;
 use futures::StreamExt;
 use futures::stream;
 use raft::{Group, NotAppended, Offset, Outcome, Role};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -34,14 +36,18 @@ impl RetentionEnforcer {
         // Sleep first, so that the other brokers' clock readings have arrived before the first check.
         self.live.pause(|config| config.retention_check.min(FIRST_CHECK_DELAY)).await;
         loop {
-            let now_ms = self.cluster.now_ms();
             let image = self.router.image();
-            let due = self.router.node().groups().into_iter().filter_map(|group| {
-                let (_, _, topic, _) = image.group(group.id())?;
-                let to = trim_offset(&group, topic.settings.retention(), now_ms)?;
-                Some((group, to))
-            });
-            let due: Vec<(Group, Offset)> = due.collect();
+            let mut due = Vec::new();
+            for group in self.router.node().groups() {
+                let Some((_, _, topic, _)) = image.group(group.id()) else { continue };
+                let has_queue = image.queues().any(|queue| queue.topics.contains_key(&topic.id));
+                match self.trim_offset(&group, topic.settings.retention(), has_queue).await {
+                    Ok(to) => due.extend(to.map(|to| (group, to))),
+                    Err(error) => {
+                        tracing::warn!(partition = group.name(), %error, "cannot check retention");
+                    }
+                }
+            }
             let trims = due.into_iter().map(|(group, to)| self.trim(group, to));
             stream::iter(trims).for_each_concurrent(TRIMS_IN_FLIGHT_MAX, |trim| trim).await;
             self.live.pause(|config| config.retention_check).await;
@@ -60,20 +66,34 @@ impl RetentionEnforcer {
             }
         }
     }
-}
 
-/// Returns the new log start offset of a group, if this node leads it and retention requires a trim.
-fn trim_offset(group: &Group, retention: Retention, now_ms: i64) -> Option<Offset> {
-    if !matches!(group.role(), Role::Leading { .. }) {
-        return None;
+    /// Returns the new log start offset of a group, if this node leads it and retention requires a trim.
+    async fn trim_offset(
+        &self,
+        group: &Group,
+        retention: Retention,
+        has_queue: bool,
+    ) -> io::Result<Option<Offset>> {
+        let has_limit = retention.ms.is_some() || retention.bytes.is_some();
+        if !has_limit || !matches!(group.role(), Role::Leading { .. }) {
+            return Ok(None);
+        }
+        let watermark = group.watermark();
+        let log = group.log().clone();
+        let read_ends = move || {
+            // Only a queue's updates are large enough to be worth reading the segments of an earlier release.
+            if has_queue && retention.bytes.is_some() {
+                log.measure_batches()?;
+            }
+            log.record_ends()
+        };
+        let (sealed, active) = blocking(read_ends).await??;
+        let extent = Extent {
+            sealed: &sealed,
+            active,
+            log_start: watermark.log_start,
+            high_watermark: watermark.high_watermark,
+        };
+        Ok(retention.trim_to(extent, self.cluster.now_ms()))
     }
-    let watermark = group.watermark();
-    let (sealed, active) = group.log().segment_ends();
-    let extent = Extent {
-        sealed: &sealed,
-        active,
-        log_start: watermark.log_start,
-        high_watermark: watermark.high_watermark,
-    };
-    retention.trim_to(extent, now_ms)
 }
