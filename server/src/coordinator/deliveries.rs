@@ -14,6 +14,7 @@
 //! | the member passes a different number | lost: the records are redelivered |
 //! | the responding node reports that the response arrived | received |
 //! | the responding node reports that the response did not arrive | lost: the records are redelivered |
+//! | the member commits an offset, also in a transaction | received up to that offset |
 //! | a poll passes no number, although the previous poll did | the process restarted: the records are redelivered |
 //! | a client joins again with the member's id | the process restarted: the records are redelivered |
 //! | no report, or a report about another delivery | the responding node must be queried first |
@@ -130,7 +131,13 @@ impl PollStart {
 impl Deliveries {
     /// Creates the state of a member that has had no deliveries from the leader of `term`.
     pub fn new(term: u64) -> Self {
-        let first = term.saturating_mul(NUMBERS_PER_TERM);
+        Self::after(term, 0)
+    }
+
+    /// Creates the state of a member whose tickets and delivery numbers differ from all up to `used`. An earlier process
+    /// with the member's id may still send those.
+    pub(super) fn after(term: u64, used: u64) -> Self {
+        let first = term.saturating_mul(NUMBERS_PER_TERM).max(used + 1);
         Self {
             positions: BTreeMap::new(),
             number: first,
@@ -208,6 +215,20 @@ impl Deliveries {
     /// Returns the offsets that may be committed for the member, which has received all records before them.
     pub fn received(&self) -> &BTreeMap<TopicPartition, u64> {
         &self.received
+    }
+
+    /// Returns the ticket of the latest poll, which no delivery number exceeds.
+    pub(super) fn ticket(&self) -> u64 {
+        self.ticket
+    }
+
+    /// Records that the member has itself committed `offset`, which proves that it has the records before it.
+    pub(crate) fn confirm(&mut self, tp: &TopicPartition, offset: u64) {
+        if let Some(start) = self.unconfirmed.get_mut(tp)
+            && let Some(position) = self.positions.get(tp)
+        {
+            *start = offset.min(*position).max(*start);
+        }
     }
 
     /// Records that these offsets have been committed.

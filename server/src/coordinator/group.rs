@@ -11,7 +11,8 @@
 //! Invariants:
 //!
 //! - `revision` increases whenever the members or their subscriptions change.
-//! - `generation` increases with each target assignment that differs from the previous one.
+//! - `generation` increases with each target assignment that differs from the previous one, and when a process takes
+//!   over the id of a member.
 //! - A partition has at most one owner: only `Group::acquire` grants ownership, and it skips owned partitions.
 //! - A target assigns each partition to at most one member.
 //! - `epoch <= generation` for each member. A member that has acknowledged the latest generation owns only partitions
@@ -341,6 +342,15 @@ impl Group {
         member.joined_at_ms = at_ms;
         self.members.insert(id.clone(), member);
         self.reconcile(&id);
+    }
+
+    /// Starts a new generation and moves a member into it, so that its earlier processes can commit with none that they
+    /// know. No partition moves. The member's new process is not consuming yet, so it has nothing to release first.
+    pub(super) fn fence(&mut self, id: &MemberId) -> Result<MemberAssignment, Error> {
+        self.member(id)?;
+        self.generation += 1;
+        self.reconcile(id);
+        self.assignment(id)
     }
 
     pub(super) fn leave(&mut self, id: &MemberId, at_ms: i64) -> Result<Applied, Error> {

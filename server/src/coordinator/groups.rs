@@ -8,6 +8,7 @@
 use super::applied::{Applied, ApplyResult};
 use super::classic::ClassicGroup;
 use super::command::{Command, Orphan};
+use super::fencing::{FencingCommand, KafkaMember, check_classic_member};
 use super::group::Group;
 use super::limits::{GROUPS_MAX, OFFSETS_MAX, STATE_BYTES_MAX};
 use super::member::MemberSpec;
@@ -245,6 +246,50 @@ impl Groups {
                 }
                 self.remove(&group);
                 Ok(Applied::Done)
+            }
+        }
+    }
+
+    /// Applies one command that needs feature level 4.
+    pub(super) fn apply_fencing(&mut self, command: FencingCommand) -> ApplyResult {
+        match command {
+            FencingCommand::Fence { group, member } => {
+                self.update_group(&group, |group| group.fence(&member).map(Applied::Acknowledged))
+            }
+            FencingCommand::Commit { group, member, offsets, metadata_revision, at_ms } => {
+                self.check_kafka_member(&group, &member, &offsets)?;
+                self.check_commit(&group, None, &offsets)?;
+                self.store_offsets(&group, offsets, CommitRule::Explicit, metadata_revision, at_ms);
+                Ok(Applied::Done)
+            }
+            FencingCommand::CommitPending { commit, member, at_ms } => {
+                self.check_kafka_member(&commit.group, &member, &commit.offsets)?;
+                self.commit_pending(commit, None, at_ms)
+            }
+        }
+    }
+
+    /// Checks that a Kafka consumer is still the member that it was when it sent `commits`.
+    pub(crate) fn check_kafka_member(
+        &self,
+        name: &GroupName,
+        member: &KafkaMember,
+        commits: &[OffsetCommit],
+    ) -> Result<(), Error> {
+        let entry = self.entries.get(name).ok_or_else(|| unknown_group(name))?;
+        match member {
+            KafkaMember::Classic { id, instance, generation } => {
+                entry.check_generation(*generation)?;
+                if planted!(MemberUnchecked) || planted!(NoGenerationCheck) {
+                    return Ok(());
+                }
+                check_classic_member(&entry.classic, id, instance.as_deref())
+            }
+            KafkaMember::Consumer { id, generation } => {
+                let partitions = commits.iter().map(|row| &row.partition);
+                let owned = partitions.filter(|partition| entry.group.owner(partition).is_some());
+                let committer = Committer::Member { id: id.clone(), generation: *generation };
+                entry.group.check_commit(&committer, owned)
             }
         }
     }

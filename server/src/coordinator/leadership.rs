@@ -35,6 +35,8 @@ pub struct Leadership {
     sessions: Sessions,
     /// The members with server-side delivery.
     readers: BTreeMap<GroupName, BTreeMap<MemberId, MemberReader>>,
+    /// The highest ticket of any reader that was dropped.
+    retired_ticket: u64,
     target_trackers: BTreeMap<GroupName, TargetAssignmentTracker>,
     /// The last metadata revision at which no orphaned offsets were found.
     orphan_free_revision: Option<u64>,
@@ -101,15 +103,16 @@ impl Leadership {
 
     /// Returns the state of a member with server-side delivery, creating it for a new join attempt.
     pub fn reader(&mut self, group: &GroupName, spec: &MemberSpec) -> &mut MemberReader {
-        let (term, attempt) = (self.term, spec.attempt);
-        let new_reader =
-            || MemberReader { attempt, deliveries: Deliveries::new(term), committed: None };
         let readers = self.readers.entry(group.clone()).or_default();
-        let reader = readers.entry(spec.id.clone()).or_insert_with(new_reader);
-        if reader.attempt != attempt {
-            *reader = new_reader();
+        if let Some(replaced) = readers.get(&spec.id).filter(|it| it.attempt != spec.attempt) {
+            self.retired_ticket = self.retired_ticket.max(replaced.deliveries.ticket());
+            readers.remove(&spec.id);
         }
-        reader
+        readers.entry(spec.id.clone()).or_insert_with(|| MemberReader {
+            attempt: spec.attempt,
+            deliveries: Deliveries::after(self.term, self.retired_ticket),
+            committed: None,
+        })
     }
 
     /// Returns the commands to propose and the time of the next check, for a cluster without ACLs.
@@ -160,8 +163,10 @@ impl Leadership {
     fn prune(&mut self, groups: &Groups) {
         self.target_trackers.retain(|name, _| groups.group(name).is_ok());
         self.readers.retain(|name, readers| {
-            let Ok(group) = groups.group(name) else { return false };
-            readers.retain(|id, _| group.member(id).is_ok());
+            let has_left = |id: &MemberId| groups.group(name).and_then(|it| it.member(id)).is_err();
+            for (_, reader) in readers.extract_if(.., |id, _| has_left(id)) {
+                self.retired_ticket = self.retired_ticket.max(reader.deliveries.ticket());
+            }
             !readers.is_empty()
         });
     }

@@ -6,6 +6,7 @@
 use super::applied::{Applied, ApplyResult};
 use super::classic::ClassicGroup;
 use super::command::Command;
+use super::fencing::{self, FencingCommand};
 use super::group::Group;
 use super::groups::Groups;
 use super::name::GroupName;
@@ -81,6 +82,17 @@ impl CoordinatorMachine {
     fn apply_command(&self, command: Command) -> ApplyResult {
         let is_membership = command.is_membership();
         let result = self.groups.write().apply(command);
+        self.announce(is_membership, result)
+    }
+
+    fn apply_fencing(&self, command: FencingCommand) -> ApplyResult {
+        let is_membership = matches!(command, FencingCommand::Fence { .. });
+        let result = self.groups.write().apply_fencing(command);
+        self.announce(is_membership, result)
+    }
+
+    /// Wakes the readers if a command has changed the membership of a group.
+    fn announce(&self, is_membership: bool, result: ApplyResult) -> ApplyResult {
         if is_membership && result.as_ref().is_ok_and(|applied| *applied != Applied::Stale) {
             self.changes.send_modify(|changes| *changes += 1);
         }
@@ -90,6 +102,10 @@ impl CoordinatorMachine {
 
 impl Machine for CoordinatorMachine {
     fn apply(&mut self, at: Position, command: &[u8]) -> io::Result<Vec<u8>> {
+        if storage::codec::version_of(command) == fencing::COMMAND_VERSION {
+            let command = storage::codec::decode(command)?;
+            return Ok(storage::codec::encode(&self.apply_fencing(command)));
+        }
         let command = storage::codec::decode(command)?;
         if let Command::Transaction(command) = command {
             return Ok(storage::codec::encode(&self.apply_transaction(at, command)));

@@ -146,6 +146,11 @@ impl Member {
         self.joined_at_ms
     }
 
+    /// Returns whether the member has replaced a static member with the same id, whose process may still be running.
+    pub(crate) fn has_taken_over_id(&self) -> bool {
+        self.fenced.as_ref().is_some_and(|(id, _)| *id == self.spec.id)
+    }
+
     /// Returns whether the member owns a partition that is not in its target.
     pub fn has_to_release(&self) -> bool {
         !self.owned.is_subset(&self.target)

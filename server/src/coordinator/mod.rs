@@ -25,6 +25,7 @@ pub mod classic;
 pub mod clock;
 pub mod command;
 pub mod deliveries;
+pub(crate) mod fencing;
 pub mod group;
 pub mod groups;
 pub mod leadership;

@@ -3,14 +3,15 @@
 
 use super::ConsumerGroups;
 use super::classic::CurrentGroup;
-use super::coordinator::{Coordinator, CoordinatorContext};
+use super::coordinator::{Coordinator, CoordinatorContext, now_ms};
 use crate::broker::NewOffset;
 use crate::broker::routing::{LeaderRequirement, NotServed, Target};
 use crate::coordinator::classic::{
     ClassicRejection, JoinOutcome, JoinRequest, LeaveRequest, SyncOutcome, SyncRequest,
     SyncResponse,
 };
-use crate::coordinator::{Committer, GroupName, MemberId, Rebalancer, Subscription};
+use crate::coordinator::fencing::{FENCING_LEVEL, FencingCommand, KafkaMember};
+use crate::coordinator::{Committer, Group, GroupName, MemberId, Rebalancer, Subscription};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::Placement;
 use crate::stages::{self, Stage};
@@ -195,7 +196,7 @@ impl ConsumerGroups {
     }
 
     /// Commits offsets for a member, or without a member if the group is empty. Returns the partitions that were
-    /// skipped because the member does not own them: a former owner must not rewind the new owner's offsets.
+    /// skipped because another member owns them: a former owner must not rewind the new owner's offsets.
     pub async fn commit_classic(
         &self,
         name: &GroupName,
@@ -207,33 +208,41 @@ impl ConsumerGroups {
         let native =
             context.coordinator.members(name).ok().filter(|group| group.members().len() > 0);
         let mut skipped = Vec::new();
-        let committer = if let Some(group) = native {
+        let can_fence = self.router.image().has_level(FENCING_LEVEL);
+        let member = if let Some(group) = native {
             let member = group.members().find(|(member, _)| member.as_str() == id);
             let (id, member) = member.ok_or(ClassicRejection::UnknownMember)?;
-            let generation = u32::try_from(generation).ok();
             let epochs = member.epoch()..=group.generation().max(FIRST_EPOCH);
-            if generation.is_some_and(|epoch| !epochs.contains(&epoch)) {
+            if u32::try_from(generation).is_ok_and(|epoch| !epochs.contains(&epoch)) {
                 return Err(ClassicError::StaleEpoch);
             }
-            let unowned = offsets.extract_if(.., |offset| !member.owned().contains(&offset.at));
-            skipped.extend(unowned.map(|offset| offset.at));
-            Committer::Member { id: id.clone(), generation }
+            let is_foreign =
+                |at: &TopicPartition| group.owner(at).map_or(!can_fence, |owner| owner != id);
+            skipped.extend(offsets.extract_if(.., |offset| is_foreign(&offset.at)).map(|it| it.at));
+            Some(consumer_member(&group, id, generation))
         } else {
             let allowed =
                 context.with_group(|group, now| group.check_commit(id, instance, generation, now));
             if !planted!(NoGenerationCheck) {
                 allowed?;
             }
-            match generation {
-                generation if generation < 0 => Committer::Nobody,
-                generation => Committer::Classic { generation },
-            }
+            classic_member(id, instance, generation)
         };
         if offsets.is_empty() {
             return Ok(skipped);
         }
-        let is_assigned = matches!(committer, Committer::Member { .. });
-        let stored = self.store_offsets(name, committer, offsets, deadline).await;
+        let is_assigned = matches!(member, Some(KafkaMember::Consumer { .. }));
+        let stored = match member {
+            Some(member) if can_fence => match context.commit(member, offsets, deadline).await {
+                Err(NotServed::NotLeader { .. }) => return Err(ClassicError::NotCoordinator),
+                Err(NotServed::Failed(error) | NotServed::Removed(error)) => Err(error),
+                Ok(()) => Ok(()),
+            },
+            member => {
+                let committer = member.as_ref().map_or(Committer::Nobody, KafkaMember::committer);
+                self.store_offsets(name, committer, offsets, deadline).await
+            }
+        };
         stored.map(|()| skipped).map_err(|error| {
             if is_assigned && error.kind == ErrorKind::StaleGeneration {
                 ClassicError::StaleEpoch
@@ -249,7 +258,7 @@ impl ConsumerGroups {
         &self,
         name: &GroupName,
         ClassicSession { id, instance, generation }: ClassicSession<'_>,
-    ) -> Result<(Target, Option<Committer>), ClassicError> {
+    ) -> Result<(Target, Option<KafkaMember>), ClassicError> {
         let context = self.classic_context(name).await?;
         let native =
             context.coordinator.members(name).ok().filter(|group| group.members().len() > 0);
@@ -258,14 +267,14 @@ impl ConsumerGroups {
         } else if let Some(group) = native {
             let member = group.members().find(|(member, _)| member.as_str() == id);
             let (id, _) = member.ok_or(ClassicRejection::UnknownMember)?;
-            Some(Committer::Member { id: id.clone(), generation: u32::try_from(generation).ok() })
+            Some(consumer_member(&group, id, generation))
         } else {
             match context.with_group(|group, now| group.check_commit(id, instance, generation, now))
             {
                 Ok(()) | Err(ClassicRejection::Rebalancing) => {}
                 Err(rejection) => return Err(rejection.into()),
             }
-            (generation >= 0).then_some(Committer::Classic { generation })
+            classic_member(id, instance, generation)
         };
         Ok((context.target, committer))
     }
@@ -291,6 +300,21 @@ impl ConsumerGroups {
         let current = context.coordinator.classics.current_group(context.term, name);
         current.map_err(ClassicError::Failed)
     }
+}
+
+/// Returns the member of a classic group that a request names. A negative generation names none.
+fn classic_member(id: &str, instance: Option<&str>, generation: i32) -> Option<KafkaMember> {
+    let instance = instance.map(str::to_owned);
+    (generation >= 0).then(|| KafkaMember::Classic { id: id.to_owned(), instance, generation })
+}
+
+/// Returns the KIP-848 member that a request names with `epoch`.
+fn consumer_member(group: &Group, id: &MemberId, epoch: i32) -> KafkaMember {
+    let generation = match u32::try_from(epoch) {
+        Ok(FIRST_EPOCH) => Some(FIRST_EPOCH.min(group.generation())),
+        epoch => epoch.ok(),
+    };
+    KafkaMember::Consumer { id: id.clone(), generation }
 }
 
 // Method names of earlier releases.
@@ -322,6 +346,32 @@ impl ClassicRequestContext<'_> {
         let (groups, coordinator, target) = (self.groups, &*self.coordinator, &self.target);
         let context = CoordinatorContext { groups, coordinator, target, deadline };
         context.store_classic(self.term, self.name).await
+    }
+
+    /// Commits the offsets of a member, which is checked again when they are applied.
+    async fn commit(
+        &self,
+        member: KafkaMember,
+        offsets: Vec<NewOffset>,
+        deadline: Instant,
+    ) -> Result<(), NotServed> {
+        let groups = self.groups;
+        groups.check_not_queue(self.name)?;
+        let (offsets, metadata_revision) = groups.bind_offsets(offsets)?;
+        if let KafkaMember::Consumer { id, .. } = &member {
+            let now = Instant::now().into_std();
+            self.coordinator.leadership(self.term).renew_session(self.name, id, now);
+        }
+        let group = self.name.clone();
+        let command =
+            FencingCommand::Commit { group, member, offsets, metadata_revision, at_ms: now_ms() };
+        let context = CoordinatorContext {
+            groups,
+            coordinator: &self.coordinator,
+            target: &self.target,
+            deadline,
+        };
+        Box::pin(context.execute_fencing(&command)).await.map(drop)
     }
 
     /// Waits until `check` yields a result. Fails if this node stops leading the coordinator.

@@ -8,11 +8,13 @@ use super::classic::ClassicGroups;
 use super::describe::classic_assignments;
 use crate::broker::routing::{NotServed, Target};
 use crate::coordinator::clock::CONFIRM_INTERVAL;
+use crate::coordinator::fencing::{FENCING_LEVEL, FencingCommand};
 use crate::coordinator::groups::MEMORY_BYTES_MAX as GROUPS_BYTES_MAX;
 use crate::coordinator::limits::SHARE_MEMBERS_BYTES_MAX;
 use crate::coordinator::{
-    Applied, ApplyResult, Catalog, Command, CoordinatorMachine, Group as Members, GroupName,
-    Groups, GroupsReader, Leadership, Moment, RetentionPolicy, Topics, TransactionsReader,
+    Applied, ApplyResult, Catalog, Command, Committer, CoordinatorMachine, Delivery,
+    Group as Members, GroupName, Groups, GroupsReader, Leadership, Member, Moment, OffsetCommit,
+    RetentionPolicy, Topics, TransactionsReader,
 };
 use crate::error::{Error, ErrorKind};
 use crate::stages::{self, Stage, propose};
@@ -29,7 +31,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use storage::MemoryPart;
+use storage::{MemoryPart, planted};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -205,9 +207,24 @@ impl CoordinatorContext<'_> {
     /// Proposes a command and returns its result. If the coordinator is full, evicts empty groups without offsets and
     /// retries.
     pub(super) async fn execute(&self, command: &Command) -> Result<Applied, NotServed> {
+        self.execute_entry(|| self.propose(command)).await
+    }
+
+    /// Executes a command that needs feature level 4.
+    pub(super) async fn execute_fencing(
+        &self,
+        command: &FencingCommand,
+    ) -> Result<Applied, NotServed> {
+        self.execute_entry(|| self.propose_entry(command.encode(), None)).await
+    }
+
+    async fn execute_entry<F: Future<Output = Result<Applied, NotServed>>>(
+        &self,
+        propose: impl Fn() -> F,
+    ) -> Result<Applied, NotServed> {
         loop {
             let evictions = self.coordinator.evictions.load(Ordering::Relaxed);
-            let result = self.propose(command).await;
+            let result = propose().await;
             let is_full = matches!(&result, Err(NotServed::Failed(error)) if error.kind == ErrorKind::GroupFull);
             if !is_full || !Box::pin(self.evict_vacant(evictions)).await? {
                 return result;
@@ -226,7 +243,16 @@ impl CoordinatorContext<'_> {
         ordered: Option<Ordered>,
     ) -> Result<Applied, NotServed> {
         self.coordinator.groups.with_groups(|groups| groups.check_proposal(command))?;
-        let proposal = Proposal::command(storage::codec::encode(command));
+        self.propose_entry(storage::codec::encode(command), ordered).await
+    }
+
+    /// Proposes an encoded command once.
+    pub(super) async fn propose_entry(
+        &self,
+        command: Vec<u8>,
+        ordered: Option<Ordered>,
+    ) -> Result<Applied, NotServed> {
+        let proposal = Proposal::command(command);
         let outcome = propose(&self.coordinator.group, proposal, ordered, self.deadline).await;
         let appended = self.groups.router.check_appended(self.target, outcome)?;
         let response: ApplyResult = storage::codec::decode(&appended.answer).map_err(|error| {
@@ -234,6 +260,38 @@ impl CoordinatorContext<'_> {
             Error::new(ErrorKind::Internal, message)
         })?;
         response.map_err(NotServed::Failed)
+    }
+
+    /// Returns whether the cluster's feature level allows a [`FencingCommand`].
+    pub(super) fn can_fence(&self) -> bool {
+        self.groups.router.image().has_level(FENCING_LEVEL)
+    }
+
+    /// Records that a member has the records below the offsets that it has just committed. They are not delivered again,
+    /// even if the node that sent them can no longer confirm that.
+    pub(super) fn confirm_deliveries(
+        &self,
+        term: u64,
+        name: &GroupName,
+        by: &Committer,
+        offsets: &[OffsetCommit],
+    ) {
+        if planted!(RewindPastCommit) {
+            return;
+        }
+        let Committer::Member { id, .. } = by else { return };
+        let Ok(group) = self.coordinator.members(name) else { return };
+        // The member may have been replaced since the commit was applied.
+        if group.check_commit(by, std::iter::empty()).is_err() {
+            return;
+        }
+        let spec = group.member(id).map(Member::spec);
+        let Some(spec) = spec.ok().filter(|spec| spec.delivery == Delivery::Server) else { return };
+        let mut leadership = self.coordinator.leadership(term);
+        let deliveries = &mut leadership.reader(name, spec).deliveries;
+        for row in offsets {
+            deliveries.confirm(&row.partition, row.offset.get());
+        }
     }
 
     /// Removes the oldest groups that have neither members nor offsets, unless another request has done so since the

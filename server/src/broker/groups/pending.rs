@@ -7,6 +7,7 @@ use super::describe::is_current_offset;
 use super::{CommitOffsets, ConsumerGroups, NewOffset, committed_offset};
 use crate::broker::replicas::READ_TIMEOUT;
 use crate::broker::routing::{NotServed, Target};
+use crate::coordinator::fencing::{FencingCommand, KafkaMember};
 use crate::coordinator::{Command, Committer, GroupName, OffsetCommit, PendingCommit};
 use crate::error::{Error, ErrorKind};
 use crate::transaction::{Ticket, TransactionKey, TransactionalId};
@@ -26,6 +27,9 @@ pub(in crate::broker) struct TransactionOffsets {
     by: Option<Committer>,
     offsets: Vec<OffsetCommit>,
     metadata_revision: u64,
+    /// The Kafka consumer that `by` stands for. Kafka requests are never forwarded, so it is not sent.
+    #[serde(skip)]
+    member: Option<KafkaMember>,
 }
 
 impl ConsumerGroups {
@@ -50,16 +54,17 @@ impl ConsumerGroups {
         Ok(rows.collect())
     }
 
-    /// Validates the offsets of a transaction, and binds them to the current IDs of their topics.
+    /// Validates the offsets that a Kafka producer sends to its transaction, and binds them to the current IDs of their topics.
     pub(in crate::broker) fn transaction_offsets(
         &self,
         group: GroupName,
-        by: Option<Committer>,
+        member: Option<KafkaMember>,
         offsets: Vec<NewOffset>,
     ) -> Result<TransactionOffsets, Error> {
         self.check_not_queue(&group)?;
         let (offsets, metadata_revision) = self.bind_offsets(offsets)?;
-        Ok(TransactionOffsets { group, by, offsets, metadata_revision })
+        let by = member.as_ref().map(KafkaMember::committer);
+        Ok(TransactionOffsets { group, by, offsets, metadata_revision, member })
     }
 
     /// Validates the offsets of an HTTP transaction, which follow the rules of a plain commit.
@@ -67,7 +72,8 @@ impl ConsumerGroups {
         &self,
         commit: CommitOffsets,
     ) -> Result<TransactionOffsets, Error> {
-        self.transaction_offsets(commit.group, Some(commit.by), commit.offsets)
+        let offsets = self.transaction_offsets(commit.group, None, commit.offsets)?;
+        Ok(TransactionOffsets { by: Some(commit.by), ..offsets })
     }
 
     /// Stores pending offsets on a coordinator that this node leads. `serial` asks the transaction's coordinator whether
@@ -80,7 +86,7 @@ impl ConsumerGroups {
         serial: impl Future<Output = Result<u64, Error>>,
         deadline: Instant,
     ) -> Result<(), NotServed> {
-        let TransactionOffsets { group, by, offsets, metadata_revision } = offsets;
+        let TransactionOffsets { group, by, offsets, metadata_revision, member } = offsets;
         crate::coordinator::offsets::check(&offsets)?;
         let coordinator = self.coordinator(target.group)?;
         let context =
@@ -90,9 +96,24 @@ impl ConsumerGroups {
         let turn = ticket.turn(deadline).await.filter(|_| ticket.admits(key.serial));
         let turn = turn.ok_or_else(|| crate::coordinator::transactions::concurrent(id))?;
         let commit = PendingCommit { id: id.clone(), key, group, offsets, metadata_revision };
-        let command = Command::CommitPending { commit, by, at_ms: now_ms() };
         let ordered = Ordered { term: ticket.term(), observer: turn.into_observer(None, None) };
-        context.propose_ordered(&command, Some(ordered)).await.map(drop)
+        let at_ms = now_ms();
+        if let Some(member) = member {
+            if context.can_fence() {
+                let command = FencingCommand::CommitPending { commit, member, at_ms };
+                return context.propose_entry(command.encode(), Some(ordered)).await.map(drop);
+            }
+            // The state machine cannot check the member yet, so do it after the waits above.
+            let groups = &coordinator.groups;
+            groups
+                .with_groups(|it| it.check_kafka_member(&commit.group, &member, &commit.offsets))?;
+        }
+        let command = Command::CommitPending { commit, by, at_ms };
+        context.propose_ordered(&command, Some(ordered)).await?;
+        if let Command::CommitPending { commit, by: Some(by), .. } = &command {
+            context.confirm_deliveries(ticket.term().get(), &commit.group, by, &commit.offsets);
+        }
+        Ok(())
     }
 
     /// Ends a transaction on a coordinator that this node leads.

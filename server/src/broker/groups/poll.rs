@@ -104,9 +104,23 @@ impl ConsumerGroups {
         mut render: impl FnMut(&Polled, P) -> Result<(T, Vec<u64>), Error>,
     ) -> Result<Delivered<T>, Error> {
         let wait_deadline = Instant::now() + poll.wait;
+        let mut previous_ticket = None;
         loop {
             let deadline = wait_deadline.max(Instant::now()) + READ_TIMEOUT;
             let started = self.begin_poll(&poll, deadline).await?;
+            // Tickets are consecutive unless another poll has begun or another process has the member's id. This request
+            // may then belong to the earlier process, which must not take the records of its successor.
+            let ticket = started.start.ticket;
+            let mut polled = Polled {
+                assignment: started.assignment.clone(),
+                coordinator_term: started.start.term(),
+                partitions: Vec::new(),
+            };
+            let empty_delivery =
+                |answer| Delivered { answer, number: started.start.number, receipt: None };
+            if previous_ticket.replace(ticket).is_some_and(|previous| previous + 1 != ticket) {
+                return Ok(empty_delivery(render(&polled, prepare(&polled).await?)?.0));
+            }
             let mut read = self.read_available(&started, source, poll.bytes_max).await?;
             if read.is_empty() || (!read.has_records() && Instant::now() < wait_deadline) {
                 let starts: Vec<Advance> =
@@ -129,16 +143,6 @@ impl ConsumerGroups {
                 }
             }
             read.reads.retain(|read| !read.found.batches.is_empty());
-            let mut polled = Polled {
-                assignment: started.assignment.clone(),
-                coordinator_term: started.start.term(),
-                partitions: Vec::new(),
-            };
-            let empty_delivery = |response| Delivered {
-                answer: response,
-                number: started.start.number,
-                receipt: None,
-            };
             let to_polled = |read: &PartitionPollResult| PolledPartition {
                 at: read.partition.clone(),
                 found: read.found.clone(),

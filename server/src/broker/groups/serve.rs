@@ -13,6 +13,7 @@ use super::describe::{GroupListingRow, GroupSnapshot};
 use super::pending::unstable_offset;
 use super::request::{AUTO_COMMIT, OffsetReset, reset_policy, starts_at_latest};
 use crate::broker::routing::{Call, NotServed, Serve, Target};
+use crate::coordinator::fencing::FencingCommand;
 use crate::coordinator::{
     Applied, Command, CommitRule, Committed, Committer, Delivery, Denied, Group, GroupName, Groups,
     HeartbeatOutcome as Due, Member, MemberAssignment, MemberId, MemberReader, MemberSpec,
@@ -138,6 +139,16 @@ impl GroupCallContext<'_> {
         Ok(())
     }
 
+    /// Fails if another process has joined under the member's id since `spec` was read. The delivery state belongs to one
+    /// process, so a request must check this after each wait before it touches that state.
+    fn check_not_replaced(&self, spec: &MemberSpec) -> Result<(), Error> {
+        if self.members()?.member(&spec.id)?.spec().attempt == spec.attempt {
+            return Ok(());
+        }
+        let message = format!("member {} was replaced by another process", spec.id);
+        Err(Error::new(ErrorKind::FencedInstance, message))
+    }
+
     /// Runs `work` on the delivery state of a member with `delivery=server`.
     fn with_reader<T>(
         &self,
@@ -158,12 +169,16 @@ impl GroupCallContext<'_> {
             self.context.execute(&Command::Join { group, spec: spec.clone(), at_ms }).await;
         if matches!(&applied, Err(NotServed::Failed(error)) if error.kind == ErrorKind::MemberExists)
         {
-            self.restart_deliveries(term, &spec.id);
+            self.restart_member(term, &spec.id).await?;
         }
         let applied = applied?;
-        let (Applied::Joined(assignment) | Applied::Acknowledged(assignment)) = applied else {
+        let (Applied::Joined(mut assignment) | Applied::Acknowledged(mut assignment)) = applied
+        else {
             return Err(unexpected(&applied).into());
         };
+        if self.members()?.member(&spec.id)?.has_taken_over_id() {
+            assignment = self.fence(&spec.id).await?.unwrap_or(assignment);
+        }
         self.store_start_offsets(&spec, *metadata_revision).await;
         self.renew_session(term, &spec.id);
         Ok(assignment)
@@ -171,17 +186,35 @@ impl GroupCallContext<'_> {
 
     /// Redelivers the records that a member may not have processed. A join under its ID shows that its process was
     /// restarted, and the new process may continue polling even though that join was rejected.
-    fn restart_deliveries(&self, term: u64, member: &MemberId) {
-        let Ok(group) = self.members() else { return };
+    async fn restart_member(&self, term: u64, member: &MemberId) -> Result<(), NotServed> {
+        let Ok(group) = self.members() else { return Ok(()) };
         let spec = group.member(member).map(Member::spec);
-        let Some(spec) = spec.ok().filter(|spec| spec.delivery == Delivery::Server) else { return };
-        self.with_reader(term, spec, |reader| {
-            if has_auto_commit(spec) {
-                reader.deliveries.restart();
-            } else {
-                reader.deliveries.restart_at_committed();
-            }
-        });
+        let Some(spec) = spec.ok().filter(|spec| spec.delivery == Delivery::Server) else {
+            return Ok(());
+        };
+        if has_auto_commit(spec) {
+            self.with_reader(term, spec, |reader| reader.deliveries.restart());
+        } else {
+            self.fence(member).await?;
+            self.with_reader(term, spec, |reader| reader.deliveries.restart_at_committed());
+        }
+        Ok(())
+    }
+
+    /// Makes the generation of a member's earlier processes stale, because their requests carry the same member id. Returns
+    /// the new assignment, or `None` if the feature level does not allow that.
+    async fn fence(&self, member: &MemberId) -> Result<Option<MemberAssignment>, NotServed> {
+        if storage::planted!(ReplacedUnfenced) {
+            return Ok(None);
+        }
+        if !self.context.can_fence() {
+            return Ok(None);
+        }
+        let command = FencingCommand::Fence { group: self.name.clone(), member: member.clone() };
+        match Box::pin(self.context.execute_fencing(&command)).await? {
+            Applied::Acknowledged(assignment) | Applied::Joined(assignment) => Ok(Some(assignment)),
+            other @ (Applied::Done | Applied::Stale) => Err(unexpected(&other).into()),
+        }
     }
 
     async fn subscribe(&self, call: &Subscribe) -> Result<(), NotServed> {
@@ -315,6 +348,14 @@ impl GroupCallContext<'_> {
                 format!("members of the group are subscribed to topic {}", subscribed.topic);
             return Err(Error::new(ErrorKind::GroupNotEmpty, message).into());
         }
+        // The transaction's commit would bring the offset back.
+        let pending = self.context.coordinator.groups.with_groups(|groups| {
+            groups.unstable_partitions(&group).find(|tp| partitions.contains(tp)).cloned()
+        });
+        if let Some(pending) = pending {
+            let message = format!("an open transaction has committed an offset for {pending}");
+            return Err(Error::new(ErrorKind::GroupNotEmpty, message).into());
+        }
         self.context.execute(&Command::DeleteOffsets { group, partitions }).await.map(drop)
     }
 
@@ -394,7 +435,8 @@ impl GroupCallContext<'_> {
                 .map_err(NotServed::Failed);
         }
         self.context.execute(&command).await?;
-        if let Command::Commit { by: Committer::Member { id, .. }, .. } = &command {
+        if let Command::Commit { by: by @ Committer::Member { id, .. }, offsets, .. } = &command {
+            self.context.confirm_deliveries(term, self.name, by, offsets);
             self.renew_session(term, id);
         }
         Ok(())
@@ -413,6 +455,7 @@ impl GroupCallContext<'_> {
         }
         self.commit_for_member(spec, received.iter().map(|(tp, next)| (tp.clone(), *next)), rule)
             .await?;
+        self.check_not_replaced(spec)?;
         self.with_reader(term, spec, |reader| {
             reader.deliveries.committed(&received);
             reader.committed = Some(Instant::now().into_std());
@@ -517,6 +560,8 @@ impl GroupCallContext<'_> {
             Due::Steady(assignment) => assignment,
             Due::Acknowledge => self.acknowledge(member, group.generation()).await?,
         };
+        // The steps above may have waited while another process took over the member's id.
+        self.check_not_replaced(spec)?;
         let topics = self.topic_ids(&assignment.assigned);
         // A partition whose offset is not stable yet is left for a later poll, unless the member has a position in it.
         let mut readable = assignment.assigned.clone();
@@ -534,6 +579,7 @@ impl GroupCallContext<'_> {
         let mut stored = self.stored_offsets(&readable);
         if stored.len() < readable.len() && starts_at_latest(spec) {
             self.store_start_offsets(spec, 0).await;
+            self.check_not_replaced(spec)?;
             stored = self.stored_offsets(&readable);
         }
         let start = self.with_reader(term, spec, |reader| {
@@ -555,7 +601,8 @@ impl GroupCallContext<'_> {
             let starts = starts.map(|advance| (advance.at.clone(), advance.from));
             self.commit_for_member(spec, starts, CommitRule::Forward).await?;
         }
-        let assigned: Partitions = group.assignment(member)?.assigned;
+        self.check_not_replaced(spec)?;
+        let assigned: Partitions = self.members()?.assignment(member)?.assigned;
         Ok(self.with_reader(term, spec, |reader| {
             reader.deliveries.deliver(*ticket, advances, &assigned, *by)
         }))

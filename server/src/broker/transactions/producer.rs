@@ -7,7 +7,7 @@ use super::{Transactions, unexpected};
 use crate::broker::replicas::LocalPartition;
 use crate::broker::routing::{LeaderRequirement, NotServed, Serve, Target};
 use crate::coordinator::GroupName;
-use crate::coordinator::transactions::{Action, Reply};
+use crate::coordinator::transactions::{Action, Reply, fenced};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::Placement;
 use crate::transaction::{ProducerEpoch, Protocol, TransactionalId};
@@ -131,7 +131,13 @@ impl Transactions {
             self.end_everywhere(EndParticipant { key, decision }, participants).await;
         }
         let action = Action::End { id: id.clone(), producer, decision, protocol, serial };
-        Ok(producer_of(&leader.execute(action).await?)?)
+        let next = producer_of(&leader.execute(action).await?)?;
+        // A timeout or an operator has aborted the transaction. This protocol cannot return the raised epoch, so the producer
+        // must learn now that its own is fenced, and not in its next transaction.
+        if protocol == Protocol::V1 && decision == Decision::Abort && next != producer {
+            return Err(fenced(id, producer).into());
+        }
+        Ok(next)
     }
 
     async fn add(

@@ -112,7 +112,10 @@ impl Transactions {
         // One routed call remembers that an attempt was unanswered, so it never reports a commit as not appended.
         let reply = Box::pin(self.router.route(&**self, &target, commit, deadline)).await?;
         guard.lease = None;
-        if reply == Reply::Done {
+        // If the first response was lost and the id has been leased again, the retry finds this attempt's own receipt.
+        let is_own_receipt =
+            matches!(&reply, Reply::Duplicate { batches: Some(found), .. } if *found == batches);
+        if reply == Reply::Done || is_own_receipt {
             Ok(TransactionReceipt::new(false, Some(batches)))
         } else {
             duplicate_receipt(reply)

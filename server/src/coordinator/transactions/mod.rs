@@ -16,6 +16,7 @@ pub use command::{
     AbortCause, Action, BeginRequest, CommitRequest, Lease, Reply, RequestKey, TransactionCommand,
     TransactionResult,
 };
+pub(crate) use producer::fenced;
 pub use producer::{Ending, Producer, Transaction};
 pub use receipts::REQUEST_KEYS_MAX;
 

@@ -258,7 +258,8 @@ impl Producer {
     }
 }
 
-fn fenced(id: &TransactionalId, producer: ProducerEpoch) -> Error {
+/// Returns the error for a producer whose epoch is no longer current.
+pub(crate) fn fenced(id: &TransactionalId, producer: ProducerEpoch) -> Error {
     let message = format!(
         "epoch {} of the transactional id {id} is fenced: a newer producer has the id, or its transaction was aborted",
         producer.epoch

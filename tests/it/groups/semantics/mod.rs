@@ -2,6 +2,7 @@
 
 mod acls;
 mod consumer_protocol;
+mod exactly_once;
 mod expiry;
 mod http_restarts;
 mod large_groups;
