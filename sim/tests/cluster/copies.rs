@@ -3,9 +3,9 @@
 use jepsen::client::payload;
 use jepsen::history::{Key, Replica, TermStart};
 use jepsen::run::DumpedReplica;
-use protocol::batch::{RecordBatch, is_empty};
+use protocol::batch::RecordBatch;
 use std::io;
-use storage::{EntryKind, GroupId, Index, Store};
+use storage::{GroupId, Offset, Store};
 
 /// The number of payload bytes per read.
 const READ_BYTES: usize = 1 << 20;
@@ -21,11 +21,10 @@ pub fn read_replica(
 ) -> io::Result<DumpedReplica> {
     let log = store.log(group)?;
     let state = log.state();
-    let first = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
     let mut replica = Replica {
         node: node.to_owned(),
         key,
-        log_start: state.purged.map_or(0, |purged| purged.next_offset.get()),
+        log_start: log.first_offset().get(),
         high_watermark: match log.committed()? {
             Some(position) => log.next_offset_after(position.index)?.get(),
             None => 0,
@@ -33,25 +32,19 @@ pub fn read_replica(
         complete: true,
         ..Replica::default()
     };
-    let mut term_start = first;
-    for (term, last) in log.terms() {
-        let offset = match term_start.get().checked_sub(1) {
-            None => 0,
-            Some(before) => log.next_offset_after(Index::new(before))?.get(),
-        };
-        replica.terms.push(TermStart { term: term.get(), offset });
-        term_start = last.next();
+    for (term, offset) in log.term_starts()? {
+        replica.terms.push(TermStart { term: term.get(), offset: offset.get() });
     }
-    let (mut next, mut aliens) = (first, Vec::new());
-    while state.last.is_some_and(|last| next <= last.index) {
-        let entries = log.entries(next..state.last.unwrap().index.next(), READ_BYTES)?;
-        let Some(end) = entries.last() else { break };
-        next = end.header.position.index.next();
-        for entry in entries {
-            if entry.header.kind != EntryKind::Data || is_empty(&entry.payload) {
-                continue;
-            }
-            let batch = RecordBatch::stored(entry.payload).map_err(io::Error::other)?;
+    let mut next = log.first_offset();
+    let mut aliens = Vec::new();
+    loop {
+        let payloads = log.read(next, state.next_offset, READ_BYTES)?;
+        if payloads.is_empty() {
+            break;
+        }
+        for payload in payloads {
+            let batch = RecordBatch::stored(payload).map_err(io::Error::other)?;
+            next = Offset::new(u64::try_from(batch.next_offset()).map_err(io::Error::other)?);
             for record in &batch.decode(BATCH_BYTES_MAX).map_err(io::Error::other)? {
                 let record = record.map_err(io::Error::other)?;
                 let text = String::from_utf8_lossy(record.value.unwrap_or_default());

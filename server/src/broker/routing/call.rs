@@ -50,6 +50,11 @@ pub(in crate::broker) trait Call: Message + Clone + Sync + 'static {
         !self.wait().is_zero()
     }
 
+    /// Returns whether a third broker may pass the call on, in which case the leader does not see who sent it.
+    fn is_relayable(&self) -> bool {
+        true
+    }
+
     /// Returns a successful reply if the error only shows that an earlier attempt, whose response was lost, had
     /// succeeded.
     fn already_applied(&self, _error: &Error) -> Option<Self::Reply> {
@@ -198,7 +203,7 @@ pub(super) fn decode_reply<R: Message>(
     Ok((stages, reply))
 }
 
-fn encode_parts(control: &impl Serialize, batches: Vec<RecordBatch>) -> Vec<Bytes> {
+pub(super) fn encode_parts(control: &impl Serialize, batches: Vec<RecordBatch>) -> Vec<Bytes> {
     let control = length_prefixed(&storage::codec::encode(control));
     std::iter::once(control).chain(batches.into_iter().map(RecordBatch::into_bytes)).collect()
 }
@@ -209,13 +214,13 @@ fn length_prefixed(bytes: &[u8]) -> Bytes {
     [&length.to_le_bytes(), bytes].concat().into()
 }
 
-fn decode_control<T: DeserializeOwned>(body: Bytes) -> io::Result<(T, Bytes)> {
+pub(super) fn decode_control<T: DeserializeOwned>(body: Bytes) -> io::Result<(T, Bytes)> {
     let (control, rest) = split_field(body)?;
     Ok((storage::codec::decode(&control)?, rest))
 }
 
 /// Splits `body` into its first length-prefixed field and the remainder.
-fn split_field(mut body: Bytes) -> io::Result<(Bytes, Bytes)> {
+pub(super) fn split_field(mut body: Bytes) -> io::Result<(Bytes, Bytes)> {
     let Some((length, _)) = body.split_first_chunk::<LENGTH_BYTES>() else {
         return Err(invalid(format!("a message of {} bytes is too short", body.len())));
     };

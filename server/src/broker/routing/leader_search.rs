@@ -31,6 +31,10 @@ pub(super) struct LeaderSearch {
     tried: Vec<NodeId>,
     /// The leader that the last broker named.
     hint: Option<NodeId>,
+    /// The brokers that did not respond in this round.
+    unreachable: Vec<NodeId>,
+    /// The brokers that have named a leader in this round and have not relayed the call yet, each after that leader.
+    referrals: Vec<(NodeId, NodeId)>,
     /// The number of completed rounds.
     rounds: u32,
     /// The most informative failure.
@@ -52,6 +56,30 @@ impl LeaderSearch {
         let next = order.copied().find(|node| !self.tried.contains(node))?;
         self.tried.push(next);
         Some(next)
+    }
+
+    /// Records whether a broker has responded to a direct attempt, and which leader it has named.
+    pub(super) fn record_reachability(
+        &mut self,
+        broker: NodeId,
+        failure: &AttemptFailure,
+        leader: Option<NodeId>,
+    ) {
+        match failure {
+            AttemptFailure::NotLeader => {
+                self.referrals.extend(leader.map(|leader| (leader, broker)));
+            }
+            AttemptFailure::NotSent(_) | AttemptFailure::NoResponse(_) => {
+                self.unreachable.push(broker);
+            }
+        }
+    }
+
+    /// Returns an unreachable leader and a broker that has named it, which may still reach it.
+    pub(super) fn take_relay(&mut self) -> Option<(NodeId, NodeId)> {
+        let position =
+            self.referrals.iter().rposition(|(leader, _)| self.unreachable.contains(leader))?;
+        Some(self.referrals.remove(position))
     }
 
     /// Records why an attempt failed. A not-leader response is more informative than an unreachable broker, so it takes
@@ -76,6 +104,8 @@ impl LeaderSearch {
     /// Starts the next round, and returns the pause before it.
     pub(super) fn end_round(&mut self) -> Duration {
         self.tried.clear();
+        self.unreachable.clear();
+        self.referrals.clear();
         let backoff = BACKOFF_MIN.saturating_mul(1 << self.rounds.min(8)).min(BACKOFF_MAX);
         self.rounds += 1;
         backoff

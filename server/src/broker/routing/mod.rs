@@ -1,5 +1,5 @@
 //! Routes a call to the leader of a Raft group: it is served locally if this node leads, and otherwise forwarded in one
-//! hop.
+//! hop. If the leader is unreachable, a broker that names it as the leader [relays](relay) the call.
 //!
 //! | result of an attempt | non-idempotent write | idempotent write | read |
 //! |---|---|---|---|
@@ -27,6 +27,7 @@ mod leader_search;
 mod leaders;
 mod outcomes;
 mod peers;
+mod relay;
 
 pub use call::NotServed;
 pub(in crate::broker) use call::{
@@ -39,6 +40,7 @@ pub(in crate::broker) use leaders::GetLeaders;
 pub use leaders::{LeaderRequirement, Leaders};
 pub(in crate::broker) use outcomes::{outcome_unknown, stopped_error};
 pub(in crate::broker) use peers::Peers;
+pub(in crate::broker) use relay::RELAY_KIND;
 
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{Image, METADATA_GROUP, Placement};
@@ -48,7 +50,8 @@ use hints::LeaderHints;
 use leader_search::{AttemptFailure, LeaderSearch};
 use leaders::FailedLeaderLookups;
 use protocol::{PartitionId, TopicName};
-use raft::{CallError, ConnectionClass, Group, GroupId, Node, NodeId, Role};
+use raft::{CallError, Group, GroupId, Node, NodeId, Role};
+use relay::{Envelope, RELAY_LEVEL};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,8 +182,11 @@ impl Router {
         let mut search = LeaderSearch::default();
         loop {
             let likely = [self.local_leader(target.group), self.hints.get(target.group)];
-            if let Some(broker) = search.next(&likely, &target.candidates) {
-                match self.attempt(local, target, &call, broker, deadline).await {
+            let relay = search.take_relay().filter(|(_, via)| self.may_relay(&call, *via));
+            let next = relay.map(|(leader, via)| (leader, Some(via)));
+            let next = next.or_else(|| Some((search.next(&likely, &target.candidates)?, None)));
+            if let Some((broker, via)) = next {
+                match self.attempt(local, target, &call, broker, via, deadline).await {
                     Ok(Ok(reply)) => {
                         self.hints.insert(target.group, broker);
                         return Ok(reply);
@@ -197,6 +203,9 @@ impl Router {
                         }
                     }
                     Err((failure, leader)) => {
+                        if via.is_none() {
+                            search.record_reachability(broker, &failure, leader);
+                        }
                         search.record_failure(failure, leader, safety);
                         self.hints.remove(target.group);
                     }
@@ -214,7 +223,11 @@ impl Router {
         }
     }
 
-    /// Sends the call to one broker. An outer error means that the call may be retried, and includes the leader if the
+    fn may_relay(&self, call: &impl Call, via: NodeId) -> bool {
+        via != self.id() && call.is_relayable() && self.image().has_level(RELAY_LEVEL)
+    }
+
+    /// Sends the call to one broker, through `via` if that is set. An outer error means that the call may be retried, and includes the leader if the
     /// broker named one.
     async fn attempt<C: Call>(
         &self,
@@ -222,6 +235,7 @@ impl Router {
         target: &Target,
         call: &C,
         broker: NodeId,
+        via: Option<NodeId>,
         deadline: Instant,
     ) -> Result<Result<C::Reply, Error>, (AttemptFailure, Option<NodeId>)> {
         let safety = retry_safety(call);
@@ -233,11 +247,11 @@ impl Router {
             };
             // Boxed, because every caller's future would otherwise embed the handler's future.
             Ok(Box::pin(local.serve(target, call.clone(), deadline)).await)
-        } else if target.group != METADATA_GROUP && self.node.is_silent(broker) {
+        } else if via.is_none() && target.group != METADATA_GROUP && self.node.is_silent(broker) {
             // The metadata group is exempt: a new or removed node receives no heartbeats, but must still call it.
             Err(CallError::NotSent { to: broker, why: "it sends no heartbeats".to_owned() })
         } else {
-            self.call_broker(broker, target.group, call.clone(), deadline).await
+            self.call_via(broker, via, target.group, call.clone(), deadline).await
         };
         match response {
             Ok(Ok(reply)) => Ok(Ok(reply)),
@@ -273,6 +287,17 @@ impl Router {
         &self,
         to: NodeId,
         group: GroupId,
+        call: C,
+        deadline: Instant,
+    ) -> Result<Result<C::Reply, NotServed>, CallError> {
+        self.call_via(to, None, group, call, deadline).await
+    }
+
+    async fn call_via<C: Call>(
+        &self,
+        to: NodeId,
+        via: Option<NodeId>,
+        group: GroupId,
         mut call: C,
         deadline: Instant,
     ) -> Result<Result<C::Reply, NotServed>, CallError> {
@@ -300,17 +325,17 @@ impl Router {
                 (deadline.min(now + timeout), FAILOVER_GRACE)
             }
         };
-        let class =
-            if call.is_cancellable() { ConnectionClass::Read } else { ConnectionClass::Call };
-        let (budget, is_long_poll) =
-            (deadline.saturating_duration_since(now), !call.wait().is_zero());
+        let budget = deadline.saturating_duration_since(now);
+        let is_long_poll = !call.wait().is_zero();
+        let envelope =
+            Envelope { to, kind: C::KIND, is_cancellable: call.is_cancellable(), budget };
         let context = CallContext { budget, trace: stages::sampled_trace_id() };
         let body = call::encode_request(call, context);
         // If the caller cancels a long poll, its time counts as waiting for records rather than as forwarding.
         let stage = if is_long_poll { Stage::Wait } else { Stage::Forward };
         let timer = stages::begin(stage, Some(group)).for_node(to);
         let reply = tokio::select! {
-            reply = self.node.call(to, class, C::KIND, group, body, deadline) => reply?,
+            reply = self.send(envelope, via, group, body) => reply?,
             () = self.await_failover(to, group, grace) => {
                 let reason = "another broker has become the leader".to_owned();
                 return Err(CallError::Unanswered { to, why: reason });

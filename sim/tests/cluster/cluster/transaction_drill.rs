@@ -39,6 +39,8 @@ const ATTEMPTS_MAX: u32 = 1000;
 const DELIVERY_TIME: Duration = Duration::from_millis(200);
 /// Enough time for an attempt to write a marker to fail, or for a compaction.
 const BACKGROUND_TIME: Duration = Duration::from_secs(4);
+/// The time in which a cut link is noticed and bypassed.
+const CUT_TIMEOUT: Duration = Duration::from_secs(8);
 /// The number of records that fill two segments.
 const FILLING_RECORDS: usize = 140;
 
@@ -55,15 +57,18 @@ pub enum TransactionDrill {
     MissedMarker,
     /// The records of an open transaction supersede nothing in a compacted topic.
     OpenRewrite,
+    /// Transactions commit while the link between their coordinator and a partition is cut.
+    CutLink,
 }
 
 impl TransactionDrill {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::LateWrite,
         Self::HalfMarked,
         Self::LateMarker,
         Self::MissedMarker,
         Self::OpenRewrite,
+        Self::CutLink,
     ];
 
     const fn name(self) -> &'static str {
@@ -73,6 +78,7 @@ impl TransactionDrill {
             Self::HalfMarked => "half-marked",
             Self::MissedMarker => "missed-marker",
             Self::OpenRewrite => "open-rewrite",
+            Self::CutLink => "cut-link",
         }
     }
 
@@ -168,6 +174,7 @@ impl Cluster {
             TransactionDrill::HalfMarked => self.fail_between_markers(scene).await,
             TransactionDrill::MissedMarker => self.miss_marker(scene).await,
             TransactionDrill::OpenRewrite => scene.rewrite_while_open().await,
+            TransactionDrill::CutLink => self.commit_across_cut(scene).await,
         }
         self.settle().await;
         self.delete_topic(&topic).await;
@@ -238,6 +245,30 @@ impl Cluster {
         scene.end(Decision::Abort).await;
         let records = scene.committed(REMOTE).await;
         assert_eq!(records, [INITIAL, FIRST], "a late marker committed the next transaction");
+    }
+
+    /// Commits two transactions while the coordinator and a partition can reach each other only through a third node.
+    async fn commit_across_cut(&self, scene: &mut Scene) {
+        let (_, broker) = self.brokers().next().unwrap();
+        if !broker.cluster().metadata().has_level(4) {
+            return;
+        }
+        let link = [(scene.coordinator, scene.remote), (scene.remote, scene.coordinator)];
+        for (from, to) in link {
+            self.wires.cut(from, to, true);
+        }
+        let commits = async {
+            for id in [FIRST, SECOND] {
+                scene.write(&[LOCAL, REMOTE], id).await;
+                scene.end(Decision::Commit).await;
+            }
+            scene.committed(REMOTE).await
+        };
+        let records = timeout(CUT_TIMEOUT, commits).await.expect("one cut link stalls commits");
+        assert_eq!(records, [INITIAL, FIRST, SECOND]);
+        for (from, to) in link {
+            self.wires.cut(from, to, false);
+        }
     }
 
     pub(super) fn cut_outbound(&self, node: NodeId, is_cut: bool) {
