@@ -54,6 +54,7 @@ mod call;
 mod connect_error;
 pub mod consumer;
 mod copies;
+mod counts;
 mod error;
 mod group_admin;
 mod groups;

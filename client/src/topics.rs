@@ -355,6 +355,16 @@ impl Client {
         partition_id: PartitionId,
         timestamp: i64,
     ) -> Result<u64, Error> {
+        self.first_offset_from(topic, partition_id, &format!("@{timestamp}")).await
+    }
+
+    /// Returns the offset of the first record that a read from `position` returns, or else the end of the log.
+    pub(crate) async fn first_offset_from(
+        &self,
+        topic: &TopicName,
+        partition_id: PartitionId,
+        position: &str,
+    ) -> Result<u64, Error> {
         #[derive(Deserialize)]
         struct Page {
             records: Vec<RecordOffset>,
@@ -365,7 +375,7 @@ impl Client {
         }
         let isolation = self.isolation_parameter();
         let query =
-            format!("/records?offset=@{timestamp}&max_records=1&max_bytes=1&wait_ms=0{isolation}");
+            format!("/records?offset={position}&max_records=1&max_bytes=1&wait_ms=0{isolation}");
         let response = self.call(&Call::get(partition_path(topic, partition_id, &query))).await?;
         let page: Page = response.json()?;
         match page.records.first() {

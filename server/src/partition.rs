@@ -3,6 +3,7 @@
 //! ```text
 //!   append               ── appends batches, deduplicating those of idempotent producers
 //!   transactional_append ── appends the batches and markers of transactions
+//!   counts               ── counts the records in a range of offsets
 //!   follower             ── reads from a follower, under a lease from its leader
 //!   isolation            ── hides markers and aborted batches from readers
 //!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records are available
@@ -16,6 +17,7 @@
 
 mod aborts;
 mod append;
+mod counts;
 mod follower;
 mod isolation;
 mod lookup;
@@ -30,6 +32,7 @@ pub(crate) use follower::{FollowerLease, FollowerState};
 pub(crate) use isolation::ReadView;
 pub use isolation::{PartitionRead, StableEnds};
 pub use lookup::EpochEnd;
+pub(crate) use lookup::epoch_starts;
 pub(crate) use machine::encode_queue_command;
 pub use machine::{Command, PartitionMachine, ReplicatedState};
 pub(crate) use transactional_append::Enlistment;
@@ -61,7 +64,7 @@ pub enum FetchFrom {
     Earliest,
     /// At the end of the readable log, so that only new records are returned.
     Latest,
-    /// This many offsets before the end of the readable log.
+    /// This many records before the end of the readable log.
     Last(u64),
     /// At the first record with this timestamp (ms) or a later one.
     Timestamp(i64),
@@ -372,7 +375,10 @@ impl Partition {
             FetchFrom::Offset(offset) => offset,
             FetchFrom::Earliest => ends.log_start,
             FetchFrom::Latest => end,
-            FetchFrom::Last(count) => end.saturating_sub(count).max(ends.log_start),
+            FetchFrom::Last(count) => {
+                let back = i64::try_from(count).map_or(i64::MIN, |count| -count);
+                self.skip_records(end, back, ends.log_start..end, isolation).await?
+            }
             FetchFrom::Timestamp(timestamp) => {
                 let log_start = Offset::new(ends.log_start);
                 let first = self.first_since(timestamp, log_start).await?;

@@ -15,7 +15,7 @@ pub(crate) enum Position {
     Latest,
     /// An absolute offset.
     Offset(u64),
-    /// This many offsets before the high watermark.
+    /// This many records before the end.
     BeforeEnd(u64),
     /// The first record with a timestamp at or after this one, in milliseconds since the Unix epoch.
     Since(i64),
@@ -73,7 +73,8 @@ impl Position {
             Self::Latest => return Ok(offsets.end),
             Self::Offset(offset) => return Ok(offset),
             Self::BeforeEnd(count) => {
-                return Ok(offsets.end.saturating_sub(count).max(offsets.start));
+                let offset = client.offset_of_last(topic, partition, count).await?;
+                return Ok(offset.min(offsets.end).max(offsets.start));
             }
             Self::Since(time) => time,
             Self::Ago(ms) => clock::now_ms().saturating_sub(ms),

@@ -124,6 +124,8 @@ fn fill_view(view: &mut LogView, log: &Log) -> io::Result<()> {
     for_each_entry(log, None, |kind, payload| {
         if kind == EntryKind::Data && !protocol::batch::is_empty(&payload) {
             RecordBatch::split_stored(payload).map_err(io::Error::other)?;
+        } else if storage::pack::is_pack(kind, &payload) {
+            storage::pack::decode(&payload)?;
         }
         Ok(())
     })

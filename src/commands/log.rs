@@ -3,7 +3,7 @@
 //! The command opens a copy of the directory, so the original is never modified, whether or not its node is running.
 //! The output shows what the node would find if it had to recover from these files now.
 
-use super::offline::{DataArgs, for_each_entry, load_image};
+use super::offline::{DataArgs, for_each_batch, load_image};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
@@ -17,7 +17,7 @@ use serde::Serialize;
 use server::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server::metadata::Image;
 use std::io;
-use storage::{EntryKind, Index, Log, Store};
+use storage::{Log, Offset, Store, Term};
 
 /// The subcommands of `ottla log`.
 #[derive(Debug, Subcommand)]
@@ -170,20 +170,13 @@ fn dump(
 
 fn log_view(name: &str, log: &Log) -> io::Result<LogView> {
     let state = log.state();
-    let mut first = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
-    let mut terms = Vec::new();
-    for (term, last) in log.terms() {
-        let offset = match first.get().checked_sub(1) {
-            None => 0,
-            Some(previous) => log.next_offset_after(Index::new(previous))?.get(),
-        };
-        terms.push(TermView { term: term.get(), offset });
-        first = last.next();
-    }
+    let term_view =
+        |(term, offset): (Term, Offset)| TermView { term: term.get(), offset: offset.get() };
+    let terms = log.term_starts()?.into_iter().map(term_view).collect();
     Ok(LogView {
         log: name.to_owned(),
         group: log.group().get(),
-        log_start: state.purged.map_or(0, |purged| purged.next_offset.get()),
+        log_start: log.first_offset().get(),
         high_watermark: match log.committed()? {
             Some(position) => log.next_offset_after(position.index)?.get(),
             None => 0,
@@ -202,11 +195,7 @@ fn print_records(
 ) -> io::Result<()> {
     let unknown = (TopicName::new("deleted").map_err(io::Error::other)?, PartitionId(0));
     let (topic, partition) = topic_partition.unwrap_or(&unknown);
-    for_each_entry(log, None, |kind, payload| {
-        if kind != EntryKind::Data || protocol::batch::is_empty(&payload) {
-            return Ok(());
-        }
-        let batch = RecordBatch::stored(payload).map_err(io::Error::other)?;
+    for_each_batch(log, |batch| {
         if let Some(decision) = batch.decision().map_err(io::Error::other)? {
             let record = MarkerView {
                 topic: topic.as_str(),

@@ -4,6 +4,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use clap::Args;
+use protocol::batch::RecordBatch;
 use server::config::Engine;
 use server::metadata::{Command, Image, METADATA_GROUP};
 use std::fs::{self, File};
@@ -11,7 +12,7 @@ use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage::disk::{RealDisk, next_data_range};
-use storage::{EngineKind, EntryKind, Index, Log, Store, StoreOptions};
+use storage::{EngineKind, EntryKind, Index, Log, Offset, Store, StoreOptions};
 use tempfile::TempDir;
 
 /// The subdirectory that holds the catalogue of logs.
@@ -111,6 +112,28 @@ pub(crate) fn for_each_entry(
         }
     }
     Ok(())
+}
+
+/// Calls `visit` with each batch that has records, in the order of their offsets, whether or not it is committed.
+pub(crate) fn for_each_batch(
+    log: &Log,
+    mut visit: impl FnMut(RecordBatch) -> io::Result<()>,
+) -> io::Result<()> {
+    let end = log.state().next_offset;
+    let mut next = log.first_offset();
+    loop {
+        let payloads = log.read(next, end, READ_BYTES)?;
+        if payloads.is_empty() {
+            return Ok(());
+        }
+        for payload in payloads {
+            let batch = RecordBatch::stored(payload).map_err(io::Error::other)?;
+            next = Offset::new(u64::try_from(batch.next_offset()).map_err(io::Error::other)?);
+            if batch.record_count() > 0 {
+                visit(batch)?;
+            }
+        }
+    }
 }
 
 /// Rebuilds the cluster metadata from the last checkpoint and the log entries on this disk. The metadata provides the

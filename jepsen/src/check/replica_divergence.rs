@@ -70,7 +70,14 @@ fn describe_difference(
     let terms = |replica: &ReplicaCopy| -> Vec<TermStart> {
         let in_range =
             replica.terms.iter().filter(|start| log_start < start.offset && start.offset < end);
-        in_range.copied().collect()
+        let mut starts: Vec<TermStart> = in_range.copied().collect();
+        if index.header.compacted.is_some() {
+            // A replica forgets the terms without offsets when it repacks its log.
+            starts.reverse();
+            starts.dedup_by_key(|start| start.offset);
+            starts.reverse();
+        }
+        starts
     };
     let (ours, theirs) = (terms(replica), terms(reference));
     let has_terms = !replica.terms.is_empty() && !reference.terms.is_empty();

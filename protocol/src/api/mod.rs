@@ -3,6 +3,7 @@
 mod activity;
 mod cluster;
 mod copy;
+mod counts;
 mod group;
 mod moves;
 mod queue;
@@ -21,6 +22,7 @@ pub use copy::{
     OriginView, PartitionEnds, PartitionHistory, RECOVERY_EPOCH_STEP, REPORT_TOPICS_MAX,
     RefusedGroup, TokenCredential, TopicReport, UserCredentials,
 };
+pub use counts::{RecordCount, RecordCounts};
 pub use group::{
     CommittedOffset, GroupSummary, GroupView, LagView, MemberView, PlaceView, ResetRow,
 };

@@ -12,8 +12,8 @@ use super::groups::{
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
 use super::queues::{Acquire, AwaitRecords, GetQueueStats, Redrive, Settle};
 use super::replicas::{
-    AppendBatch, ConfirmFollower, CopyBatches, FetchBatches, GetHistory, GetStableEnds, GetTail,
-    ReadBatches, ReadReplica, ReportDiskUsage, TrimLog,
+    AppendBatch, ConfirmFollower, CopyBatches, CountRecords, FetchBatches, GetHistory,
+    GetStableEnds, GetTail, ReadBatches, ReadReplica, ReportDiskUsage, SkipRecords, TrimLog,
 };
 use super::routing::{Call, GetLeaders, reencode_reply, reencode_request};
 use super::transactions::{
@@ -102,4 +102,6 @@ pub const CALLS: &[Row] = &[
     codec::<Settle>(),
     codec::<Redrive>(),
     codec::<GetQueueStats>(),
+    codec::<CountRecords>(),
+    codec::<SkipRecords>(),
 ];

@@ -14,12 +14,12 @@ use super::groups::{
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
 use super::queues::{Acquire, AwaitRecords, GetQueueStats, Redrive, Settle};
 use super::replicas::{
-    AppendBatch, ConfirmFollower, CopyBatches, FetchBatches, GetHistory, GetStableEnds, GetTail,
-    ReadBatches, ReadReplica, ReportDiskUsage, TrimLog,
+    AppendBatch, ConfirmFollower, CopyBatches, CountRecords, FetchBatches, GetHistory,
+    GetStableEnds, GetTail, ReadBatches, ReadReplica, ReportDiskUsage, SkipRecords, TrimLog,
 };
 use super::routing::{
-    Call, GetLeaders, NotServed, Peers, Serve, Target, decode_request, encode_not_served,
-    encode_reply, undecodable, with_stages,
+    Call, GetLeaders, NotServed, Peers, RELAY_KIND, Serve, Target, decode_request,
+    encode_not_served, encode_reply, undecodable, with_stages,
 };
 use super::transactions::{
     AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
@@ -105,6 +105,9 @@ impl PeerService {
             }
             ConfirmFollower::KIND => raw.serve::<ConfirmFollower>(replicas).await,
             GetStableEnds::KIND => raw.serve::<GetStableEnds>(replicas).await,
+            CountRecords::KIND => raw.serve::<CountRecords>(replicas).await,
+            SkipRecords::KIND => raw.serve::<SkipRecords>(replicas).await,
+            RELAY_KIND => Box::pin(components.router.serve_relay(from, group, raw.body)).await,
             GetTail::KIND => raw.serve::<GetTail>(replicas).await,
             TrimLog::KIND => raw.serve::<TrimLog>(replicas).await,
             ReportDiskUsage::KIND => {

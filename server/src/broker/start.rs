@@ -7,7 +7,7 @@ use super::cluster::{
 use super::copies::Copies;
 use super::groups::ConsumerGroups;
 use super::maintenance::{
-    Balancer, Compactor, MemoryGauge, Mover, Reconciler, RetentionEnforcer, Scrubber,
+    Balancer, Compactor, MemoryGauge, Mover, Reconciler, RetentionEnforcer, Scrubber, count_records,
 };
 use super::monitor::Monitor;
 use super::queues::Queues;
@@ -285,6 +285,7 @@ impl BrokerComponents {
         );
         let scrubber = Scrubber { router: router(), replicas: replicas(), live: live.clone() };
         tasks.spawn("scrub", scrubber.run());
+        tasks.spawn("count records", count_records(replicas()));
         let compactor = Compactor {
             router: router(),
             cluster: cluster(),

@@ -139,6 +139,7 @@ async fn ready(state: State<HttpState>) -> Response {
     responses((status = 200, description = "Metrics", body = String, content_type = "application/openmetrics-text"))
 )]
 async fn metrics(State(state): State<HttpState>) -> Result<Response, Error> {
+    state.broker.queues().count_backlogs().await;
     let text = state.metrics.encode();
     let text = text.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
     Ok(with_content_type(OPENMETRICS, text))

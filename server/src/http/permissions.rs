@@ -164,6 +164,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("GET", "/v1/topics", RequiredPermission::Authenticated),
     ("PUT", "/v1/topics/{topic}", RequiredPermission::CreateTopic),
     ("GET", "/v1/topics/{topic}", RequiredPermission::Topic(Describe)),
+    ("GET", "/v1/topics/{topic}/counts", RequiredPermission::Topic(Describe)),
     ("PATCH", "/v1/topics/{topic}", RequiredPermission::Topic(Alter)),
     ("DELETE", "/v1/topics/{topic}", RequiredPermission::Topic(Delete)),
     ("GET", "/v1/topics/{topic}/config", RequiredPermission::Topic(DescribeConfigs)),

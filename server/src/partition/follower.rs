@@ -67,7 +67,11 @@ impl Partition {
         let Role::Following { term, leader: Some(leader) } = self.group.role() else { return None };
         let is_live =
             self.group.health() == GroupHealth::Running && self.group.live_leader() == Some(leader);
-        is_live.then(|| FollowerState { leader, term, restores: self.transactions.restores() })
+        (is_live && self.group.has_log_start()).then(|| FollowerState {
+            leader,
+            term,
+            restores: self.transactions.restores(),
+        })
     }
 
     /// Returns the offsets and the in-sync voting followers if this replica leads and has a quorum. Does not wake a

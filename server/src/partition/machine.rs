@@ -51,8 +51,9 @@ pub struct ReplicatedState {
 #[derive(Debug, Clone, Default)]
 pub struct CompactionDecisions {
     compactions: Arc<Mutex<Compactions>>,
-    /// The goal that this replica has reached since it was opened. It is not replicated.
-    reached: Arc<Mutex<Goal>>,
+    /// The goal that this replica has reached since it was opened, and the size of the batches that remain below it. Neither
+    /// is replicated.
+    reached: Arc<Mutex<(Goal, u64)>>,
 }
 
 impl CompactionDecisions {
@@ -63,12 +64,17 @@ impl CompactionDecisions {
 
     /// Returns the last goal that this replica has reached since it was opened.
     pub(crate) fn reached(&self) -> Goal {
-        *self.reached.lock()
+        self.reached.lock().0
     }
 
-    /// Records that this replica has finished a pass towards `goal`.
-    pub(crate) fn set_reached(&self, goal: Goal) {
-        *self.reached.lock() = goal;
+    /// Returns the size of the batches that have records below the goal that this replica has reached.
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.reached.lock().1
+    }
+
+    /// Records that this replica has finished a pass towards `goal`, which has kept `live_bytes`.
+    pub(crate) fn set_reached(&self, goal: Goal, live_bytes: u64) {
+        *self.reached.lock() = (goal, live_bytes);
     }
 
     fn lock(&self) -> MutexGuard<'_, Compactions> {
@@ -127,7 +133,11 @@ pub struct Replicated {
 impl Machine for PartitionMachine {
     fn apply(&mut self, position: Position, command: &[u8]) -> io::Result<Vec<u8>> {
         match storage::codec::decode(command)? {
-            Entry::Compact(compact) => self.state.compactions.lock().apply(compact),
+            Entry::Compact(compact) => {
+                let mut compactions = self.state.compactions.lock();
+                compactions.apply(compact);
+                self.state.transactions.counts.set_compaction_goal(compactions.goal().upto);
+            }
             Entry::Queue(command) => self.state.queues.apply(command),
             Entry::Open(open) => {
                 self.state.producers.set_in_transaction(open.producer.id, true);
@@ -156,6 +166,11 @@ impl Machine for PartitionMachine {
         let producer_id = marker.producer_id();
         self.state.producers.set_in_transaction(producer_id, false);
         self.state.transactions.apply_marker(position.term, producer_id, offset.get(), decision)
+    }
+
+    /// A queue counts the records that a trim has taken from it before it moves past them.
+    fn retained_from(&self) -> Option<Offset> {
+        self.state.queues.first_unread().map(Offset::new)
     }
 
     fn checkpoint(&self) -> Vec<u8> {
@@ -201,6 +216,7 @@ impl Machine for PartitionMachine {
         for open in &transactions.open {
             self.state.producers.set_in_transaction(open.producer.id, true);
         }
+        self.state.transactions.counts.set_compaction_goal(compactions.goal().upto);
         *self.state.compactions.lock() = compactions;
         self.state.transactions.restore(transactions);
         self.state.queues.restore(queues);

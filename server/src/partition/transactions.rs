@@ -6,6 +6,7 @@
 //! stable offset, and then the aborts. An abort enters the index before its transaction stops being open.
 
 use super::aborts::{AbortIndex, AbortedTransaction};
+use super::counts::RecordCounts;
 use crate::transaction::{Admitted, Gate, GateChange, ProducerEpoch, Ticket, TransactionalId};
 use parking_lot::Mutex;
 use protocol::batch::Decision;
@@ -41,6 +42,8 @@ pub struct PartitionTransactions {
     /// Where the index of aborts is stored.
     store: Option<(State, GroupId)>,
     pub(super) gate: Arc<Gate>,
+    /// The numbers of records that committed reads return.
+    pub(crate) counts: RecordCounts,
 }
 
 #[derive(Default)]

@@ -80,6 +80,20 @@ pub(crate) struct Dispatcher {
     changed: BTreeSet<u64>,
     changed_failed: RangeMap<u64, Option<Failed>>,
     has_advanced: bool,
+    /// The unread offsets that a trim has removed. No update may pass them before their records are counted as expired.
+    uncounted: Vec<Range<u64>>,
+    /// The number of unread records that this leader has admitted.
+    admitted: u64,
+    unread: Option<UnreadCount>,
+}
+
+/// The number of records in the unread part of the log at some moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct UnreadCount {
+    pub(crate) offsets: Range<u64>,
+    pub(crate) records: u64,
+    /// The number of records that were admitted before that moment.
+    admitted: u64,
 }
 
 impl Dispatcher {
@@ -155,6 +169,7 @@ impl Dispatcher {
         // Later records with the key of a redriven one may already be locked, so it has no place in their order.
         let is_ordered = self.settings.order_by_key && offset >= self.progress.next;
         let key = key.filter(|_| is_ordered).map(murmur2);
+        self.admitted += u64::from(offset >= self.progress.next);
         self.skip(offset..offset + 1);
         self.set(offset, Some(Unfinished { deliveries: 0, key, status: Status::Waiting }));
     }
@@ -279,7 +294,7 @@ impl Dispatcher {
     }
 
     /// Drops the records below the log start offset, and counts the unprocessed ones as expired if `is_loss`. A locked
-    /// record stays, because its worker may still finish it.
+    /// record stays, because its worker may still finish it. Unread offsets are left for [`Self::count_expired`].
     pub(crate) fn trim(&mut self, log_start: u64, is_loss: bool) {
         let below = self.progress.unfinished.range(..log_start).map(|(offset, _)| *offset);
         let removed: Vec<u64> = below.filter(|offset| self.holder_of(*offset).is_none()).collect();
@@ -292,10 +307,52 @@ impl Dispatcher {
             self.set_failed(0..log_start, None);
         }
         if self.progress.next < log_start {
-            lost += log_start - self.progress.next;
+            if is_loss {
+                self.uncounted.push(self.progress.next..log_start);
+            }
+            self.unread = None;
             self.skip(self.progress.next..log_start);
         }
         self.progress.totals.expired += if is_loss { lost } else { 0 };
+    }
+
+    /// Returns the next unread offsets that a trim has removed, and whose records are not counted yet.
+    pub(crate) fn uncounted(&self) -> Option<Range<u64>> {
+        self.uncounted.first().cloned()
+    }
+
+    /// Counts the `records` in the offsets of [`Self::uncounted`] as expired, unless that has happened meanwhile.
+    pub(crate) fn count_expired(&mut self, offsets: &Range<u64>, records: u64) {
+        if self.uncounted.first() == Some(offsets) {
+            self.uncounted.remove(0);
+            self.progress.totals.expired += records;
+        }
+    }
+
+    /// Returns the unread part of a log that is stable below `end`, as if each of its offsets had a record.
+    pub(crate) fn unread(&self, end: u64) -> UnreadCount {
+        let offsets = self.progress.next..end.max(self.progress.next);
+        UnreadCount { records: offsets.end - offsets.start, offsets, admitted: self.admitted }
+    }
+
+    /// Adopts the exact number of records in a result of [`Self::unread`].
+    pub(crate) fn set_unread(&mut self, counted: UnreadCount) {
+        self.unread = Some(counted);
+    }
+
+    /// Makes the next update necessary, so that the replicas learn of a cursor that has not moved yet.
+    pub(crate) fn announce(&mut self) {
+        self.has_advanced = true;
+    }
+
+    /// Returns the number of unread records below `end`. Offsets beyond the last count are taken for records.
+    fn unread_records(&self, end: u64) -> u64 {
+        let next = self.progress.next;
+        let Some(counted) = self.unread.as_ref().filter(|it| next < it.offsets.end) else {
+            return end.saturating_sub(next);
+        };
+        let left = counted.records.saturating_sub(self.admitted - counted.admitted);
+        left.min(counted.offsets.end - next) + end.saturating_sub(counted.offsets.end)
     }
 
     /// Returns the offset below which all records are finished.
@@ -306,11 +363,11 @@ impl Dispatcher {
 
     /// Counts the records of a log that is stable below `end`.
     pub(crate) fn counts(&self, end: u64) -> QueueCounts {
-        let Progress { next, unfinished, totals, .. } = &self.progress;
+        let Progress { unfinished, totals, .. } = &self.progress;
         let failed = |state| total(&self.failed_in(&(0..u64::MAX), state));
         let waiting = count(unfinished.len() - self.timers.len() - self.dying.len());
         QueueCounts {
-            ready: waiting + failed(Failed::Redriven) + end.saturating_sub(*next),
+            ready: waiting + failed(Failed::Redriven) + self.unread_records(end),
             locked: self.locked,
             delayed: count(self.timers.len()) - self.locked,
             dying: count(self.dying.len()),

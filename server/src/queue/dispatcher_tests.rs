@@ -185,6 +185,9 @@ proptest! {
                 10 => {
                     let dead = queue.counts(END).dead;
                     queue.trim(offset / 4, true);
+                    if let Some(offsets) = queue.uncounted() {
+                        queue.count_expired(&offsets, offsets.end - offsets.start);
+                    }
                     trimmed_dead += dead - queue.counts(END).dead;
                 }
                 _ => {

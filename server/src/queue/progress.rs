@@ -173,6 +173,11 @@ impl PartitionQueues {
         (revision >= state.revision).then(|| stored.unwrap_or_else(|| Progress::starting_at(start)))
     }
 
+    /// Returns the first offset that one of the cursors has not read.
+    pub(crate) fn first_unread(&self) -> Option<u64> {
+        self.0.lock().cursors.values().map(|progress| progress.next).min()
+    }
+
     pub(crate) fn cursors(&self) -> Vec<u64> {
         self.0.lock().cursors.keys().copied().collect()
     }

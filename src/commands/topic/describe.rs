@@ -24,17 +24,22 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let topic = super::describe_existing(client, &args.name).await?;
-    output.result(&topic, format_topic)?;
+    // A broker of an earlier release cannot count.
+    let counts = client.count_records(&args.name).await.ok();
+    let records_of = |partition: &PartitionView| match &counts {
+        Some(counts) => counts.iter().find(|it| it.partition == partition.partition)?.records,
+        None => Some(partition.high_watermark?.saturating_sub(partition.log_start_offset?)),
+    };
+    let records: Vec<Option<u64>> = topic.partitions.iter().map(records_of).collect();
+    output.result(&topic, |topic| format_topic(topic, &records))?;
     Ok(Exit::Done)
 }
 
-fn format_topic(topic: &TopicView) -> String {
-    let sum = |field: fn(&PartitionView) -> Option<u64>| -> u64 {
-        topic.partitions.iter().filter_map(field).sum()
-    };
-    let records =
-        Count(sum(|p| Some(p.high_watermark?.saturating_sub(p.log_start_offset?)))).to_string();
-    let unknown = topic.partitions.iter().filter(|it| it.high_watermark.is_none()).count();
+/// Formats a topic whose partitions have the given numbers of records.
+fn format_topic(topic: &TopicView, records: &[Option<u64>]) -> String {
+    let size: u64 = topic.partitions.iter().filter_map(|partition| partition.size_bytes).sum();
+    let unknown = records.iter().filter(|records| records.is_none()).count();
+    let records = Count(records.iter().flatten().sum()).to_string();
     let records = match unknown {
         0 => records,
         count if count == topic.partitions.len() => "unknown: no partition has a leader".to_owned(),
@@ -50,7 +55,7 @@ fn format_topic(topic: &TopicView) -> String {
         topic.partitions.len(),
         topic.replication_factor,
         records,
-        Size(sum(|p| p.size_bytes)),
+        Size(size),
         partitions_table(topic),
         settings_table(topic),
     )

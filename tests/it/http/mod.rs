@@ -4,6 +4,7 @@ pub mod callers;
 pub mod cluster;
 pub mod console;
 pub mod consumers_v2;
+pub mod counts;
 pub mod decode;
 pub mod errors;
 pub mod group_streams;

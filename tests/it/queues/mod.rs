@@ -6,4 +6,4 @@ mod delivery;
 mod failures;
 mod limits;
 mod logs;
-mod worker;
+pub mod worker;

@@ -30,6 +30,10 @@ impl Call for Register {
     type Reply = ChangeResult;
     const KIND: u8 = 20;
 
+    fn is_relayable(&self) -> bool {
+        false
+    }
+
     fn retry_safety(&self) -> RetrySafety {
         RetrySafety::NonIdempotent
     }

@@ -3,6 +3,7 @@
 use super::ConsumerGroups;
 use super::classic::{CurrentGroup, member_topics};
 use super::origin::{is_origin, member_host};
+use crate::broker::replicas::Counted;
 use crate::coordinator::classic::CONSUMER;
 use crate::coordinator::{
     ClassicGroup, ClassicMember, ClassicState, Committed, Delivery, GroupName, GroupState, Groups,
@@ -10,7 +11,6 @@ use crate::coordinator::{
 };
 use crate::error::{Error, ErrorKind};
 use crate::metadata::Image;
-use crate::partition::{Freshness, LogEnds};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream;
@@ -238,21 +238,19 @@ fn member_view(member: &Member) -> MemberView {
 fn lag_view(
     tp: &TopicPartition,
     stored: Option<&Committed>,
-    ends: Option<LogEnds>,
+    counted: Option<&Counted>,
     owner: Option<&str>,
 ) -> LagView {
     let committed = stored.map(|stored| stored.offset.get());
-    // Records that were deleted before they were read do not count as lag.
-    let next = |ends: LogEnds| committed.map_or(ends.log_start, |next| next.max(ends.log_start));
     LagView {
         topic: tp.topic.to_string(),
         partition: tp.partition.0,
         committed,
         metadata: stored.map_or_else(String::new, |stored| stored.metadata.clone()),
         committed_at_ms: stored.map(|stored| stored.committed_at_ms),
-        log_start: ends.map(|ends| ends.log_start),
-        log_end: ends.map(|ends| ends.high_watermark),
-        lag: ends.map(|ends| ends.high_watermark.saturating_sub(next(ends))),
+        log_start: counted.map(|counted| counted.log_start),
+        log_end: counted.map(|counted| counted.high_watermark),
+        lag: counted.map(|counted| counted.records.iter().sum()),
         member_id: owner.map(str::to_owned),
     }
 }
@@ -273,10 +271,11 @@ impl ConsumerGroups {
         let owners = partition_owners(&members);
         let partitions: BTreeSet<&TopicPartition> =
             stored.keys().copied().chain(owners.keys()).collect();
-        let log_ends = self.log_ends(partitions.iter().copied()).await;
+        let start = |tp: &TopicPartition| stored.get(tp).map_or(0, |stored| stored.offset.get());
+        let starts = partitions.iter().map(|tp| ((*tp).clone(), start(tp))).collect();
+        let counts = self.count_unread(starts).await;
         let row = |tp: &TopicPartition| {
-            let ends = log_ends.get(tp).copied();
-            lag_view(tp, stored.get(tp).copied(), ends, owners.get(tp).copied())
+            lag_view(tp, stored.get(tp).copied(), counts.get(tp), owners.get(tp).copied())
         };
         let offsets: Vec<LagView> = partitions.into_iter().map(row).collect();
         let GroupSummary { group, state, generation, assignor, coordinator, .. } =
@@ -293,15 +292,14 @@ impl ConsumerGroups {
         }
     }
 
-    /// Returns the log start offset and the high watermark of each partition that has a leader.
-    pub(super) async fn log_ends(
+    /// Counts the records from the given offset on, in each partition that has a leader.
+    async fn count_unread(
         &self,
-        partitions: impl Iterator<Item = &TopicPartition>,
-    ) -> BTreeMap<TopicPartition, LogEnds> {
-        let requested: Vec<TopicPartition> = partitions.cloned().collect();
-        let lookups = stream::iter(requested).map(|tp| async move {
-            let ends = self.replicas.tail(&tp.topic, tp.partition, Freshness::Leader).await;
-            ends.ok().map(|ends| (tp, ends))
+        starts: Vec<(TopicPartition, u64)>,
+    ) -> BTreeMap<TopicPartition, Counted> {
+        let lookups = stream::iter(starts).map(|(tp, start)| async move {
+            let counted = self.replicas.count_from(&tp, start).await;
+            counted.ok().map(|counted| (tp, counted))
         });
         lookups
             .buffer_unordered(LOOKUPS_IN_FLIGHT_MAX)

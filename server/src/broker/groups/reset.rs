@@ -6,19 +6,19 @@
 //! | earliest, latest | the log start offset, the high watermark |
 //! | an offset | that offset, clamped to the range of the log |
 //! | a timestamp, a duration ago | the first record at or after that time, or the high watermark if there is none |
-//! | a shift | the committed offset (or else the log start offset) plus the shift, clamped to the range of the log |
+//! | a shift | the committed offset (or else the log start offset) moved by that many records, within the readable log |
 
 use super::ConsumerGroups;
 use super::request::{NewOffset, ResetOffsets, ResetTo};
 use crate::broker::replicas::Fetch;
 use crate::coordinator::Committer;
 use crate::error::Error;
-use crate::partition::{FetchFrom, Freshness, LogEnds};
+use crate::partition::{FetchFrom, Freshness};
 use futures::StreamExt;
 use futures::TryStreamExt;
 use futures::stream;
 use jiff::Timestamp;
-use protocol::api::ResetRow;
+use protocol::api::{Isolation, ResetRow};
 use protocol::{PartitionId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -107,17 +107,20 @@ impl ConsumerGroups {
         to: ResetTo,
         now_ms: i64,
     ) -> Result<u64, Error> {
-        let stable =
-            self.replicas.stable_ends(&tp.topic, tp.partition, Freshness::Linearizable).await?;
+        let replicas = &self.replicas;
+        let ends = || replicas.stable_ends(&tp.topic, tp.partition, Freshness::Linearizable);
         match to {
-            ResetTo::Earliest | ResetTo::Offset(_) | ResetTo::Shift(_) => {
-                Ok(resolve_in_range(stable.ends, from, to))
-            }
+            ResetTo::Earliest => Ok(ends().await?.ends.log_start),
             // The records of open transactions are still to come for a consumer.
-            ResetTo::Latest | ResetTo::Last(_) => {
-                let ends = LogEnds { high_watermark: stable.last_stable_offset, ..stable.ends };
-                Ok(resolve_in_range(ends, from, to))
+            ResetTo::Latest => Ok(ends().await?.last_stable_offset),
+            ResetTo::Offset(offset) => {
+                let ends = ends().await?.ends;
+                Ok(offset.clamp(ends.log_start, ends.high_watermark))
             }
+            ResetTo::Shift(shift) => {
+                replicas.skip_records(tp, from.unwrap_or(0), shift, Isolation::Committed).await
+            }
+            ResetTo::Last(count) => replicas.offset_of_last(tp, count, Isolation::Committed).await,
             ResetTo::Timestamp(since) => self.find_offset(tp, FetchFrom::Timestamp(since)).await,
             ResetTo::Duration(ago) => {
                 let ago = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
@@ -147,47 +150,5 @@ impl ConsumerGroups {
     #[deprecated(note = "renamed to `find_offset`")]
     pub async fn find(&self, tp: &TopicPartition, from: FetchFrom) -> Result<u64, Error> {
         self.find_offset(tp, from).await
-    }
-}
-
-/// Resolves a reset target that needs only the log start offset and the high watermark.
-fn resolve_in_range(ends: LogEnds, from: Option<u64>, to: ResetTo) -> u64 {
-    let (start, end) = (ends.log_start, ends.high_watermark);
-    match to {
-        ResetTo::Earliest => start,
-        ResetTo::Offset(offset) => offset.clamp(start, end),
-        ResetTo::Shift(shift) => {
-            from.unwrap_or(start).saturating_add_signed(shift).clamp(start, end)
-        }
-        ResetTo::Last(records) => end.saturating_sub(records).max(start),
-        ResetTo::Latest | ResetTo::Timestamp(_) | ResetTo::Duration(_) => end,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use raft::NodeId;
-
-    #[test]
-    fn a_reset_stays_within_the_log() {
-        let ends =
-            LogEnds { log_start: 10, high_watermark: 50, leader: NodeId(1), leader_epoch: 1 };
-        for (from, to, expected) in [
-            (Some(30), ResetTo::Earliest, 10),
-            (Some(30), ResetTo::Latest, 50),
-            (Some(30), ResetTo::Offset(20), 20),
-            (None, ResetTo::Offset(3), 10),
-            (None, ResetTo::Offset(99), 50),
-            (Some(30), ResetTo::Shift(-5), 25),
-            (Some(30), ResetTo::Shift(-25), 10),
-            (Some(30), ResetTo::Shift(i64::MIN), 10),
-            (Some(30), ResetTo::Shift(i64::MAX), 50),
-            (None, ResetTo::Shift(7), 17),
-            (Some(30), ResetTo::Last(5), 45),
-            (Some(30), ResetTo::Last(99), 10),
-        ] {
-            assert_eq!(resolve_in_range(ends, from, to), expected, "{from:?} {to:?}");
-        }
     }
 }

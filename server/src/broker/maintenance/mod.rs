@@ -6,7 +6,8 @@
 //!   Balancer   ── transfers leaderships back to the preferred replicas
 //!   Mover      ── changes the members of groups to carry out the moves in the metadata
 //!   RetentionEnforcer ── trims logs that exceed their retention time or size
-//!   Compactor  ── keeps the last record of each key
+//!   Compactor  ── keeps the last record of each key, and repacks what remains
+//!   count_records ── counts the records of sealed segments
 //!   Scrubber   ── reads old segments, to find damage
 //! ```
 //!
@@ -14,13 +15,16 @@
 
 mod balance;
 mod compaction;
+mod count;
 mod moves;
 mod reconcile;
+mod repack;
 mod retention;
 mod scrub;
 
 pub(super) use balance::Balancer;
 pub(super) use compaction::{Compactor, MemoryGauge};
+pub(super) use count::count_records;
 pub(super) use moves::Mover;
 pub(super) use reconcile::Reconciler;
 pub(super) use retention::RetentionEnforcer;

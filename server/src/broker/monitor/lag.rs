@@ -6,14 +6,18 @@
 
 use crate::broker::cluster::Cluster;
 use crate::broker::groups::ConsumerGroups;
+use crate::broker::replicas::Replicas;
 use crate::metadata::Image;
+use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use protocol::TopicPartition;
 use protocol::api::{GroupLagView, LagSample};
 use raft::GroupId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 
 /// The maximum number of group and topic pairs that are exported as metric series. Those with the largest lag are
 /// chosen.
@@ -22,6 +26,10 @@ pub const LAG_SERIES_MAX: usize = 1000;
 const WATERMARK_SAMPLES_MAX: usize = 32;
 /// The number of lag samples kept per group, which covers ten minutes.
 const HISTORY_MAX: usize = 60;
+/// The time that one sample spends on counting records.
+const COUNTS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum number of partitions that are counted concurrently.
+const COUNTS_IN_FLIGHT_MAX: usize = 16;
 
 /// The current lags, and the samples from which they are computed.
 #[derive(Debug, Default)]
@@ -96,9 +104,15 @@ impl Lags {
     }
 
     /// Samples the high watermarks of all partitions that this node's groups consume, and recomputes the lags.
-    pub(super) async fn sample(&self, image: &Image, cluster: &Cluster, groups: &ConsumerGroups) {
+    pub(super) async fn sample(
+        &self,
+        image: &Image,
+        cluster: &Cluster,
+        groups: &ConsumerGroups,
+        replicas: &Replicas,
+    ) {
         let progress = groups.local_progress();
-        let placed = |tp: &protocol::TopicPartition| {
+        let placed = |tp: &TopicPartition| {
             image.partition(&tp.topic, tp.partition).ok().map(|(_, placed)| placed.group)
         };
         let consumed: BTreeSet<GroupId> = progress
@@ -107,6 +121,14 @@ impl Lags {
             .filter_map(|(tp, _)| placed(tp))
             .collect();
         let ranges = cluster.offset_ranges(&consumed).await;
+        let mut behind: BTreeMap<TopicPartition, BTreeSet<u64>> = BTreeMap::new();
+        for (tp, offset) in progress.iter().flat_map(|group| &group.next_offsets) {
+            if placed(tp).and_then(|group| ranges.get(&group)).is_some_and(|(_, end)| offset < end)
+            {
+                behind.entry(tp.clone()).or_default().insert(*offset);
+            }
+        }
+        let counts = count_unread(replicas, behind).await;
         let now = Instant::now();
         let mut watermarks = self.watermarks.lock();
         watermarks.retain(|group, _| consumed.contains(group));
@@ -123,8 +145,11 @@ impl Lags {
                 };
                 // Records that were deleted before they were read do not count as lag.
                 let next = (*offset).max(start);
-                let since =
-                    watermarks.get(&partition).and_then(|watermarks| watermarks.first_beyond(next));
+                let counted = counts.get(tp).and_then(|counts| counts.get(offset));
+                // If no replica has counted in time, the offsets are an upper bound.
+                let records = counted.copied().unwrap_or(end.saturating_sub(next));
+                let samples = watermarks.get(&partition).filter(|_| records > 0);
+                let since = samples.and_then(|samples| samples.first_beyond(next));
                 let lag_seconds = since.map_or(0, |since| now.duration_since(since).as_secs());
                 let key = (group.name.as_str(), tp.topic.as_str());
                 let lag = lags.entry(key).or_insert_with(|| GroupLagView {
@@ -133,7 +158,7 @@ impl Lags {
                     members: u64::try_from(group.members).unwrap_or(u64::MAX),
                     ..GroupLagView::default()
                 });
-                lag.lag_records += end.saturating_sub(next);
+                lag.lag_records += records;
                 lag.lag_seconds = lag.lag_seconds.max(lag_seconds);
             }
         }
@@ -144,10 +169,24 @@ impl Lags {
     }
 }
 
+/// Returns the number of records from each of the given offsets on, for the partitions that respond in time.
+async fn count_unread(
+    replicas: &Replicas,
+    starts: BTreeMap<TopicPartition, BTreeSet<u64>>,
+) -> BTreeMap<TopicPartition, BTreeMap<u64, u64>> {
+    let deadline = Instant::now() + COUNTS_TIMEOUT;
+    let counts = stream::iter(starts).map(|(tp, starts)| async move {
+        let counts =
+            replicas.sample_counts(&tp, starts.iter().copied().collect(), deadline).await?;
+        Some((tp, starts.into_iter().zip(counts).collect()))
+    });
+    let counts = counts.buffer_unordered(COUNTS_IN_FLIGHT_MAX).take_until(sleep_until(deadline));
+    counts.filter_map(std::future::ready).collect().await
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[test]
     fn group_lag_history_sums_topics_and_is_bounded() {

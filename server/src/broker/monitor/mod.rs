@@ -264,7 +264,9 @@ impl Monitor {
             ticker.tick().await;
             let sizes = self.topic_sizes().await;
             *self.sizes.lock() = sizes;
-            self.lags.sample(&self.router.image(), &self.cluster, &self.groups).await;
+            self.lags
+                .sample(&self.router.image(), &self.cluster, &self.groups, &self.replicas)
+                .await;
             let is_controller = self.cluster.controller() == Some(self.router.id());
             // Without a controller, every remaining node must report the cluster's health.
             let reports_health = is_controller || self.cluster.view().controller.is_none();

@@ -10,6 +10,7 @@ use crate::metadata::{Image, Queue};
 use crate::partition::{FetchFrom, Freshness};
 use crate::queue::{InitialOffset, QueueSettings, SettingChanges, names};
 use futures::{StreamExt, stream};
+use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -145,7 +146,9 @@ impl Queues {
         let offset = match from {
             FetchFrom::Earliest => 0,
             FetchFrom::Latest => stable.last_stable_offset,
-            FetchFrom::Last(count) => stable.last_stable_offset.saturating_sub(count),
+            FetchFrom::Last(count) => {
+                self.replicas.offset_of_last(at, count, Isolation::Committed).await?
+            }
             FetchFrom::Offset(offset) => offset,
             FetchFrom::Timestamp(_) => {
                 let fetch = Fetch {

@@ -8,14 +8,19 @@ use crate::broker::routing::{NotServed, Serve, Target};
 use crate::error::Error;
 use crate::metadata::{Image, Queue};
 use futures::future::join_all;
+use futures::{StreamExt, stream};
 use protocol::api::{QueuePartitionView, QueueSummary, QueueView};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 const STATS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that a broker spends on counting unread records.
+const COUNTS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum number of partitions that are counted concurrently.
+const COUNTS_IN_FLIGHT_MAX: usize = 16;
 /// The time that a broker spends on reading the timestamps of the oldest records.
 const TIMESTAMPS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -49,6 +54,13 @@ impl Queues {
     /// Returns the state of a queue in the partitions that this node leads, without timestamps.
     pub fn local_partitions(&self, queue: &Queue) -> Vec<QueuePartitionView> {
         self.local_leaders(queue).iter().map(|leader| self.view(leader)).collect()
+    }
+
+    /// Counts the backlogs in the partitions that this node leads. Until then, [`Self::local_partitions`] takes each new
+    /// offset for a record.
+    pub(crate) async fn count_backlogs(&self) {
+        let image = self.router.image();
+        count_backlogs(image.queues().flat_map(|queue| self.local_leaders(queue)).collect()).await;
     }
 
     fn local_leaders(&self, queue: &Queue) -> Vec<Arc<QueueLeader>> {
@@ -110,13 +122,16 @@ impl Serve<GetQueueStats> for Queues {
     ) -> Result<QueueStats, NotServed> {
         let (image, mut stats) = (self.router.image(), Vec::new());
         let Some(name) = call.queue else {
+            self.count_backlogs().await;
             for queue in image.queues() {
                 stats.extend(self.local_partitions(queue).into_iter().map(|view| (queue.id, view)));
             }
             return Ok(stats);
         };
+        let leaders = self.local_leaders(image.queue(&name)?);
+        count_backlogs(leaders.clone()).await;
         let deadline = Instant::now() + TIMESTAMPS_TIMEOUT;
-        for leader in self.local_leaders(image.queue(&name)?) {
+        for leader in leaders {
             let mut view = self.view(&leader);
             if view.start_offset < view.end_offset
                 && Instant::now() < deadline
@@ -130,6 +145,13 @@ impl Serve<GetQueueStats> for Queues {
         }
         Ok(stats)
     }
+}
+
+async fn count_backlogs(leaders: Vec<Arc<QueueLeader>>) {
+    let count = |leader: Arc<QueueLeader>| async move { leader.count_backlog().await };
+    let counts = stream::iter(leaders).for_each_concurrent(COUNTS_IN_FLIGHT_MAX, count);
+    // A count that is cut short still fills the replica's cache for the next one.
+    drop(timeout(COUNTS_TIMEOUT, counts).await);
 }
 
 fn summary(image: &Image, queue: &Queue, partitions: &[QueuePartitionView]) -> QueueSummary {

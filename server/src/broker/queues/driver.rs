@@ -36,6 +36,7 @@ impl Queues {
 
 async fn replicate(leader: &QueueLeader) {
     loop {
+        leader.count_expired().await;
         let next_timer = leader.update(|dispatcher, _| dispatcher.next_timer_ms());
         if let Some((number, command)) = take_update(leader) {
             Box::pin(propose(leader, command)).await;
@@ -54,6 +55,10 @@ async fn replicate(leader: &QueueLeader) {
 fn take_update(leader: &QueueLeader) -> Option<(u64, QueueCommand)> {
     let mut state = leader.state.lock();
     if state.awaited <= state.taken && !state.dispatcher.has_changes() {
+        return None;
+    }
+    if state.dispatcher.uncounted().is_some() {
+        leader.changed.notify_one();
         return None;
     }
     if state.dispatcher.dying().next().is_some() {

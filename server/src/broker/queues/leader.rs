@@ -3,12 +3,12 @@
 use super::reader::Reader;
 use crate::broker::routing::{NotServed, Target, outcome_unknown};
 use crate::metadata::{Image, Queue, Topic};
-use crate::partition::{PartitionTransactions, ReplicatedState};
+use crate::partition::{Partition, PartitionTransactions, ReplicatedState};
 use crate::queue::{Dispatcher, Disposition, Holder};
 use futures::future::select_all;
 use parking_lot::Mutex;
 use protocol::TopicPartition;
-use raft::{Group, GroupId, Term};
+use raft::{Group, GroupId, NodeId, Term};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -28,6 +28,7 @@ pub struct QueueLeader {
     pub(super) replica: Group,
     pub(super) term: Term,
     transactions: Arc<PartitionTransactions>,
+    log: Partition,
     /// A moment and its wall-clock time. Later times follow the monotonic clock, so a clock step ends no lock.
     origin: (Instant, i64),
     pub(super) state: Mutex<State>,
@@ -85,15 +86,22 @@ impl QueueLeader {
     pub(super) fn new(
         image: &Image,
         queue: &Queue,
-        (replica, term): (Group, Term),
+        node: NodeId,
+        replica: Group,
+        term: Term,
         replicated: &ReplicatedState,
         now_ms: i64,
     ) -> Option<Self> {
         let (name, partition, topic, placement) = image.group(replica.id())?;
         let cursor = queue.cursor(topic.id, partition.0)?;
         let progress = replicated.queues.load(cursor.id, cursor.start, image.revision())?;
+        let mut dispatcher = Dispatcher::new(progress, Arc::clone(&queue.settings), now_ms);
+        if !replicated.queues.cursors().contains(&cursor.id) {
+            dispatcher.announce();
+        }
+        let transactions = Arc::clone(&replicated.transactions);
         let state = State {
-            dispatcher: Dispatcher::new(progress, Arc::clone(&queue.settings), now_ms),
+            dispatcher,
             taken: 0,
             awaited: 0,
             dead_letter_error: None,
@@ -105,9 +113,10 @@ impl QueueLeader {
             cursor: cursor.id,
             partition: TopicPartition::new(name.clone(), partition),
             target: Target::from_placement(replica.name().to_owned(), placement),
+            log: Partition::with_transactions(replica.clone(), node, Arc::clone(&transactions)),
             replica,
             term,
-            transactions: Arc::clone(&replicated.transactions),
+            transactions,
             origin: (Instant::now(), now_ms),
             state: Mutex::new(state),
             reader: tokio::sync::Mutex::default(),
@@ -196,6 +205,32 @@ impl QueueLeader {
             self.changed.notify_one();
         }
         result
+    }
+
+    /// Counts the unread records that trims have removed. Every replica keeps them on disk until the update after this.
+    pub(super) async fn count_expired(&self) {
+        while let Some(offsets) = self.update(|dispatcher, _| dispatcher.uncounted()) {
+            let records = self.count_records(&offsets).await;
+            self.update(|dispatcher, _| dispatcher.count_expired(&offsets, records));
+        }
+    }
+
+    /// Counts the expired and the unread records, so that the dispatcher's totals are exact.
+    pub(super) async fn count_backlog(&self) {
+        self.count_expired().await;
+        let mut unread = self.update(|dispatcher, end| dispatcher.unread(end));
+        unread.records = self.count_records(&unread.offsets).await;
+        let log_start = self.replica.watermark().log_start.get();
+        // After a trim, the count includes records that have expired.
+        if log_start <= unread.offsets.start {
+            self.state.lock().dispatcher.set_unread(unread);
+        }
+    }
+
+    /// Returns the number of records in a range, or the number of its offsets if it cannot be read.
+    async fn count_records(&self, offsets: &Range<u64>) -> u64 {
+        let counted = Box::pin(self.log.count_records(vec![offsets.clone()])).await;
+        counted.map_or(offsets.end - offsets.start, |counts| counts.iter().sum())
     }
 
     /// Requests an update that covers all changes so far. Even without changes, its commit confirms the leadership.

@@ -124,7 +124,15 @@ impl Queues {
             return Ok(Arc::clone(leader));
         }
         let started = self.replicas.replicated(group).and_then(|state| {
-            QueueLeader::new(&image, queue, (replica, term), &state, self.cluster.now_ms())
+            QueueLeader::new(
+                &image,
+                queue,
+                self.router.id(),
+                replica,
+                term,
+                &state,
+                self.cluster.now_ms(),
+            )
         });
         let (leader, this) =
             started.map(Arc::new).zip(self.this.upgrade()).ok_or_else(NotServed::no_leader)?;

@@ -5,6 +5,7 @@
 //!     ├── append ── partitions and batches the records of a request
 //!     │     └── idempotence ── deduplication of retries
 //!     ├── copy ── appends batches of another log at their original offsets
+//!     ├── counts ── the number of records in a range of offsets
 //!     ├── history ── leader epochs and compaction, by which a copy recognizes its source
 //!     ├── calls, serve ── requests that a leader serves from its own log
 //!     ├── leader_local ── requests that are not forwarded, for clients that locate leaders themselves
@@ -20,6 +21,7 @@ mod admission;
 mod append;
 mod calls;
 mod copy;
+mod counts;
 mod disks;
 mod follower_leases;
 mod history;
@@ -42,6 +44,7 @@ pub(super) use calls::{
     TrimLog,
 };
 pub(super) use copy::CopyBatches;
+pub(super) use counts::{CountRecords, Counted, SkipRecords};
 pub(super) use disks::describe_disk;
 pub(super) use follower_leases::ConfirmFollower;
 pub(super) use history::GetHistory;

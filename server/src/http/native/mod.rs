@@ -10,6 +10,7 @@ mod cluster;
 mod cluster_config;
 mod config;
 mod copy;
+mod counts;
 mod credentials;
 mod fetch;
 mod fetch_topic;
@@ -68,6 +69,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(topics::list))
         .routes(routes!(topic::describe, topic::create, topic::alter, topic::delete))
         .routes(routes!(config::show, config::alter))
+        .routes(routes!(counts::counts))
         .routes(routes!(trim::trim))
         .routes(routes!(copy::copy))
         .routes(routes!(inventory::inventory))

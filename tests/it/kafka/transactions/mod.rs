@@ -4,11 +4,13 @@ mod coordinator;
 mod eviction;
 mod failures;
 mod limits;
+mod members;
 mod moves;
 mod offsets;
 mod orphans;
 mod producer;
 mod reads;
+mod repacking;
 mod session;
 
 use crate::consumers::create_topic;
