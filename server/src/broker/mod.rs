@@ -1,5 +1,5 @@
 //! The broker: one node's share of the cluster, and the single interface to the whole cluster. Any node accepts any
-//! request. A request for remote data is forwarded in one hop and never loops.
+//! request. A request for remote data is forwarded in one hop, or in two around a cut link, and never loops.
 //!
 //! ```text
 //!   Broker ── wires the components; each depends only on those above it

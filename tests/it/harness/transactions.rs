@@ -16,7 +16,9 @@ const END_TXN: i16 = 5;
 /// Long enough that no transaction times out during a test.
 const TIMEOUT_MS: i32 = 900_000;
 /// The errors after which a request is sent to the next broker.
-const RETRIED: [ErrorCode; 7] = [
+const RETRIED: [ErrorCode; 9] = [
+ ErrorCode::REQUEST_TIMED_OUT,
+ ErrorCode::NOT_ENOUGH_REPLICAS,
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode::LEADER_NOT_AVAILABLE,
     ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -89,6 +91,11 @@ impl TransactionalProducer {
         let result = &response.responses[0].partition_responses[0];
         assert_eq!(result.error_code, 0, "{:?}", result.error_message);
         result.base_offset.try_into().unwrap()
+    }
+
+    /// Replaces the connections after a restart of brokers.
+    pub fn reconnect(&mut self, connections: Vec<Connection>) {
+        self.connections = connections;
     }
 
     /// Adds an offset of a group without members to the current transaction.

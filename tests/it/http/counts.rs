@@ -74,7 +74,7 @@ async fn counts_and_distances_follow_the_committed_records() {
     for (shift, offset) in [(-61, offsets[39]), (-999, 0), (45, offsets[144] + 1), (999, 1260)] {
         assert_eq!(reset(&http, json!({ "shift": shift })).await, offset, "by {shift}");
     }
-    assert_eq!(http.describe().await["ready"], total);
+    assert_eq!(http.describe().await["counts"]["ready"], total);
 
     // Nobody can read the records behind an open transaction yet.
     producer.produce("t", 0, &["open"]).await;
@@ -89,7 +89,7 @@ async fn counts_and_distances_follow_the_committed_records() {
     let taken = http.receive(30).await;
     http.settle("ack", &taken).await;
     http.call("POST topics/t/partitions/0/trim", json!({ "offset": offsets[500] })).await;
-    let counts = http.describe().await;
+    let counts = http.describe().await["counts"].take();
     assert_eq!(
         (&counts["expired_total"], &counts["ready"]),
         (&json!(470), &json!(total + 2 - 500))
@@ -102,11 +102,11 @@ async fn a_marker_is_neither_a_ready_job_nor_a_lost_one() {
     let (cluster, http) = start().await;
     http.call("POST transactions", json!({ "records": [{ "topic": "t", "value": "job" }] })).await;
     stable_page(&http.0, "t", 0).await;
-    assert_eq!(http.describe().await["ready"], 1);
+    assert_eq!(http.describe().await["counts"]["ready"], 1);
     http.settle("ack", &http.receive(1).await).await;
-    assert_eq!(http.describe().await["ready"], 0);
+    assert_eq!(http.describe().await["counts"]["ready"], 0);
     http.call("POST topics/t/partitions/0/trim", json!({ "offset": 2 })).await;
-    assert_eq!(http.describe().await["expired_total"], 0);
+    assert_eq!(http.describe().await["counts"]["expired_total"], 0);
     cluster.stop().await;
 }
 

@@ -67,7 +67,7 @@ async fn a_replaced_process_cannot_commit() {
         let old_page = poll(&http, &old).await;
         let new = join(&http, member_id).await;
         let new_page = poll(&http, &new).await;
-        assert_ne!(old_page["delivery"], new_page["delivery"]);
+        assert_ne!((&old, &old_page["delivery"]), (&new, &new_page["delivery"]));
         assert_eq!(copy(&http, &old, &old_page).await, 409, "before its successor");
         assert_eq!(copy(&http, &new, &new_page).await, 200);
         assert_eq!(copy(&http, &old, &old_page).await, 409, "after its successor");

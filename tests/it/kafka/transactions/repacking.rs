@@ -5,7 +5,7 @@ use super::producer::{TransactionalProducer, V2, record};
 use super::session::{COMMITTED, Session, UNCOMMITTED};
 use crate::harness::eventually;
 use crate::http::cluster::Cluster;
-use crate::queues::worker::Worker;
+use crate::queues::worker::{Worker, each};
 use protocol::batch::Record;
 use protocol::kafka::{self as api, ErrorCode};
 use serde_json::{Value, json};
@@ -64,8 +64,11 @@ async fn wait_for_values(cluster: &Cluster, values: &[&str]) {
     })
     .await;
     assert_eq!(session.read_from("t", 0, COMMITTED, 1).await, values);
-    let page = cluster.client(0).json("/v1/topics/t/partitions/0/records?offset=earliest").await;
-    assert_eq!(crate::http::transactions::values(&page), values);
+    eventually("no tombstone is left", async || {
+        let page = cluster.client(0).json("/v1/topics/t/partitions/0/records?offset=earliest").await;
+        (each(page["records"].as_array()?, "value") == json!(values)).then_some(())
+    })
+    .await;
 }
 
 async fn set(http: &Worker, setting: &str, value: &str) {
