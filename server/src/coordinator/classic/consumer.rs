@@ -6,6 +6,9 @@ use protocol::kafka::consumer::{assigned_partitions, subscribed_topics};
 use protocol::kafka::{Field, Input, Malformed};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Kafka's assignors whose members give up all partitions before they join, and so never need a second rebalance.
+const EAGER_ASSIGNORS: [&str; 3] = ["range", "roundrobin", "sticky"];
+
 /// Partition numbers by topic name.
 type Partitions = BTreeMap<String, BTreeSet<i32>>;
 
@@ -40,7 +43,19 @@ impl ClassicGroup {
     ///
     /// A cooperative member triggers the rebalance that assigns them (KIP-429). Its restarted process would not.
     fn needs_rejoin(&self, member: &ClassicMember) -> bool {
+        // An assignment in another format does not tell which partitions have an owner.
+        let is_readable = |it: &ClassicMember| {
+            assigned_partitions(Bytes::copy_from_slice(&it.assignment)).is_ok()
+        };
+        if EAGER_ASSIGNORS.contains(&self.protocol.as_str())
+            || !self.members.values().all(is_readable)
+        {
+            return false;
+        }
+        let subscribed: BTreeSet<String> =
+            self.members.values().filter_map(|it| self.topics_of(it)).flatten().collect();
         let mut orphaned = owned(member.metadata(&self.protocol)).unwrap_or_default();
+        orphaned.retain(|topic, _| subscribed.contains(topic));
         for (topic, numbers) in self.members.values().flat_map(assigned) {
             if let Some(orphaned) = orphaned.get_mut(&topic) {
                 for number in &numbers {

@@ -224,7 +224,7 @@ fn a_restarted_static_member_causes_a_rebalance_only_if_its_assignment_no_longer
         ("it is not a consumer", "connect", &[0], both, &["t"], false),
         ("its topics changed", CONSUMER, &[0], both, &["t"], true),
         ("the protocol changes", CONSUMER, &[0], &["sticky"], &["t", "u"], true),
-        ("it was revoking a partition", CONSUMER, &[0, 2], both, &["t", "u"], true),
+        ("its eager assignor revokes nothing", CONSUMER, &[0, 2], both, &["u", "t"], false),
     ];
     for (case, protocol_type, owned, protocols, topics, rebalances) in rows {
         let now = Instant::now();
@@ -234,6 +234,34 @@ fn a_restarted_static_member_causes_a_rebalance_only_if_its_assignment_no_longer
         let joining = group.join(restart, now).unwrap();
         assert_eq!(matches!(joining, JoinOutcome::Waits(_)), rebalances, "{case}");
         assert_eq!(group.heartbeat("b", Some("b"), 3, now).is_err(), rebalances, "{case}");
+    }
+}
+
+#[test]
+fn a_restart_resumes_a_cooperative_rebalance_only_if_a_partition_awaits_its_owner() {
+    const PROTOCOL: &str = "cooperative-sticky";
+    let assignment = |partitions: &[i32]| encode_assignment(&[("t".to_owned(), partitions.into())]);
+    for (case, topics, assignment, rebalances) in [
+        ("it keeps its partitions", ["t", "u"], assignment(&[0, 1]), false),
+        ("it was revoking a partition", ["t", "u"], assignment(&[0]), true),
+        ("the group no longer reads their topic", ["u", "v"], assignment(&[]), false),
+        ("the assignment has another format", ["t", "u"], "mine".into(), false),
+    ] {
+        let member = static_member("a", &[PROTOCOL], &subscription(&topics, &[0, 1]));
+        let member = ClassicMember { assignment: assignment.to_vec(), ..member };
+        let group = ClassicGroup {
+            protocol_type: CONSUMER.to_owned(),
+            protocol: PROTOCOL.to_owned(),
+            leader: "a".to_owned(),
+            members: [("a".to_owned(), member)].into(),
+            ..ClassicGroup::default()
+        };
+        let now = Instant::now();
+        let mut group = Rebalancer::restore(group, DELAY, now);
+        let member = static_member("a", &[PROTOCOL], &subscription(&[topics[1], topics[0]], &[]));
+        let joining = group.join(JoinRequest { member, ..join("c") }, now).unwrap();
+        let keeps_generation = matches!(joining, JoinOutcome::Answer(it) if it.generation == 0);
+        assert_eq!(!keeps_generation, rebalances, "{case}");
     }
 }
 
