@@ -22,7 +22,15 @@ const SKEW_MAX: i64 = 30;
 /// The values of the `typ` header that an access token may have (RFC 7519 section 5.1, RFC 9068 section 2.1).
 const ACCESS_TOKEN_TYPES: [&str; 3] = ["jwt", "at+jwt", "jose"];
 /// The values of the `typ` claim by which Keycloak marks tokens that grant no access.
-const OTHER_KEYCLOAK_TYPES: [&str; 3] = ["Refresh", "Offline", "Logout"];
+const OTHER_KEYCLOAK_TYPES: [&str; 7] = [
+    "ID",
+    "Serialized-ID",
+    "Refresh",
+    "Offline",
+    "Logout",
+    "InitialAccessToken",
+    "RegistrationAccessToken",
+];
 
 type Claims = Map<String, Value>;
 
@@ -73,12 +81,7 @@ pub fn check(
     if string("iss").is_none() {
         return Err(wrong_issuer(expected));
     }
-    // Logout tokens and other security events need no `typ` header, but they have `events` (RFC 8417).
-    if claims.contains_key("events")
-        || string("typ").is_some_and(|kind| OTHER_KEYCLOAK_TYPES.contains(&kind))
-    {
-        return reject("it is not an access token");
-    }
+    check_purpose(&claims)?;
     let until = valid_until(&claims, now)?;
     let claim = &expected.user_claim;
     let Some(user) = string(claim) else { return reject(format!("it has no {claim} claim")) };
@@ -87,6 +90,23 @@ pub fn check(
         return reject(format!("the name {user} is reserved for unauthenticated clients"));
     }
     Ok(VerifiedToken { user, until })
+}
+
+/// Rejects a token whose claims say that it is not an access token. An ID token has its client as the audience, so the
+/// check of `aud` alone would accept it from a client that is named like the audience.
+fn check_purpose(claims: &Claims) -> Result<(), InvalidToken> {
+    // Logout tokens and other security events need no `typ` header, but they have `events` (RFC 8417).
+    if claims.contains_key("events") {
+        return reject("it is not an access token");
+    }
+    // Amazon Cognito uses `token_use`.
+    for (claim, others) in [("typ", &OTHER_KEYCLOAK_TYPES[..]), ("token_use", &["id"])] {
+        let kind = claims.get(claim).and_then(Value::as_str).unwrap_or_default();
+        if others.iter().any(|other| other.eq_ignore_ascii_case(kind)) {
+            return reject(format!("it is not an access token: its {claim} claim is {kind}"));
+        }
+    }
+    Ok(())
 }
 
 /// Parses the header of a token, and checks that it describes an access token with a public-key signature.

@@ -93,6 +93,22 @@ fn a_token_signed_by_the_provider_for_our_audience_is_accepted() {
 }
 
 #[test]
+fn an_id_token_for_a_client_that_is_named_like_the_audience_is_rejected() {
+    let provider = Provider::new();
+    let check_with = |claim: &str, kind: &str| {
+        let mut claims = claims();
+        claims[claim] = kind.into();
+        let token = provider.sign(&json!({ "alg": "ES256", "typ": "JWT" }), &claims);
+        check(&token, &provider.keys(), &expected(), NOW)
+    };
+    for (claim, kind) in [("typ", "ID"), ("typ", "Serialized-ID"), ("token_use", "id")] {
+        let expected = format!("it is not an access token: its {claim} claim is {kind}");
+        assert_eq!(reason(check_with(claim, kind)), expected);
+    }
+    assert!(check_with("typ", "Bearer").is_ok() && check_with("token_use", "access").is_ok());
+}
+
+#[test]
 fn access_token_types_and_padded_keys_are_accepted() {
     let provider = Provider::new();
     let mut jwks = provider.jwks();
