@@ -4,7 +4,7 @@
 //!
 //! 1. The replicas of a partition are on distinct brokers. A broker with a full disk is used only if there are too few
 //!    others, and is the preferred leader only if no other replica can be.
-//! 2. The replicas of a partition span as many racks as possible.
+//! 2. A partition has a replica in its topic's `leader.rack`, and its replicas span as many racks as possible.
 //! 3. All brokers have the same number of replicas of the topic (within 1, as far as racks allow). The remainder goes
 //!    to the brokers with the fewest replicas overall.
 //! 4. All brokers are the preferred leader of the same number of the topic's partitions (within 1). Subject to that,
@@ -90,14 +90,26 @@ pub fn candidates(image: &Image, growing: Option<&Topic>) -> Vec<Candidate> {
 ///
 /// # Panics
 /// Panics if `factor` is zero or exceeds the number of candidates. The caller must reject such requests first.
-pub fn place(mut candidates: Vec<Candidate>, partitions: usize, factor: usize) -> Vec<Vec<NodeId>> {
+pub fn place(candidates: Vec<Candidate>, partitions: usize, factor: usize) -> Vec<Vec<NodeId>> {
+    place_with_rack(candidates, partitions, factor, None)
+}
+
+/// Assigns replicas as [`place`] does, with one of each partition in `leader_rack` if that rack has a candidate.
+///
+/// The order of the replicas ignores the rack, so that leaders are balanced again if the setting is removed.
+pub(crate) fn place_with_rack(
+    mut candidates: Vec<Candidate>,
+    partitions: usize,
+    factor: usize,
+    leader_rack: Option<&str>,
+) -> Vec<Vec<NodeId>> {
     assert!(
         factor >= 1 && factor <= candidates.len(),
         "{factor} replicas on {} brokers",
         candidates.len()
     );
     let sets: Vec<Vec<usize>> =
-        (0..partitions).map(|_| choose_replicas(&mut candidates, factor)).collect();
+        (0..partitions).map(|_| choose_replicas(&mut candidates, factor, leader_rack)).collect();
     let leaders = choose_leaders(&mut candidates, &sets);
     let node = |index: &usize| candidates.get(*index).map(|candidate| candidate.node);
     let ordered = |(set, leader): (&Vec<usize>, &usize)| {
@@ -134,8 +146,13 @@ pub fn successor(
     Some(node)
 }
 
-/// Chooses `factor` candidates. Prefers disks that are not full, then the least used rack, then the lowest load.
-fn choose_replicas(candidates: &mut [Candidate], factor: usize) -> Vec<usize> {
+/// Chooses `factor` candidates. Prefers disks that are not full, then `leader_rack` for the first replica, then the
+/// least used rack, then the lowest load.
+fn choose_replicas(
+    candidates: &mut [Candidate],
+    factor: usize,
+    leader_rack: Option<&str>,
+) -> Vec<usize> {
     let mut chosen: Vec<usize> = Vec::with_capacity(factor);
     while chosen.len() < factor {
         let cost = |index: usize, candidate: &Candidate| {
@@ -143,7 +160,10 @@ fn choose_replicas(candidates: &mut [Candidate], factor: usize) -> Vec<usize> {
                 candidate.rack.is_some()
                     && candidates.get(**other).is_some_and(|o| o.rack == candidate.rack)
             });
-            (candidate.is_full, in_rack.count(), candidate.load.replica_cost(), index)
+            let misses_leader_rack = chosen.is_empty()
+                && leader_rack.is_some_and(|rack| candidate.rack.as_deref() != Some(rack));
+            let load = candidate.load.replica_cost();
+            (candidate.is_full, misses_leader_rack, in_rack.count(), load, index)
         };
         let unchosen = candidates.iter().enumerate().filter(|(index, _)| !chosen.contains(index));
         let best = unchosen.map(|(index, candidate)| cost(index, candidate)).min();

@@ -94,7 +94,11 @@ impl Plan {
             incarnation,
             takes_over: image.takes_over(group, node),
             // A group that has moved already has members, so none of its replicas may bootstrap it again.
-            voters: if image.has_moved(group) { Vec::new() } else { placement.replicas.clone() },
+            voters: if image.has_moved(group) {
+                Vec::new()
+            } else {
+                image.initial_voters(placement)
+            },
             voters_are_common: true,
             flush: tuning.flush,
             roll: tuning.roll,
@@ -316,5 +320,33 @@ mod tests {
         let arrival = Arrival { incarnation: 1, revision: moved_back.revision() };
         assert_eq!(plan_with(&moved_back, 1, Some(arrival)), (0, 0, 0));
         assert_eq!(plan_with(&moved, 1, Some(arrival)), (0, 0, 0), "the image is behind");
+    }
+
+    #[test]
+    fn the_replica_in_the_leader_rack_campaigns_first_for_a_new_partition() {
+        for (leader_rack, expected) in [("3", [3, 1, 2]), ("1", [1, 2, 3]), ("none", [1, 2, 3])] {
+            let mut image = Image::default();
+            for id in 1..=3 {
+                let broker = Registration {
+                    id: NodeId(id),
+                    http: String::new(),
+                    peer: String::new(),
+                    rack: Some(id.to_string()),
+                    disk: Uuid::nil(),
+                };
+                image.apply(Command::Register(broker)).unwrap();
+            }
+            let create = Command::CreateTopic {
+                name: TopicName::new("t").unwrap(),
+                id: Uuid::nil(),
+                placed_at: image.revision(),
+                placement: vec![[1, 2, 3].map(NodeId).into()],
+                settings: [("leader.rack".to_owned(), leader_rack.to_owned())].into(),
+            };
+            image.apply(create).unwrap();
+            let tuning = Settings::default().tuning();
+            let plan = Plan::new(&image, NodeId(2), &LocalReplicas::default(), tuning);
+            assert_eq!(plan.open[0].voters, expected.map(NodeId));
+        }
     }
 }

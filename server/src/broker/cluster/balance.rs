@@ -16,6 +16,7 @@ const MOVES_MAX: usize = 256;
 
 /// The projected load of each broker during planning.
 struct ProjectedBrokerLoad<'a> {
+    image: &'a Image,
     brokers: &'a [Candidate],
     loads: BTreeMap<NodeId, u64>,
     /// The number of groups for which each broker is the preferred leader.
@@ -54,8 +55,14 @@ pub(super) fn balance(
         .collect();
     let loads = brokers.iter().map(|broker| (broker.node, 0)).collect();
     let leaders = brokers.iter().map(|broker| (broker.node, 0)).collect();
-    let mut projection =
-        ProjectedBrokerLoad { brokers: &brokers, loads, leaders, groups: groups.clone(), sizes };
+    let mut projection = ProjectedBrokerLoad {
+        image,
+        brokers: &brokers,
+        loads,
+        leaders,
+        groups: groups.clone(),
+        sizes,
+    };
     projection.compute_loads();
     for _ in 0..MOVES_MAX {
         let Some((from, best_move)) = projection.next_move() else { break };
@@ -109,8 +116,14 @@ impl ProjectedBrokerLoad<'_> {
         let moves = self.groups.iter().filter_map(|(group, replicas)| {
             let position = replicas.iter().position(|node| *node == from)?;
             let racks = self.rack_count(replicas, from, from);
+            let leader_rack = self.image.leader_rack(*group);
+            let may_lead = |node| leader_rack.is_some() && self.image.rack_of(node) == leader_rack;
+            let must_stay_in_rack =
+                may_lead(from) && replicas.iter().filter(|node| may_lead(**node)).count() == 1;
             let fits = |to: &&NodeId| {
-                !replicas.contains(to) && self.rack_count(replicas, from, **to) >= racks
+                !replicas.contains(to)
+                    && self.rack_count(replicas, from, **to) >= racks
+                    && (!must_stay_in_rack || may_lead(**to))
             };
             let to = *targets.iter().find(fits)?;
             let (weight, target_load) = (self.weight(*group), *self.loads.get(&to)?);
@@ -175,6 +188,14 @@ mod tests {
 
     /// Returns an image with one broker per entry of `racks`, and all partitions on the first three brokers.
     fn image(racks: &[Option<&str>], partitions: usize) -> Image {
+        image_with(racks, partitions, BTreeMap::new())
+    }
+
+    fn image_with(
+        racks: &[Option<&str>],
+        partitions: usize,
+        settings: BTreeMap<String, String>,
+    ) -> Image {
         let mut image = Image::default();
         for (id, rack) in (1..).zip(racks) {
             let (http, peer) = (String::new(), String::new());
@@ -188,7 +209,7 @@ mod tests {
             id: Uuid::nil(),
             placed_at: image.revision(),
             placement: order.into_iter().cycle().take(partitions).collect(),
-            settings: BTreeMap::new(),
+            settings,
         };
         image.apply(command).unwrap();
         image
@@ -238,5 +259,13 @@ mod tests {
         let (image, capacity) = (image(&racks, 12), PlacementCapacity::with_live(&[1, 2, 3, 4]));
         let plan = balance(&image, &capacity, &BTreeMap::new());
         assert_eq!(replica_counts(&image, &plan), [12, 12, 6, 6]);
+    }
+
+    #[test]
+    fn rebalance_leaves_each_partition_a_replica_in_its_leader_rack() {
+        let settings = BTreeMap::from([("leader.rack".to_owned(), "a".to_owned())]);
+        let image = image_with(&["a", "b", "c", "d"].map(Some), 12, settings);
+        let plan = balance(&image, &PlacementCapacity::with_live(&[1, 2, 3, 4]), &BTreeMap::new());
+        assert_eq!(replica_counts(&image, &plan), [12, 8, 8, 8]);
     }
 }

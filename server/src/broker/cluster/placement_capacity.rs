@@ -81,9 +81,11 @@ impl PlacementCapacity {
         growing: Option<&Topic>,
         partitions: usize,
         factor: usize,
+        leader_rack: Option<&str>,
     ) -> Result<Vec<Vec<NodeId>>, Error> {
         let live = self.live_candidates(image, subject, growing, factor)?;
-        self.check_replica_limit(subject, &live, placement::place(live.clone(), partitions, factor))
+        let placement = placement::place_with_rack(live.clone(), partitions, factor, leader_rack);
+        self.check_replica_limit(subject, &live, placement)
     }
 
     /// Checks a placement that a client chose: each partition needs a live majority to elect its first leader.
@@ -203,7 +205,7 @@ mod tests {
     #[test]
     fn unresponsive_broker_gets_no_replica() {
         let placement = capacity(&[1, 2, 4], 100)
-            .place(&Image::with_brokers(4), "topic t", None, 12, 3)
+            .place(&Image::with_brokers(4), "topic t", None, 12, 3, None)
             .unwrap();
         assert!(placement.iter().flatten().all(|node| *node != NodeId(3)));
     }
@@ -212,16 +214,18 @@ mod tests {
     fn broker_with_a_full_disk_gets_replicas_only_as_a_last_resort() {
         let capacity =
             PlacementCapacity { disk_full: vec![NodeId(2)], ..capacity(&[1, 2, 3, 4], 100) };
-        let placement = capacity.place(&Image::with_brokers(4), "topic t", None, 12, 3).unwrap();
+        let placement =
+            capacity.place(&Image::with_brokers(4), "topic t", None, 12, 3, None).unwrap();
         assert!(placement.iter().flatten().all(|node| *node != NodeId(2)));
-        let placement = capacity.place(&Image::with_brokers(4), "topic t", None, 12, 4).unwrap();
+        let placement =
+            capacity.place(&Image::with_brokers(4), "topic t", None, 12, 4, None).unwrap();
         assert!(placement.iter().all(|replicas| replicas.contains(&NodeId(2))));
     }
 
     #[test]
     fn too_few_responsive_brokers_is_a_retriable_error() {
         let error = capacity(&[1, 2], 100)
-            .place(&Image::with_brokers(3), "topic t", None, 1, 3)
+            .place(&Image::with_brokers(3), "topic t", None, 1, 3, None)
             .unwrap_err();
         assert_eq!(error.kind, ErrorKind::BrokerUnavailable);
         assert!(error.message.contains("broker 3 does not respond"), "{error}");
@@ -232,7 +236,8 @@ mod tests {
         let capacity =
             PlacementCapacity { unregistered: vec![NodeId(3)], ..capacity(&[1, 2], 100) };
         assert_eq!(capacity.broker_count(&Image::with_brokers(2)), 3);
-        let error = capacity.place(&Image::with_brokers(2), "topic t", None, 1, 3).unwrap_err();
+        let error =
+            capacity.place(&Image::with_brokers(2), "topic t", None, 1, 3, None).unwrap_err();
         assert_eq!(error.kind, ErrorKind::BrokerUnavailable);
         assert!(error.message.contains("broker 3 does not respond"), "{error}");
     }
@@ -240,8 +245,9 @@ mod tests {
     #[test]
     fn placement_respects_the_replica_limit() {
         let capacity = capacity(&[1, 2, 3], 10);
-        capacity.place(&Image::with_brokers(3), "topic t", None, 10, 3).unwrap();
-        let error = capacity.place(&Image::with_brokers(3), "topic t", None, 11, 3).unwrap_err();
+        capacity.place(&Image::with_brokers(3), "topic t", None, 10, 3, None).unwrap();
+        let error =
+            capacity.place(&Image::with_brokers(3), "topic t", None, 11, 3, None).unwrap_err();
         assert_eq!(error.kind, ErrorKind::InvalidSettings);
         assert!(error.message.contains("would get 11 more; replicas-max is 10"), "{error}");
     }

@@ -103,7 +103,14 @@ pub(super) fn plan_create(
             assignment.check(image, 0..partitions, factor)?;
             capacity.place_assigned(image, &subject, assignment.replicas().to_vec())?
         }
-        None => capacity.place(image, &subject, None, count(partitions), count(factor))?,
+        None => capacity.place(
+            image,
+            &subject,
+            None,
+            count(partitions),
+            count(factor),
+            Settings::of(settings.clone()).leader_rack(),
+        )?,
     };
     let id = Uuid::new_v4();
     let created = Created::New(TopicSummary {
@@ -182,6 +189,7 @@ pub(super) fn plan_growth(
             Some(topic),
             count(requested - current),
             count(factor),
+            topic.settings.leader_rack(),
         )?,
     };
     let command =

@@ -1,7 +1,7 @@
 //! The topic setting `leader.rack`.
 
 use super::{FOLLOWER, LEADER, create_topic, ottla, start, wait_for_leader};
-use crate::http::cluster::Cluster;
+use crate::http::cluster::{Cluster, eventually};
 
 async fn run(cluster: &Cluster, line: &str) {
     let output = ottla(cluster, LEADER, line).await;
@@ -48,6 +48,23 @@ async fn a_rack_without_brokers_is_accepted_with_a_warning() {
             ottla(&cluster, LEADER, &format!("topic {action} t --set leader.rack={rack}")).await;
         let warns = String::from_utf8_lossy(&output.stderr).contains("no broker is in rack");
         assert!(output.status.success() && warns == (rack == "x"), "{output:?}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_partitions_have_a_leader_in_the_preferred_rack_whatever_their_replication_factor() {
+    let cluster = start(2).await;
+    run(&cluster, "topic create single -p 3 --replication-factor 1 --set leader.rack=c").await;
+    run(&cluster, "topic create triple -p 3 --replication-factor 3 --set leader.rack=c").await;
+    for topic in ["single", "triple"] {
+        run(&cluster, &format!("topic add-partitions {topic} -p 6")).await;
+        eventually("the rack leads every partition", async || {
+            let view = cluster.client(LEADER).json(&format!("/v1/topics/{topic}")).await;
+            let partitions = view["partitions"].as_array()?.iter();
+            (partitions.filter(|it| it["leader"] == 3).count() == 6).then_some(())
+        })
+        .await;
     }
     cluster.stop().await;
 }
