@@ -1,7 +1,7 @@
 //! The broker's entry points for the fuzzer: the codecs of the inter-broker calls.
 
 use super::cluster::{
-    AwaitReconciliation, Change, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
+    AwaitReconciliation, Change, GetBlockers, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
 };
 use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
@@ -104,4 +104,5 @@ pub const CALLS: &[Row] = &[
     codec::<GetQueueStats>(),
     codec::<CountRecords>(),
     codec::<SkipRecords>(),
+    codec::<GetBlockers>(),
 ];

@@ -46,6 +46,7 @@ pub use access::{
     hash_password,
 };
 pub(crate) use access::{Principal, is_secure_url};
+pub(crate) use cluster::BLOCKING_AGE_MS;
 pub use cluster::{
     Cluster, ClusterBootstrap, Created, LedPartition, MetadataQuorum, MoveRequest, NewTopic,
     PartitionMove, ReplicaAssignment,

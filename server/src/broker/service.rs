@@ -3,7 +3,7 @@
 
 use super::BrokerComponents;
 use super::cluster::{
-    AwaitReconciliation, Change, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
+    AwaitReconciliation, Change, GetBlockers, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
 };
 use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
@@ -122,6 +122,7 @@ impl PeerService {
             GetLeaders::KIND => raw.serve::<GetLeaders>(&*components.router).await,
             Change::KIND => raw.serve::<Change>(cluster).await,
             GetStatus::KIND => raw.serve::<GetStatus>(cluster).await,
+            GetBlockers::KIND => raw.serve::<GetBlockers>(cluster).await,
             GetInSync::KIND => raw.serve::<GetInSync>(cluster).await,
             GetReplicaEnds::KIND => raw.serve::<GetReplicaEnds>(cluster).await,
             Probe::KIND => raw.serve::<Probe>(cluster).await,

@@ -1,4 +1,4 @@
-//! The metrics of transactions, and the permissions from which the console decides what to offer for them.
+//! Transactions in metrics and health reports, and the permissions from which the console decides what to offer for them.
 
 use crate::harness::eventually;
 use crate::harness::transactions::TransactionalProducer;
@@ -54,6 +54,44 @@ async fn metrics_report_open_transactions_by_topic_and_aborts_by_cause() {
     ];
     let metrics = scrape_with(&cluster, &ended).await;
     assert!(!metrics.contains("ottla_topic_open_transaction_age_seconds{"), "{metrics}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_reports_the_partition_that_an_old_transaction_blocks() {
+    let cluster = Cluster::start_with(3, crate::http::cluster::stable_leaders).await;
+    cluster.client(0).create_topic("orders", json!({"partitions": 2})).await;
+    let mut first = TransactionalProducer::start(&cluster, "first").await;
+    let mut second = TransactionalProducer::start(&cluster, "second").await;
+    first.produce("orders", 1, &["a"]).await;
+    second.produce("orders", 1, &["b"]).await;
+    let get = async |node, path: &str, age_ms: u64| {
+        let path = format!("/v1/cluster/health{path}?transaction_age_ms={age_ms}");
+        cluster.client(node).json(&path).await
+    };
+    let wait_for_blocker = async |node, id: Value| {
+        eventually(&format!("the blocker is {id}"), async || {
+            let topics = get(node, "/topics", 0).await;
+            (topics["topics"][0]["blocked"][0]["transactional_id"] == id).then_some(topics)
+        })
+        .await
+    };
+    for node in 0..3 {
+        let topics = wait_for_blocker(node, json!("first")).await;
+        assert_eq!(topics["topics"][0]["blocked"][0]["partition"], 1);
+        eventually("a healthy cluster warns of the transaction", async || {
+            let health = get(node, "", 0).await;
+            let warning = "1 partition blocked by an old open transaction (orders-1)";
+            (health["healthy"] == true && health["warnings"].to_string().contains(warning))
+                .then_some(())
+        })
+        .await;
+        assert!(!get(node, "", 3_600_000).await.to_string().contains("blocked"));
+    }
+    first.commit().await;
+    wait_for_blocker(0, json!("second")).await;
+    second.abort().await;
+    wait_for_blocker(0, Value::Null).await;
     cluster.stop().await;
 }
 

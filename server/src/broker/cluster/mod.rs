@@ -21,6 +21,7 @@
 //!     ├── in_sync ── the in-sync replicas of partitions, from their leaders
 //!     ├── clocks ── the skew-tolerant time for time-based deletion
 //!     ├── status ── health and descriptions, gathered from every broker
+//!     │     └── blocked ── partitions that an old open transaction blocks
 //!     ├── inventory ── all topics with their offsets, for backups and mirrors
 //!     └── producer_ids ── unique IDs for idempotent producers
 //! ```
@@ -31,6 +32,7 @@
 mod access_change;
 mod assignment;
 mod balance;
+mod blocked;
 mod calls;
 mod capacity;
 mod changes;
@@ -59,6 +61,8 @@ mod topic_plans;
 
 pub(super) use access_change::AccessChange;
 pub use assignment::ReplicaAssignment;
+pub(crate) use blocked::BLOCKING_AGE_MS;
+pub(super) use blocked::GetBlockers;
 pub(super) use calls::{AwaitReconciliation, Change, GetReplicaEnds, GetStatus, Probe, Register};
 pub(crate) use capacity::{connections_max, descriptor_limit};
 pub(super) use in_sync::GetInSync;

@@ -1,6 +1,7 @@
 //! Cluster health and topic descriptions. All brokers are queried concurrently with a short timeout. A broker that does
 //! not respond is reported as down, and its partitions as leaderless unless another broker leads them.
 
+use super::blocked::{BLOCKING_AGE_MS, Blocker};
 use super::calls::{GetStatus, GroupStatus, NodeStatus};
 use super::membership::desired_voter_count;
 use super::{Cluster, capacity, redundancy};
@@ -10,7 +11,7 @@ use crate::error::Error;
 use crate::metadata::settings::{Setting, TABLE};
 use crate::metadata::{Image, METADATA_GROUP, Placement, Settings};
 use crate::tasks::blocking;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use protocol::api::{HealthView, PartitionView, SettingView, TopicView};
 use protocol::{PartitionId, TopicName};
 use raft::{Group, GroupId, NodeId, ReplicaProgress, Role};
@@ -24,6 +25,8 @@ use tokio::time::Instant;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a broker to describe the partitions that it leads.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum number of blocked partitions that a warning names.
+const BLOCKED_NAMED_MAX: usize = 8;
 
 /// The combined status reports of all brokers.
 pub(super) struct ClusterStatusReports {
@@ -142,6 +145,19 @@ impl Cluster {
 
     /// Returns the health of the cluster. Queries every broker.
     pub async fn health(&self) -> HealthView {
+        self.health_with(BLOCKING_AGE_MS).await
+    }
+
+    /// Returns the health of the cluster, with a warning about transactions that are at least `blocking_age_ms` old.
+    pub(crate) async fn health_with(&self, blocking_age_ms: u64) -> HealthView {
+        let (mut health, blockers) =
+            join(self.replication_health(), self.blockers(blocking_age_ms)).await;
+        health.warnings.extend(blocked_warning(&blockers));
+        health
+    }
+
+    /// Returns the health of the brokers and their replicas.
+    pub(crate) async fn replication_health(&self) -> HealthView {
         let image = self.image();
         let report = self.gather_status(&image, None).await;
         let format_rows = |rows: &[(NodeId, GroupId, String)]| -> Vec<String> {
@@ -369,6 +385,23 @@ impl ClusterStatusReports {
         }
         unhealthy
     }
+}
+
+/// Returns the health warning for blocked partitions. It names no transactional id, which needs its own permission, and
+/// no age, so that it changes only when the partitions do.
+fn blocked_warning(blockers: &[Blocker]) -> Option<String> {
+    if blockers.is_empty() {
+        return None;
+    }
+    let names: Vec<_> =
+        blockers.iter().take(BLOCKED_NAMED_MAX).map(|it| it.at.to_string()).collect();
+    let more = if blockers.len() > BLOCKED_NAMED_MAX { ", …" } else { "" };
+    Some(format!(
+        "{} blocked by an old open transaction ({}{more}): consumers of committed records wait until it ends; \
+         `ottla transaction list` shows it",
+        pluralize(blockers.len(), "partition", "partitions"),
+        names.join(", ")
+    ))
 }
 
 /// Returns the size in bytes of each group's log. A single blocking task reads all sizes, because there may be

@@ -1,20 +1,35 @@
 //! `GET /v1/cluster`, `/v1/brokers` and `/v1/cluster/health`; `POST /v1/cluster/finalize`.
 
 use super::topic::TimeParams;
+use crate::broker::BLOCKING_AGE_MS;
 use crate::error::Error;
 use crate::http::extract::QueryParams;
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
 use protocol::api::{BrokerView, ClusterView, HealthView};
-use serde::Serialize;
-use utoipa::ToSchema;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 /// All brokers of the cluster.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Brokers {
     /// The brokers, ordered by id.
     brokers: Vec<BrokerView>,
+}
+
+/// The query parameters of a health check. Others are ignored, because monitors add their own to defeat caches.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct HealthParams {
+    /// The age from which an open transaction counts as blocking its partitions, in milliseconds. Defaults to 30000.
+    transaction_age_ms: Option<u64>,
+}
+
+impl HealthParams {
+    pub(super) fn blocking_age_ms(&self) -> u64 {
+        self.transaction_age_ms.unwrap_or(BLOCKING_AGE_MS)
+    }
 }
 
 /// Returns this node's view of the cluster.
@@ -54,9 +69,12 @@ pub(super) async fn brokers(State(state): State<HttpState>) -> Json<Brokers> {
 ///
 /// Queries every broker. The status is 200 even if the cluster is unhealthy.
 #[utoipa::path(
-    get, path = "/v1/cluster/health", tag = "cluster",
+    get, path = "/v1/cluster/health", tag = "cluster", params(HealthParams),
     responses((status = 200, description = "The health report", body = HealthView))
 )]
-pub(super) async fn health(State(state): State<HttpState>) -> Json<HealthView> {
-    Json(state.broker.cluster().health().await)
+pub(super) async fn health(
+    State(state): State<HttpState>,
+    QueryParams(query): QueryParams<HealthParams>,
+) -> Json<HealthView> {
+    Json(state.broker.cluster().health_with(query.blocking_age_ms()).await)
 }
