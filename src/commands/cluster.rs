@@ -8,8 +8,9 @@ use crate::cli::output::{Format, GREEN, Output, RED, first_names};
 use crate::cli::table::Table;
 use crate::cli::wait::Wait;
 use clap::{Args, Subcommand};
-use client::Client;
+use client::{Call, Client};
 use protocol::api::{ClusterView, HealthView, StopView};
+use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 
@@ -112,6 +113,16 @@ pub(crate) async fn run(
     }
 }
 
+/// The response to a check of whether a broker can be stopped.
+#[derive(Serialize, Deserialize)]
+struct StopCheck {
+    #[serde(flatten)]
+    view: StopView,
+    /// A summary of what is in the way, and then the causes. An older node sends none.
+    #[serde(default)]
+    reasons: Vec<String>,
+}
+
 async fn safe_to_stop(
     args: SafeToStopArgs,
     client: &Client,
@@ -121,31 +132,33 @@ async fn safe_to_stop(
     let deadline = tokio::time::Instant::now() + client.timeout();
     let mut ticker = tokio::time::interval(WATCH_INTERVAL);
     let wait = Wait::begin(format!("broker {} to be safe to stop", args.broker));
-    let view = loop {
+    let call = Call::get(format!("/v1/brokers/{}/safe-to-stop", args.broker));
+    let check = loop {
         ticker.tick().await;
-        let view = client.safe_to_stop(args.broker).await?;
-        if view.safe || !args.wait || tokio::time::Instant::now() >= deadline {
-            break view;
+        let check: StopCheck = client.call(&call).await?.json()?;
+        if check.view.safe || !args.wait || tokio::time::Instant::now() >= deadline {
+            break check;
         }
-        if let Some(reason) = view.in_the_way.first() {
+        if let Some(reason) = check.view.in_the_way.first() {
             wait.set_cause(reason);
         }
     };
     drop(wait);
     bar.finish_and_clear();
-    output.result(&view, format_stop_check)?;
-    Ok(if view.safe { Exit::Done } else { Exit::Unhealthy })
+    output.result(&check, format_stop_check)?;
+    Ok(if check.view.safe { Exit::Done } else { Exit::Unhealthy })
 }
 
-fn format_stop_check(view: &StopView) -> String {
+fn format_stop_check(StopCheck { view, reasons }: &StopCheck) -> String {
     let broker = view.broker;
     let mut lines = if view.safe {
         vec![format!("broker {broker} can be stopped")]
     } else {
-        vec![format!(
-            "broker {broker} cannot be stopped safely: {}",
-            count_and_names(&view.in_the_way)
-        )]
+        let summary = reasons.first().map(|it| format!(": {it}")).unwrap_or_default();
+        let mut lines = vec![format!("broker {broker} cannot be stopped safely{summary}")];
+        lines.extend(reasons.iter().skip(1).map(|cause| format!("  cause: {cause}")));
+        lines.push(format!("  {}", first_names(&view.in_the_way)));
+        lines
     };
     if !view.unavailable.is_empty() {
         let (count, replica_phrase) = match view.unavailable.len() {
@@ -335,7 +348,7 @@ mod tests {
             unavailable: vec!["t-0".to_owned(), "t-4".to_owned()],
         };
         assert_eq!(
-            format_stop_check(&view),
+            format_stop_check(&StopCheck { view, reasons: Vec::new() }),
             "broker 2 can be stopped\nwhile it is stopped, 2 partitions with their only replica \
              on this broker will be unavailable: t-0, t-4"
         );

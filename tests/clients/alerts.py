@@ -289,8 +289,8 @@ def fill_disk():
 
 
 FAULTS = [
-    (["OttlaBrokerDown", "OttlaUnderReplicated"], *kill_and_restart(3)),
-    (["OttlaMetadataWithoutLeader", "OttlaPartitionsWithoutQuorum"], *kill_and_restart(2, 3)),
+    (["OttlaBrokerDown", "OttlaUnderReplicated", "OttlaCoordinatorsUnderReplicated"], *kill_and_restart(3)),
+    (["OttlaMetadataWithoutLeader", "OttlaPartitionsWithoutQuorum", "OttlaCoordinatorsWithoutQuorum"], *kill_and_restart(2, 3)),
     (["OttlaClusterDown"], *kill_and_restart(1, 2, 3)),
     (["OttlaGroupBehind"], commit(1), commit(10)),
     (["OttlaFewFilesLeft"], limit_files(5), limit_files(5000)),

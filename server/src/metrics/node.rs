@@ -88,18 +88,20 @@ fn health(out: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt:
     let Some(health) = monitor.health() else { return Ok(()) };
     let help = "Whether the cluster is healthy";
     gauge(out, "cluster_healthy", help, u64::from(health.healthy))?;
-    for (name, help, affected) in [
-        ("partitions_leaderless", "Partitions without a leader", &health.leaderless),
-        ("partitions_without_quorum", "Partitions without a quorum", &health.without_quorum),
-        (
-            "partitions_under_replicated",
-            "Partitions with out-of-sync replicas",
-            &health.under_replicated,
-        ),
-        ("replicas_stopped", "Replicas that stopped or are damaged", &health.broken),
+    for (problem, description, names) in [
+        ("leaderless", "without a leader", &health.leaderless),
+        ("without_quorum", "without a quorum", &health.without_quorum),
+        ("under_replicated", "with out-of-sync replicas", &health.under_replicated),
     ] {
-        gauge(out, name, help, to_u64(affected.len()))?;
+        // A topic name cannot contain a space.
+        let coordinators = names.iter().filter(|name| name.starts_with("coordinator ")).count();
+        let help = format!("Partitions {description}");
+        gauge(out, &format!("partitions_{problem}"), &help, to_u64(names.len() - coordinators))?;
+        let help = format!("Group coordinators {description}");
+        gauge(out, &format!("coordinators_{problem}"), &help, to_u64(coordinators))?;
     }
+    let help = "Replicas that stopped or are damaged";
+    gauge(out, "replicas_stopped", help, to_u64(health.broken.len()))?;
     gauge(out, "brokers_down", "Brokers that do not respond", to_u64(health.nodes_down.len()))
 }
 

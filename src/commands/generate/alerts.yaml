@@ -31,6 +31,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} partitions reject writes because they have no leader or no quorum."
+      - alert: OttlaCoordinatorsWithoutQuorum
+        expr: >-
+          max by (job, cluster, namespace) (ottla_coordinators_without_quorum)
+          + max by (job, cluster, namespace) (ottla_coordinators_leaderless) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} group coordinators have no leader or no quorum. Their consumer groups and transactions stall."
       - alert: OttlaBrokerDown
         expr: max by (job, cluster, namespace) (ottla_brokers_down) > 0
         for: 5m
@@ -45,6 +53,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} partitions are under-replicated, and no reassignment is in progress."
+      - alert: OttlaCoordinatorsUnderReplicated
+        expr: >-
+          max by (job, cluster, namespace) (ottla_coordinators_under_replicated) > 0
+          unless max by (job, cluster, namespace) (ottla_moves) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} group coordinators are under-replicated, and no reassignment is in progress."
       - alert: OttlaReplicaStopped
         expr: max by (job, cluster, namespace) (ottla_replicas_stopped) > 0
         for: 1m

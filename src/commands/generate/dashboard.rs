@@ -19,6 +19,10 @@ const ROWS: &[(&str, &[Panel])] = &[
                 &[
                     ("max(ottla_partitions_leaderless)", "without a leader"),
                     ("max(ottla_partitions_without_quorum)", "without a quorum"),
+                    (
+                        "max(ottla_coordinators_leaderless + ottla_coordinators_without_quorum)",
+                        "coordinators",
+                    ),
                 ],
             ),
             (
@@ -26,6 +30,7 @@ const ROWS: &[(&str, &[Panel])] = &[
                 COUNT_UNIT,
                 &[
                     ("max(ottla_partitions_under_replicated)", "under-replicated"),
+                    ("max(ottla_coordinators_under_replicated)", "under-replicated coordinators"),
                     ("max(ottla_moves)", "being moved"),
                 ],
             ),

@@ -11,7 +11,7 @@
 use super::Cluster;
 use super::probe::Survey;
 use super::recovery::ReplicaLogEnds;
-use super::status::ClusterStatusReports;
+use super::status::{ClusterStatusReports, pluralize};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{Image, METADATA_GROUP, Placement};
 use futures::future::join;
@@ -35,6 +35,14 @@ struct Quorum {
     needed: usize,
 }
 
+/// A group that would not accept writes without the stopped broker.
+struct Obstacle {
+    group: GroupId,
+    description: String,
+    /// Why the other replicas cannot form a quorum.
+    causes: Vec<String>,
+}
+
 /// The brokers' reports, gathered during one request.
 struct BrokerReports<'a> {
     image: &'a Image,
@@ -47,6 +55,14 @@ struct BrokerReports<'a> {
 impl Cluster {
     /// Reports the groups that would lose their majority if `broker` stopped now. Queries every broker.
     pub async fn safe_to_stop(&self, broker: NodeId) -> Result<StopView, Error> {
+        self.safe_to_stop_with_reasons(broker).await.map(|(view, _)| view)
+    }
+
+    /// Also returns a summary of the groups that are in the way, followed by the causes.
+    pub(crate) async fn safe_to_stop_with_reasons(
+        &self,
+        broker: NodeId,
+    ) -> Result<(StopView, Vec<String>), Error> {
         let current = self.current_image(Instant::now() + METADATA_TIMEOUT).await;
         let image = current.clone().unwrap_or_else(|_| self.image());
         if image.broker(broker).is_none() {
@@ -72,18 +88,19 @@ impl Cluster {
         }
 
         let mut obstacles = evidence.obstacles(&quorums, |_, _| true);
-        if let Err(error) = current {
-            obstacles.push(format!("the metadata could not be confirmed: {}", error.message));
-        }
-        if obstacles.is_empty() {
+        if current.is_ok() && obstacles.is_empty() {
             obstacles = self.await_catch_up(&evidence, &quorums).await;
         }
-        Ok(StopView {
-            broker: broker.0,
-            safe: obstacles.is_empty(),
-            in_the_way: obstacles,
-            unavailable,
-        })
+        let mut reasons = summarize(&image, &obstacles);
+        let mut in_the_way: Vec<String> = obstacles.into_iter().map(|it| it.description).collect();
+        in_the_way.dedup();
+        if let Err(error) = current {
+            let reason = format!("the metadata could not be confirmed: {}", error.message);
+            in_the_way.push(reason.clone());
+            reasons.push(reason);
+        }
+        let safe = in_the_way.is_empty();
+        Ok((StopView { broker: broker.0, safe, in_the_way, unavailable }, reasons))
     }
 
     /// Waits for enough followers to reach the current end of their leader's log, and returns the obstacles that remain.
@@ -91,7 +108,7 @@ impl Cluster {
         &self,
         evidence: &BrokerReports<'_>,
         quorums: &[Quorum],
-    ) -> Vec<String> {
+    ) -> Vec<Obstacle> {
         let groups: BTreeSet<GroupId> = quorums.iter().map(|quorum| quorum.group).collect();
         let groups: Vec<GroupId> = groups.into_iter().collect();
         let brokers: Vec<NodeId> = evidence.survey.0.keys().copied().collect();
@@ -139,30 +156,72 @@ impl BrokerReports<'_> {
         &self,
         quorums: &[Quorum],
         has_caught_up: impl Fn(GroupId, NodeId) -> bool,
-    ) -> Vec<String> {
+    ) -> Vec<Obstacle> {
         let obstacle = |Quorum { group, replicas, needed }: &Quorum| {
             let name = self.image.name_of(*group);
-            let Some((_, status)) = self.status.leader(*group) else {
-                return Some(format!("{name} has no leader"));
+            let mut remaining = Vec::new();
+            let mut causes = Vec::new();
+            for node in replicas.iter().copied().filter(|node| *node != self.stopped) {
+                match self.problem(*group, node, has_caught_up(*group, node)) {
+                    Some(problem) => causes.push(format!("broker {node} {problem}")),
+                    None => remaining.push(node),
+                }
+            }
+            let surviving = connected_count(&self.survey, &remaining);
+            if surviving < remaining.len() {
+                causes.push("some of the other brokers cannot reach each other".to_owned());
+            }
+            let description = if self.status.leader(*group).is_none() {
+                format!("{name} has no leader")
+            } else if surviving < *needed {
+                format!("{name} would have {surviving} of {} replicas in sync", replicas.len())
+            } else {
+                return None;
             };
-            let holds_records = self.image.group(*group).is_some();
-            let counts = |node: &NodeId| {
-                *node != self.stopped
-                    && status.in_sync.contains(node)
-                    && self.survey.stays_up(*node)
-                    && !(holds_records && self.full_disks.contains(node))
-                    && self.status.is_replica_healthy(*node, *group)
-                    && has_caught_up(*group, *node)
-            };
-            let remaining: Vec<NodeId> = replicas.iter().copied().filter(counts).collect();
-            let (surviving, total) = (connected_count(&self.survey, &remaining), replicas.len());
-            (surviving < *needed)
-                .then(|| format!("{name} would have {surviving} of {total} replicas in sync"))
+            Some(Obstacle { group: *group, description, causes })
         };
-        let mut obstacles: Vec<String> = quorums.iter().filter_map(obstacle).collect();
-        obstacles.dedup();
-        obstacles
+        quorums.iter().filter_map(obstacle).collect()
     }
+
+    /// Returns why the replica of `group` on `node` does not count, as the end of a sentence about its broker.
+    fn problem(&self, group: GroupId, node: NodeId, has_caught_up: bool) -> Option<&'static str> {
+        let leader = self.status.leader(group);
+        if !self.survey.0.contains_key(&node) {
+            Some("is down")
+        } else if !self.survey.stays_up(node) {
+            Some("is shutting down")
+        } else if self.image.group(group).is_some() && self.full_disks.contains(&node) {
+            Some("has a full disk")
+        } else if !self.status.is_replica_healthy(node, group) {
+            Some("has replicas that are stopped, damaged or unresponsive")
+        } else if leader.is_some_and(|(_, it)| !it.in_sync.contains(&node) || !has_caught_up) {
+            Some("has replicas that are out of sync")
+        } else {
+            None
+        }
+    }
+}
+
+/// Returns a sentence that counts the groups that are in the way by their kind, and then each distinct cause.
+fn summarize(image: &Image, obstacles: &[Obstacle]) -> Vec<String> {
+    let groups: BTreeSet<GroupId> = obstacles.iter().map(|it| it.group).collect();
+    let partitions = groups.iter().filter(|group| image.group(**group).is_some()).count();
+    let coordinators = groups.iter().filter(|group| image.is_coordinator(**group)).count();
+    let kinds = [
+        (partitions > 0).then(|| pluralize(partitions, "partition", "partitions")),
+        (coordinators > 0)
+            .then(|| pluralize(coordinators, "group coordinator", "group coordinators")),
+        groups.contains(&METADATA_GROUP).then(|| image.name_of(METADATA_GROUP)),
+    ];
+    let kinds: Vec<String> = kinds.into_iter().flatten().collect();
+    let subject = match kinds.as_slice() {
+        [] => return Vec::new(),
+        [only] => only.clone(),
+        [others @ .., last] => format!("{} and {last}", others.join(", ")),
+    };
+    let causes: BTreeSet<&String> = obstacles.iter().flat_map(|it| &it.causes).collect();
+    let summary = format!("{subject} would not accept writes");
+    std::iter::once(summary).chain(causes.into_iter().cloned()).collect()
 }
 
 /// Returns the largest number of `nodes` that one of them could lead, itself included.

@@ -73,6 +73,15 @@ pub(super) async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// Whether a broker can be stopped, and why not.
+#[derive(Serialize, ToSchema)]
+pub(super) struct StopCheck {
+    #[serde(flatten)]
+    view: StopView,
+    /// A summary of `in_the_way`, followed by the causes, such as `broker 3 is down`. Empty if it is safe to stop.
+    reasons: Vec<String>,
+}
+
 /// Checks whether a broker can be stopped without loss of availability.
 ///
 /// A broker is safe to stop if each of its partitions keeps a majority of in-sync replicas. Only replicas that respond
@@ -80,13 +89,15 @@ pub(super) async fn remove(
 #[utoipa::path(
     get, path = "/v1/brokers/{broker}/safe-to-stop", tag = "cluster",
     params(("broker" = u64, Path, description = "The id of the broker")),
-    responses((status = 200, description = "Whether the broker can be stopped, and any obstacles", body = StopView))
+    responses((status = 200, description = "Whether the broker can be stopped, and any obstacles", body = StopCheck))
 )]
 pub(super) async fn safe_to_stop(
     State(state): State<HttpState>,
     path: NamedPathParams,
-) -> Result<Json<StopView>, Error> {
-    state.broker.cluster().safe_to_stop(broker_id(&path)?).await.map(Json)
+) -> Result<Json<StopCheck>, Error> {
+    let (view, reasons) =
+        state.broker.cluster().safe_to_stop_with_reasons(broker_id(&path)?).await?;
+    Ok(Json(StopCheck { view, reasons }))
 }
 
 /// Returns the broker id in the request path.

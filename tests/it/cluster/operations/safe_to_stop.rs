@@ -55,6 +55,35 @@ async fn safe_to_stop_does_not_count_a_broker_that_just_died_or_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn partitions_and_coordinators_are_counted_apart_and_a_refusal_names_its_cause() {
+    let mut cluster = Cluster::start(options_with_nodes(3).with_flag("--coordinators", 2)).await;
+    cluster.create_topic("t", 3, json!({})).await;
+    let join = cluster.client.post(cluster.url(0, "/v1/groups/g/members"));
+    assert_eq!(join.json(&json!({ "topics": ["t"] })).send().await.unwrap().status(), 201);
+    cluster.wait_until_healthy().await;
+    cluster.kill(2);
+    let expected = "broker 2 cannot be stopped safely: 3 partitions, 2 group coordinators and the metadata would \
+                    not accept writes\n  cause: broker 3 is down\n";
+    eventually("the refusal is explained", async || {
+        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+        command.args(["--server", &cluster.nodes[0].http, "cluster", "safe-to-stop", "2"]);
+        command.output().await.unwrap().stdout.starts_with(expected.as_bytes()).then_some(())
+    })
+    .await;
+    eventually("the metrics agree with the health report", async || {
+        let mut text = String::new();
+        for node in 0..2 {
+            let response = cluster.client.get(cluster.url(node, "/metrics")).send().await.ok()?;
+            text += &response.text().await.ok()?;
+        }
+        let lines =
+            ["ottla_partitions_under_replicated 3", "ottla_coordinators_under_replicated 2"];
+        lines.iter().all(|line| text.lines().any(|it| it == *line)).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn safe_to_stop_does_not_count_a_broker_that_is_shutting_down() {
     let cluster = start(options_with_nodes(3).with_flag("--drain-ms", 600_000)).await;
     let (leaving, others) = follower_and_others(&cluster).await;
