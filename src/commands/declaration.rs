@@ -66,7 +66,7 @@ pub(crate) struct Declaration {
     pub(crate) settings: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) users: BTreeMap<String, UserDeclaration>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "file::access_rules")]
     pub(crate) access_rules: Vec<AccessRule>,
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "file::quotas")]
     pub(crate) quotas: Vec<QuotaEntry>,

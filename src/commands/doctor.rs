@@ -1,5 +1,7 @@
 //! `ottla doctor`: checks this machine and a running cluster for problems, and suggests a fix for each one.
 
+mod access;
+
 use super::{bundle, kernel};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -267,6 +269,7 @@ async fn check_cluster(client: &Client, is_optional: bool) -> Vec<Finding> {
         Err(error) => vec![Finding::not_checked("cluster", error.into())],
     };
     findings.push(check_versions(&view));
+    findings.extend(access::check(client).await);
     findings.extend(check_events(client).await);
     findings.extend(check_addresses(&view).await);
     findings.extend(check_handshakes(&view, client).await);

@@ -138,9 +138,12 @@ struct AclResourceArgs {
     /// A topic name, * for all topics, or a prefix such as orders-*
     #[arg(long)]
     topic: Option<String>,
-    /// A consumer group name, * for all groups, or a prefix such as billing-*
+    /// The name of a consumer group or queue, * for all, or a prefix such as billing-*
     #[arg(long)]
     group: Option<String>,
+    /// A transactional id, * for all ids, or a prefix such as checkout-*; its producer needs write
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
     /// The cluster as a whole
     #[arg(long)]
     cluster: bool,
@@ -160,10 +163,11 @@ pub(crate) struct CheckArgs {
 impl AclResourceArgs {
     /// Returns the resource kind, the resource name, and whether the name is a prefix.
     fn resource(&self) -> (ResourceKind, String, bool) {
-        let (kind, name) = match (&self.topic, &self.group) {
-            (Some(topic), _) => (ResourceKind::Topic, topic),
-            (None, Some(group)) => (ResourceKind::Group, group),
-            (None, None) => return (ResourceKind::Cluster, CLUSTER.to_owned(), false),
+        let (kind, name) = match (&self.topic, &self.group, &self.transactional_id) {
+            (Some(topic), _, _) => (ResourceKind::Topic, topic),
+            (None, Some(group), _) => (ResourceKind::Group, group),
+            (None, None, Some(id)) => (ResourceKind::TransactionalId, id),
+            (None, None, None) => return (ResourceKind::Cluster, CLUSTER.to_owned(), false),
         };
         match name.strip_suffix('*').filter(|prefix| !prefix.is_empty()) {
             Some(prefix) => (kind, prefix.to_owned(), true),
@@ -396,4 +400,23 @@ fn acl_table(rules: &[AccessRule]) -> String {
         ]);
     }
     table.render()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::{Command, FromArgMatches as _};
+
+    #[test]
+    fn every_resource_type_has_a_flag() {
+        for kind in ResourceKind::ALL {
+            let flag = format!("--{}", value_name(kind));
+            let name = (*kind != ResourceKind::Cluster).then_some("a-*");
+            let command = AclResourceArgs::augment_args(Command::new("test"));
+            let matches = command.try_get_matches_from(["test", &flag].into_iter().chain(name));
+            let args = AclResourceArgs::from_arg_matches(&matches.unwrap()).unwrap();
+            let expected = (*kind, name.map_or(CLUSTER, |_| "a-").to_owned(), name.is_some());
+            assert_eq!(args.resource(), expected);
+        }
+    }
 }

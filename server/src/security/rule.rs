@@ -48,7 +48,7 @@ numbered! {
         All = 2,
         /// Reads records, or joins a consumer group.
         Read = 3,
-        /// Appends records to a topic.
+        /// Appends records to a topic, or runs transactions with a transactional id.
         Write = 4,
         /// Creates new topics.
         Create = 5,
@@ -90,7 +90,7 @@ numbered! {
     ResourceKind {
         /// Topics and their records.
         Topic = 2,
-        /// Consumer groups, selected by name.
+        /// Consumer groups and queues, selected by name.
         Group = 3,
         /// The cluster as a whole.
         Cluster = 4,
@@ -137,6 +137,7 @@ numbered! {
 
 /// An ACL, which allows or denies an operation on a resource.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub struct Rule {
     /// The principal: `User:alice`, `Role:support` for all users with that role, or `User:*` for all users.
     #[schema(example = "User:alice")]

@@ -3,12 +3,13 @@
 use super::Declaration;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use client::QuotaEntry;
+use client::{AccessRule, QuotaEntry};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 use server::config::plain_value;
 use server::config::units;
+use server::security::Rule;
 use std::collections::BTreeMap;
 use std::path::Path;
 use textfile::Syntax;
@@ -82,6 +83,15 @@ fn setting_text(value: Value) -> Option<String> {
     }
 }
 
+/// Deserializes ACLs, and rejects unknown fields. An ACL with an ignored `pattern_type` would match other resources than
+/// intended.
+pub(super) fn access_rules<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<AccessRule>, D::Error> {
+    let rules = Vec::<Rule>::deserialize(deserializer)?;
+    serde_json::to_value(rules).and_then(serde_json::from_value).map_err(D::Error::custom)
+}
+
 /// Deserializes quotas, and rejects unknown fields. A misspelled limit would otherwise remove the quota.
 pub(super) fn quotas<'de, D: Deserializer<'de>>(
     deserializer: D,
@@ -149,6 +159,8 @@ mod tests {
             (&*format!("{TOPIC}retention.ms = 1\n'retention.ms' = 2"), "retention.ms is set twice"),
             (r#"{"settings":{"log-level":null}}"#, "log-level must be a string"),
             ("[[quotas]]\nuser = 'a'\nfetch_bytes = 9", "no field `fetch_bytes`"),
+            ("[[access_rules]]\npattern_type = 'PREFIXED'", "unknown field `pattern_type`"),
+            (r#"{"access_rules":[{"resource":"queue"}]}"#, "`transactional-id`"),
             ("[topics.orders.v1]\npartitions = 1", "in quotes"),
             ("topics:\n  orders:\n    partitions: 1", "YAML"),
             ("num.partitions=3", "Java properties"),

@@ -1,7 +1,7 @@
 //! `/v1/quotas`: per-second limits on clients, and limits on the connection rate of an address.
 
 use super::topic::TimeParams;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::http::extract::QueryParams;
 use crate::http::extract::document::JsonBody;
 use crate::http::state::HttpState;
@@ -9,6 +9,7 @@ use crate::security::quota::{Quota, QuotaOwner};
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A quota and the entity that it applies to. An entity without limits of its own falls back to a more general quota.
@@ -19,6 +20,17 @@ pub(super) struct OwnedQuota {
     owner: QuotaOwner,
     #[serde(flatten)]
     quota: Quota,
+}
+
+/// An [`OwnedQuota`] in a request. `deny_unknown_fields` does not work together with `flatten`.
+#[derive(Debug, Deserialize)]
+pub(super) struct QuotaRequest {
+    #[serde(flatten)]
+    owner: QuotaOwner,
+    #[serde(flatten)]
+    quota: Quota,
+    #[serde(flatten)]
+    unknown: BTreeMap<String, serde_json::Value>,
 }
 
 /// The quotas that are set in the cluster.
@@ -50,8 +62,12 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Quotas> {
 pub(super) async fn set(
     State(state): State<HttpState>,
     QueryParams(query): QueryParams<TimeParams>,
-    JsonBody(OwnedQuota { owner, quota }): JsonBody<OwnedQuota>,
+    JsonBody(QuotaRequest { owner, quota, unknown }): JsonBody<QuotaRequest>,
 ) -> Result<Json<Quotas>, Error> {
+    // A misspelled limit would otherwise remove the quota.
+    if let Some(name) = unknown.keys().next() {
+        return Err(Error::new(ErrorKind::MalformedJson, format!("a quota has no field {name:?}")));
+    }
     let deadline = state.deadline(query.timeout_ms)?;
     state.broker.access().set_quota(owner, quota, deadline).await?;
     Ok(list(State(state)).await)

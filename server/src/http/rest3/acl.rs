@@ -49,7 +49,7 @@ impl AclEnumField {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Acl {
-    /// `TOPIC`, `GROUP` or `CLUSTER`.
+    /// `TOPIC`, `GROUP`, `CLUSTER` or `TRANSACTIONAL_ID`.
     resource_type: Option<String>,
     /// A resource name or prefix. Use `*` for all resources and `kafka-cluster` for the cluster.
     resource_name: Option<String>,

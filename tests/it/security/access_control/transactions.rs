@@ -1,6 +1,6 @@
-//! The permissions of atomic writes and of transactional ids over HTTP.
+//! The permissions of atomic writes and of transactional ids, and the tools that manage them.
 
-use super::node::{Node, log_in_plain};
+use super::node::{Node, PASSWORD, log_in_plain};
 use crate::harness::transactions::TransactionalProducer;
 use crate::security::secured::admin_credentials;
 use protocol::kafka::ErrorCode;
@@ -61,6 +61,8 @@ async fn transactions_reach_only_what_the_caller_is_allowed() {
         alice.get(node.url(path)).send().await.unwrap().json().await.unwrap()
     };
     assert_eq!(get("/v1/transactions").await, json!({ "transactions": [], "next": null }));
+    let blocked = get("/v1/cluster/health/topics?transaction_age_ms=0").await["topics"][0].take();
+    assert_eq!(blocked["blocked"][0].get("transactional_id"), Some(&Value::Null), "{blocked}");
     allow(&node, "DESCRIBE", "TRANSACTIONAL_ID", "b").await;
     allow(&node, "DESCRIBE", "TRANSACTIONAL_ID", "d").await;
     // Not even the cursor names a hidden id.
@@ -72,8 +74,65 @@ async fn transactions_reach_only_what_the_caller_is_allowed() {
     }
     let view = get("/v1/transactions/b").await;
     assert_eq!(view["partitions"], json!([{ "topic": "t", "partition": 0 }]), "{view}");
+    let blocked = get("/v1/cluster/health/topics?transaction_age_ms=0").await;
+    assert_eq!(blocked["topics"].as_array().unwrap().len(), 1, "{blocked}");
+    assert_eq!(blocked["topics"][0]["blocked"][0]["transactional_id"], "b", "{blocked}");
     let abort = async || node.send(&alice, "POST /v1/transactions/b/abort", Value::Null).await;
     assert_eq!(abort().await.status(), 403);
     allow(&node, "WRITE", "TRANSACTIONAL_ID", "b").await;
     assert_eq!(abort().await.status(), 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_line_finds_and_authorizes_a_transactional_producer() {
+    let node = Node::start(&[]).await;
+    let producer = async |user: &str, password: &str| {
+        let mut connection = node.kafka(None).await;
+        assert_eq!(log_in_plain(&mut connection, user, password).await, ErrorCode(0));
+        TransactionalProducer::over(vec![connection], "shop-1").await
+    };
+    let (admin, password) = admin_credentials(&node.security_dir);
+    producer(&admin, &password).await;
+    node.add_user("alice").await;
+    let doctor = async || String::from_utf8(node.try_run("doctor").await.stdout).unwrap();
+    let findings = doctor().await;
+    for uncovered in ["1 topic: t", "1 transactional id: shop-1", "write --transactional-id"] {
+        assert!(findings.contains(uncovered), "{findings}");
+    }
+
+    let check = async || node.run("acl check alice write --transactional-id shop-1").await;
+    assert_eq!(check().await["allowed"], false);
+    node.run("acl allow alice write --topic t").await;
+    node.run("acl allow alice write --transactional-id shop-*").await;
+    assert!(!doctor().await.contains("only administrators"));
+    let mut alice = producer("alice", PASSWORD).await;
+    alice.produce("t", 0, &["x"]).await;
+    alice.commit().await;
+
+    let file = node.security_dir.join("cluster.json");
+    std::fs::write(&file, node.run("cluster export").await.to_string()).unwrap();
+    node.run("acl remove allow alice write --transactional-id shop-*").await;
+    assert_eq!(check().await["allowed"], false);
+    node.run(&format!("cluster apply --yes {}", file.display())).await;
+    assert_eq!(check().await["allowed"], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acl_or_quota_with_an_unknown_field_is_rejected() {
+    let node = Node::start(&[]).await;
+    let acl = json!({
+        "principal": "User:a", "host": "*", "permission": "deny", "operation": "write",
+        "resource": "transactional-id", "name": "a-", "is_prefix": false, "pattern_type": "PREFIXED",
+    });
+    for (line, body, field) in [
+        ("POST /v1/acls", json!({ "add": [acl] }), "pattern_type"),
+        ("PUT /v1/quotas", json!({ "user": "a", "fetch_bytes": 9000 }), "fetch_bytes"),
+    ] {
+        let response = node.send(&node.cluster.client, line, body).await;
+        assert!(response.status().is_client_error(), "{line}");
+        assert!(response.text().await.unwrap().contains(field), "{line}");
+    }
+    let quota = json!({ "user": "a", "fetch_bytes_per_second": 9000 });
+    let quotas = node.send_as_admin("PUT /v1/quotas", quota).await;
+    assert_eq!(quotas["quotas"][0]["fetch_bytes_per_second"], 9000);
 }
