@@ -126,7 +126,7 @@ impl Server {
             check_implicit_bootstrap(&config)?;
         }
         let predates_secret = !secret::is_saved(&config.data);
-        let secret::ResolvedClusterSecret { secret, mut unsaved } =
+        let secret::ResolvedClusterSecret { secret, mut unsaved, suspicion } =
             if security.login_policy() == LoginPolicy::Required {
                 secret::none()
             } else {
@@ -156,7 +156,7 @@ impl Server {
         if let Some(tls) = security.tls {
             tasks.spawn("certificate", node_security::reload_loop(tls, Arc::clone(&reload)));
         }
-        tasks.spawn("contact", connectivity::watch(broker.clone(), unsaved));
+        tasks.spawn("contact", connectivity::watch(broker.clone(), unsaved, suspicion));
         tracing::info!(
             node = config.node_id,
             http = %http_address,

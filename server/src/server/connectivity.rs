@@ -12,8 +12,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const WARN_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Monitors the peers until the future is dropped. `unsaved` is the secret to be saved in a data directory that predates
-/// cluster secrets.
-pub(super) async fn watch(broker: Broker, mut unsaved: Option<UnsavedSecret>) {
+/// cluster secrets. `suspicion` is a likely reason for peers to reject this node's secret.
+pub(super) async fn watch(
+    broker: Broker,
+    mut unsaved: Option<UnsavedSecret>,
+    mut suspicion: Option<String>,
+) {
     let mut ticker = interval(CHECK_INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Warn only after two consecutive checks, because a peer that misses one may just be starting.
@@ -32,6 +36,11 @@ pub(super) async fn watch(broker: Broker, mut unsaved: Option<UnsavedSecret>) {
             }
         }
         let unreachable = broker.cluster().unreachable();
+        let is_rejected =
+            unreachable.iter().any(|reason| reason.contains("different cluster secret"));
+        if let Some(suspicion) = suspicion.take_if(|_| is_rejected) {
+            tracing::error!("other nodes reject this node, probably because {suspicion}");
+        }
         let is_warning_due = warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL);
         if !unreachable.is_empty() && was_unreachable && is_warning_due {
             tracing::warn!("cannot reach {}", unreachable.join("; cannot reach "));

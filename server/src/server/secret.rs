@@ -31,6 +31,8 @@ pub(super) struct ResolvedClusterSecret {
     pub(super) secret: ClusterSecret,
     /// The secret to save, if the data directory does not have it yet.
     pub(super) unsaved: Option<UnsavedSecret>,
+    /// What to tell the operator if peers reject the secret, because its file seems to have been changed by an editor.
+    pub(super) suspicion: Option<String>,
 }
 
 /// A secret that has not been saved in the data directory yet.
@@ -66,7 +68,7 @@ impl UnsavedSecret {
 
 /// Returns an empty secret, for a node whose peers authenticate with certificates.
 pub(super) fn none() -> ResolvedClusterSecret {
-    ResolvedClusterSecret { secret: ClusterSecret::new(&[]), unsaved: None }
+    ResolvedClusterSecret { secret: ClusterSecret::new(&[]), unsaved: None, suspicion: None }
 }
 
 /// Finds the secret for a node with this data directory, and generates one for the current user if there is none.
@@ -86,15 +88,32 @@ fn find_with(
         (None, Some(saved)) => saved.clone(),
         (None, None) => user_secret(home)?,
     };
-    if textfile::has_byte_order_mark(&text) {
-        tracing::warn!(
-            "the cluster secret starts with a byte order mark, which is part of the secret: give every node \
-             an exact copy of the file"
-        );
+    let suspicion = editor_trace(&text).map(|trace| {
+        format!(
+            "the cluster secret in {} {trace}, which is part of the secret: give every node an exact copy of one \
+             file with --cluster-secret-file",
+            explicit.unwrap_or(&path).display()
+        )
+    });
+    if let Some(suspicion) = &suspicion {
+        tracing::warn!("{suspicion}");
     }
     let secret = ClusterSecret::new(&text);
     let unsaved = (saved.as_ref() != Some(&text)).then_some(UnsavedSecret { text, path });
-    Ok(ResolvedClusterSecret { secret, unsaved })
+    Ok(ResolvedClusterSecret { secret, unsaved, suspicion })
+}
+
+/// Describes the invisible bytes that an editor may have added to a secret.
+fn editor_trace(text: &[u8]) -> Option<&'static str> {
+    if textfile::has_byte_order_mark(text) {
+        Some("starts with a byte order mark")
+    } else if textfile::Encoding::detect(text).is_some() {
+        Some("is encoded as UTF-16")
+    } else if text.is_ascii() && text.contains(&b'\r') {
+        Some("has a carriage return between its lines")
+    } else {
+        None
+    }
 }
 
 fn user_secret(home: Option<&Path>) -> io::Result<Vec<u8>> {
@@ -222,6 +241,20 @@ mod tests {
             fs::write(&secret_file, [secret, b"\r\n"].concat()).unwrap();
             let resolved = find_with(Some(&secret_file), data.path(), None).unwrap();
             assert_eq!(unsaved_text(&resolved), secret);
+        }
+    }
+
+    #[test]
+    fn the_bytes_that_an_editor_adds_to_a_secret_are_named() {
+        for (text, expected) in [
+            (&b"\xef\xbb\xbfsecret"[..], Some("starts with a byte order mark")),
+            (b"\xff\xfes\0e\0", Some("starts with a byte order mark")),
+            (b"s\0e\0c\0", Some("is encoded as UTF-16")),
+            (b"two\r\nlines", Some("has a carriage return between its lines")),
+            (b"two\nlines", None),
+            (b"\x80\r\x01 binary", None),
+        ] {
+            assert_eq!(editor_trace(text), expected, "{text:?}");
         }
     }
 

@@ -97,3 +97,24 @@ async fn a_user_who_may_not_create_topics_can_still_review_a_declaration() {
         assert!(output.status.success() == is_success && stderr.contains(expected), "{stderr}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_rejected_for_the_mark_in_its_secret_says_so() {
+    use crate::harness::{Cluster, Options, eventually};
+    let mut cluster = Cluster::prepare(Options { nodes: 2, engine: "segment", flags: Vec::new() });
+    let files = tempfile::tempdir().unwrap();
+    for (node, text) in
+        ["the cluster's secret\n", "\u{feff}the cluster's secret\r\n"].iter().enumerate()
+    {
+        let file = files.path().join(node.to_string());
+        fs::write(&file, text).unwrap();
+        let mut command = cluster.command(node);
+        command.arg("--cluster-secret-file").arg(file);
+        cluster.start_node_with(node, command);
+    }
+    eventually("the error names the mark", async || {
+        let is_error = |line: &str| line.contains("ERROR") && line.contains("byte order mark");
+        cluster.log_text(1).lines().any(is_error).then_some(())
+    })
+    .await;
+}
