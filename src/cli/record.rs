@@ -9,6 +9,10 @@
 //! | `timestamp` | ms since 1970 | ms since 1970 or RFC 3339; defaults to the current time |
 //! | `partition` | the record's partition | used for records without a key; see `ottla produce --help` |
 //! | `topic`, `offset` | the record's topic and offset | ignored |
+//!
+//! The input may also have the fields that `decode` and queues add, or be the output of `kcat -J`.
+
+pub(crate) mod kcat;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -19,7 +23,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::value::RawValue;
-use server::http::objects;
+use server::http::{decoded, objects};
 use std::borrow::Cow;
 
 /// A record that can be printed, whether it is owned or borrowed from a batch.
@@ -184,6 +188,8 @@ enum Encoding {
     #[default]
     Utf8,
     Base64,
+    /// The source text of the JSON, even if it is a string.
+    Json,
 }
 
 impl Encoding {
@@ -191,6 +197,7 @@ impl Encoding {
         match self {
             Self::Utf8 => "text",
             Self::Base64 => "base64",
+            Self::Json => "JSON",
         }
     }
 }
@@ -202,14 +209,26 @@ struct JsonInputLine<'a> {
     _topic: Option<IgnoredAny>,
     #[serde(default, rename = "offset")]
     _offset: Option<IgnoredAny>,
+    #[serde(default, rename = "receipt")]
+    _receipt: Option<IgnoredAny>,
+    #[serde(default, rename = "delivery_count")]
+    _delivery_count: Option<IgnoredAny>,
+    #[serde(default, rename = "locked_until")]
+    _locked_until: Option<IgnoredAny>,
     #[serde(default)]
     partition: Option<u32>,
     #[serde(borrow, default)]
     timestamp: Option<&'a RawValue>,
     #[serde(borrow, default)]
     key: Option<&'a RawValue>,
-    #[serde(borrow, default)]
+    #[serde(borrow, default, deserialize_with = "decoded::present")]
     value: Option<&'a RawValue>,
+    #[serde(default)]
+    value_source: Option<String>,
+    #[serde(default)]
+    key_schema: Option<IgnoredAny>,
+    #[serde(default)]
+    value_schema: Option<IgnoredAny>,
     #[serde(default)]
     key_encoding: Encoding,
     #[serde(default)]
@@ -236,8 +255,20 @@ pub(crate) fn is_json_record(line: &[u8]) -> bool {
 
 /// Parses a JSON line into a record. The error completes a sentence that starts with the line number.
 pub(crate) fn parse(line: &[u8]) -> Result<ParsedRecord<'_>, String> {
-    let line: JsonInputLine<'_> =
-        objects::from_slice(line).map_err(|error| format!("is not a JSON record: {error}"))?;
+    let line: JsonInputLine<'_> = match objects::from_slice(line) {
+        Ok(line) => line,
+        Err(_) if kcat::is_envelope(line) => return kcat::parse(line),
+        Err(error) => return Err(format!("is not a JSON record: {error}")),
+    };
+    let key = decode_field("key", line.key, line.key_encoding)?;
+    let value = match (line.value_encoding, line.value, line.value_source) {
+        (Encoding::Json, Some(value), Some(source)) if decoded::is_source_of(&source, value) => {
+            Some(Cow::Owned(source.into_bytes()))
+        }
+        (encoding, value, _) => decode_field("value", value, encoding)?,
+    };
+    decoded::check_bytes_kept("key", key.is_some(), line.key_schema.is_some())?;
+    decoded::check_bytes_kept("value", value.is_some(), line.value_schema.is_some())?;
     let headers = line.headers.unwrap_or_default().into_iter().map(|header| {
         let value =
             decode_field(&format!("header {:?}", header.name), header.value, header.encoding)?;
@@ -246,8 +277,8 @@ pub(crate) fn parse(line: &[u8]) -> Result<ParsedRecord<'_>, String> {
     Ok(ParsedRecord {
         partition: line.partition,
         timestamp: line.timestamp.map(|json| parse_timestamp(json.get())).transpose()?,
-        key: decode_field("key", line.key, line.key_encoding)?,
-        value: decode_field("value", line.value, line.value_encoding)?,
+        key,
+        value,
         headers: headers.collect::<Result<_, String>>()?,
     })
 }
@@ -264,12 +295,14 @@ fn decode_field<'a>(
     json: Option<&'a RawValue>,
     encoding: Encoding,
 ) -> Result<Option<Cow<'a, [u8]>>, String> {
-    let Some(json) = json.map(RawValue::get).filter(|json| *json != "null") else {
+    let is_json = matches!(encoding, Encoding::Json);
+    let Some(json) = json.map(RawValue::get).filter(|json| is_json || *json != "null") else {
         return Ok(None);
     };
     let invalid =
         |reason: String| format!("has a {field} that is not valid {}: {reason}", encoding.name());
-    let text: Cow<'a, str> = match json.strip_prefix('"').and_then(|json| json.strip_suffix('"')) {
+    let string = json.strip_prefix('"').and_then(|json| json.strip_suffix('"'));
+    let text: Cow<'a, str> = match string.filter(|_| !is_json) {
         Some(plain) if !plain.contains('\\') => Cow::Borrowed(plain),
         Some(_) => serde_json::from_str(json).map_err(|error| invalid(error.to_string()))?,
         None => canonical::canonicalize(json).map_err(|error| invalid(error.to_string()))?,
@@ -279,7 +312,7 @@ fn decode_field<'a>(
             let decoded = STANDARD.decode(text.as_bytes());
             decoded.map(|bytes| Some(Cow::Owned(bytes))).map_err(|error| invalid(error.to_string()))
         }
-        Encoding::Utf8 => Ok(Some(match text {
+        Encoding::Utf8 | Encoding::Json => Ok(Some(match text {
             Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
             Cow::Owned(text) => Cow::Owned(text.into_bytes()),
         })),

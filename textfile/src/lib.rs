@@ -69,10 +69,11 @@ fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Decodes UTF-8 or UTF-16. Removes the byte order mark, and converts CRLF and CR line endings to LF.
+/// Decodes UTF-8 or UTF-16. Converts CRLF and CR line endings to LF, and removes the byte order mark from the start of
+/// the file and of each line, where joined files have one.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
     reject_binary(bytes)?;
-    encoding::decode(bytes).map(|text| with_line_feeds(&text))
+    encoding::decode(bytes).map(|text| with_line_feeds(&text).replace("\n\u{feff}", "\n"))
 }
 
 /// Decodes a password, or a line that contains one. Removes the byte order mark and the line endings at the end. Every
@@ -128,6 +129,7 @@ mod tests {
         let saved = [
             "é\nb\n".into(),
             "é\rb\r".into(),
+            "\u{feff}é\r\n\u{feff}b\r\n".into(),
             "\u{feff}é\r\nb\r\n".into(),
             utf16("\u{feff}é\r\nb\r\n", u16::to_le_bytes),
             utf16("\u{feff}é\r\nb\r\n", u16::to_be_bytes),

@@ -67,6 +67,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use utoipa_axum::router::OpenApiRouter;
 
+#[doc(hidden)]
+pub use codec::record::decoded;
 pub use codec::strict_json as objects;
 pub use console::Console;
 pub use host::HostPolicy;

@@ -139,7 +139,7 @@ struct NullArgs {
 enum InputArg {
     /// Each line is a value, optionally with a key
     Text,
-    /// Records, as `ottla consume --format json` prints them
+    /// Records, as `ottla consume --format json` or `kcat -J` prints them
     Json,
     /// Each JSON value, or each element of a JSON array, is a value
     #[value(aliases = ["json-array", "jsonl", "ndjson"])]

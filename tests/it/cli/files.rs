@@ -90,6 +90,16 @@ fn produce_reads_every_format_however_it_was_saved() {
     topic.assert_stores("--input csv --null-marker -", "a,b\n-,\n", "={\"a\":null,\"b\":\"\"}\n");
     topic.assert_stores("", array, keyed.replace("1=", "=").replace("2=", "="));
     topic.assert_stores("--input json", r#"[{"key":"k","value":"v"},{"value":7}]"#, "k=v\n=7\n");
+    let kcat =
+        b"{\"topic\":\"t\",\"tstype\":\"unknown\",\"ts\":-1,\"key\":\"k\",\"payload\":\"\xff\"}\n";
+    topic.assert_stores("--input json", kcat, b"k=\xff\n");
+    topic.assert_stores(
+        "--input csv --key-field index",
+        ",a\n0,b\n",
+        "0={\"index\":\"0\",\"a\":\"b\"}\n",
+    );
+    let joined = saved_forms("\"id\";\"name\"\n1;Zoë\n2;\"a;b\"\n")[1].repeat(2);
+    topic.assert_stores("--input csv --key-field id", joined, keyed.repeat(2));
     topic.assert_stores("--input json-values", "[1, [2]]", "=1\n=[2]\n");
     let (code, notes, records) = topic.produce("", "[1, [2]]\n");
     assert_eq!((code, &records[..]), (0, &b"=[1, [2]]\n"[..]));

@@ -310,6 +310,59 @@ async fn json_values_are_returned_as_json_and_a_registry_is_optional() {
     assert!(code == 2 && stderr.contains("1 record could not be decoded"), "{stderr}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_decoded_page_is_produced_again_with_the_same_bytes() {
+    let (registry, credentials) = (StandIn::start().await, credentials_file());
+    let credentials = credentials.path().to_str().unwrap();
+    let flags = ["--schema-registry", &registry.url, "--schema-registry-credentials", credentials];
+    let node = Node::start(&flags).await;
+    let values: [&[u8]; 8] = [
+        b"{\"a\": [1, \"\\u00e9\"]}\r\n",
+        br#"{"a":1}"#,
+        b"\"quoted\"",
+        b"null",
+        b"text",
+        b"\xff",
+        &framed(2, b"\x02x"),
+        &framed(99, b""),
+    ];
+    let mut records = values.map(|value| record(Some(&framed(2, b"\x02k")), value)).to_vec();
+    records.push(json!({"key": "1", "value": null}));
+    node.create("t", &records).await;
+    let read = async |topic: &str, query: &str| {
+        let path = format!("/v1/topics/{topic}/partitions/0/records?offset=NEXT{query}");
+        node.records(&path, records.len()).await
+    };
+    let original = read("t", "").await;
+    for mode in ["json", "schema"] {
+        let decoded = read("t", &format!("&decode={mode}")).await;
+        assert_ne!(decoded, original);
+        node.create(mode, &decoded).await;
+        assert_eq!(read(mode, "").await, original, "{mode}");
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, serde_json::to_vec_pretty(&decoded).unwrap()).unwrap();
+        let copy = format!("{mode}-copy");
+        assert_eq!(node.ottla(&["topic", "create", &copy, "-p", "1"]).await.0, 0);
+        let path = file.path().to_str().unwrap();
+        let (code, _, stderr) = node.ottla(&["produce", &copy, path, "--input", "json"]).await;
+        assert_eq!(code, 0, "{stderr}");
+        assert_eq!(read(&copy, "").await, original, "{mode}");
+    }
+
+    let mut edited = read("t", "&decode=json").await.remove(0);
+    edited["value"]["a"] = 2.into();
+    node.create("edited", &[edited]).await;
+    let stored = node.lines("/v1/topics/edited/partitions/0/records?offset=0").await;
+    assert_eq!(stored[0]["value"], r#"{"a":2}"#);
+
+    let only_decoded = json!({"records": [{"value_schema": {"id": 2, "decoded": "x"}}]});
+    let request = node.0.client.post(node.0.url(0, "/v1/topics/t/records")).json(&only_decoded);
+    let response = request.send().await.unwrap();
+    assert_eq!(response.status(), 422);
+    assert!(response.text().await.unwrap().contains("keep value and value_encoding"));
+}
+
 async fn lookup_error(registry: &Registry, id: i32) -> String {
     registry.lookup(&Frame::parse(&framed(id, b""), None).unwrap()).await.unwrap_err().to_string()
 }

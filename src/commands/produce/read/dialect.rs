@@ -1,12 +1,23 @@
 //! Determines how a CSV file separates its fields, and checks its quotes.
 
+use super::marks::{MARK, MarkMatcher, Match};
 use super::{ITEM_BYTES_MAX, invalid, too_large};
 use crate::cli::failure::Failure;
+use clap::ValueEnum;
 
 /// The delimiters that are detected.
 const CANDIDATES: [u8; 4] = *b",;\t|";
 /// The number of rows that detection examines.
 const SAMPLE_ROWS_MAX: usize = 20;
+
+/// The meaning of quotes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Quotes {
+    /// Quotes enclose a field, which may then contain delimiters and line breaks (RFC 4180)
+    Csv,
+    /// Quotes are ordinary characters, and each line is a row
+    Literal,
+}
 
 /// Returns the delimiter that a line such as `sep=;` declares, which Excel reads at the start of a file.
 pub(super) fn declared_delimiter(line: &[u8]) -> Option<u8> {
@@ -18,17 +29,17 @@ pub(super) fn declared_delimiter(line: &[u8]) -> Option<u8> {
 }
 
 /// Splits `text` at each `separator` that is not within quotes.
-fn split_unquoted(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
+fn split_unquoted(text: &[u8], separator: u8, quotes: Quotes) -> impl Iterator<Item = &[u8]> {
     let mut is_quoted = false;
     text.split(move |byte| {
-        is_quoted ^= *byte == b'"';
+        is_quoted ^= *byte == b'"' && quotes == Quotes::Csv;
         *byte == separator && !is_quoted
     })
 }
 
 /// Returns the first rows that are not blank.
-fn sample_rows(start: &[u8]) -> Vec<&[u8]> {
-    let rows = split_unquoted(start, b'\n').filter(|row| !row.trim_ascii().is_empty());
+fn sample_rows(start: &[u8], quotes: Quotes) -> Vec<&[u8]> {
+    let rows = split_unquoted(start, b'\n', quotes).filter(|row| !row.trim_ascii().is_empty());
     rows.take(SAMPLE_ROWS_MAX).collect()
 }
 
@@ -39,10 +50,10 @@ fn sample_rows(start: &[u8]) -> Vec<&[u8]> {
 /// | one | that one |
 /// | several | the one that occurs equally often in every row; an error unless there is exactly one such |
 /// | none | a single column; an error if most other rows share a candidate, because the first is then probably a title |
-pub(super) fn detect_delimiter(start: &[u8]) -> Result<u8, Failure> {
-    let rows = sample_rows(start);
+pub(super) fn detect_delimiter(start: &[u8], quotes: Quotes) -> Result<u8, Failure> {
+    let rows = sample_rows(start, quotes);
     let Some((first, others)) = rows.split_first() else { return Ok(b',') };
-    let fields = |row: &[u8], delimiter| split_unquoted(row, delimiter).count();
+    let fields = |row: &[u8], delimiter| split_unquoted(row, delimiter, quotes).count();
     let mut found: Vec<u8> = CANDIDATES.into_iter().filter(|it| fields(first, *it) > 1).collect();
     if found.is_empty() {
         let is_shared =
@@ -69,17 +80,21 @@ pub(super) fn detect_delimiter(start: &[u8]) -> Result<u8, Failure> {
 }
 
 /// Returns whether a space follows every delimiter of the first row, as in `id, name`.
-pub(super) fn has_spaced_header(start: &[u8], delimiter: u8) -> bool {
-    let rows = sample_rows(start);
-    let names: Vec<_> = rows.iter().take(1).flat_map(|it| split_unquoted(it, delimiter)).collect();
+pub(super) fn has_spaced_header(start: &[u8], delimiter: u8, quotes: Quotes) -> bool {
+    let rows = sample_rows(start, quotes);
+    let names: Vec<_> =
+        rows.iter().take(1).flat_map(|it| split_unquoted(it, delimiter, quotes)).collect();
     names.len() > 1 && names.iter().skip(1).all(|name| name.starts_with(b" "))
 }
 
 /// Checks quotes and the size of rows before the parser sees them, and ends the last row with a line feed.
 ///
-/// The `csv` crate accepts any input, so a quote that is never closed would silently merge rows.
+/// The `csv` crate accepts any input, so a quote that is never closed would silently merge rows. A byte order mark
+/// at the start of a row begins another file. It would hide a quote after it, so it is moved to a line of its own.
 pub(super) struct QuoteCheck {
     delimiter: u8,
+    quotes: Quotes,
+    marks: MarkMatcher,
     /// Whether spaces at the start of a field are removed.
     skips_spaces: bool,
     state: State,
@@ -100,9 +115,11 @@ enum State {
 
 impl QuoteCheck {
     /// Creates a check for input whose first line has the number `line`.
-    pub(super) fn new(delimiter: u8, skips_spaces: bool, line: u64) -> Self {
+    pub(super) fn new(delimiter: u8, quotes: Quotes, skips_spaces: bool, line: u64) -> Self {
         Self {
             delimiter,
+            quotes,
+            marks: MarkMatcher::default(),
             skips_spaces,
             state: State::FieldStart,
             line,
@@ -115,39 +132,65 @@ impl QuoteCheck {
     pub(super) fn copy(&mut self, input: &[u8], output: &mut Vec<u8>) -> Option<String> {
         if input.is_empty() {
             if self.state == State::Quoted {
-                return Some(format!("line {} has a quote that is never closed", self.row_line));
+                let line = self.row_line;
+                return Some(format!(
+                    "line {line} has a quote that is never closed; {LITERAL_HINT}"
+                ));
             }
+            output.extend_from_slice(self.marks.take());
             output.push(b'\n');
         }
         for &byte in input {
-            self.state = match (self.state, byte) {
-                (State::Quoted, b'"') => State::AfterQuote,
-                (State::Quoted, _) | (State::FieldStart | State::AfterQuote, b'"') => State::Quoted,
-                _ if byte == self.delimiter || byte == b'\n' => State::FieldStart,
-                (State::FieldStart, b' ') if self.skips_spaces => continue,
-                (State::FieldStart | State::Unquoted, _) => State::Unquoted,
-                (State::AfterQuote, b'\r') => State::AfterQuote,
-                (State::AfterQuote, _) => {
-                    return Some(format!(
-                        "line {} has a quoted field with text after its closing quote; write a quote within a \
-                         field as \"\"",
-                        self.row_line
-                    ));
+            match self.marks.next(byte, self.row_bytes == 0) {
+                Match::Pending => {}
+                Match::Mark => {
+                    output.extend_from_slice(MARK.as_bytes());
+                    output.push(b'\n');
                 }
-            };
-            self.row_bytes += 1;
-            if self.row_bytes > ITEM_BYTES_MAX {
-                return Some(format!("the row at line {} {}", self.row_line, too_large()));
+                Match::Data(held) => {
+                    let mut bytes = held.iter().copied().chain([byte]);
+                    if let Err(problem) = bytes.try_for_each(|it| self.copy_byte(it, output)) {
+                        return Some(problem);
+                    }
+                }
             }
-            self.line += u64::from(byte == b'\n');
-            if byte == b'\n' && self.state == State::FieldStart {
-                (self.row_line, self.row_bytes) = (self.line, 0);
-            }
-            output.push(byte);
         }
         None
     }
+
+    fn copy_byte(&mut self, byte: u8, output: &mut Vec<u8>) -> Result<(), String> {
+        self.state = match (self.state, byte) {
+            (State::Quoted, b'"') => State::AfterQuote,
+            (State::Quoted, _) => State::Quoted,
+            (State::FieldStart | State::AfterQuote, b'"') if self.quotes == Quotes::Csv => {
+                State::Quoted
+            }
+            _ if byte == self.delimiter || byte == b'\n' => State::FieldStart,
+            (State::FieldStart, b' ') if self.skips_spaces => return Ok(()),
+            (State::FieldStart | State::Unquoted, _) => State::Unquoted,
+            (State::AfterQuote, b'\r') => State::AfterQuote,
+            (State::AfterQuote, _) => {
+                return Err(format!(
+                    "line {} has a quoted field with text after its closing quote; write a quote within a \
+                     field as \"\", or {LITERAL_HINT}",
+                    self.row_line
+                ));
+            }
+        };
+        self.row_bytes += 1;
+        if self.row_bytes > ITEM_BYTES_MAX {
+            return Err(format!("the row at line {} {}", self.row_line, too_large()));
+        }
+        self.line += u64::from(byte == b'\n');
+        if byte == b'\n' && self.state == State::FieldStart {
+            (self.row_line, self.row_bytes) = (self.line, 0);
+        }
+        output.push(byte);
+        Ok(())
+    }
 }
+
+const LITERAL_HINT: &str = "pass --quotes literal if quotes are ordinary characters";
 
 #[cfg(test)]
 mod tests {
@@ -155,8 +198,10 @@ mod tests {
 
     #[test]
     fn a_row_is_rejected_at_the_size_limit() {
-        let mut check =
-            QuoteCheck { row_bytes: ITEM_BYTES_MAX - 2, ..QuoteCheck::new(b',', false, 7) };
+        let mut check = QuoteCheck {
+            row_bytes: ITEM_BYTES_MAX - 2,
+            ..QuoteCheck::new(b',', Quotes::Csv, false, 7)
+        };
         assert_eq!(check.copy(b"\"\n", &mut Vec::new()), None);
         let problem = check.copy(b"x", &mut Vec::new());
         assert_eq!(problem.unwrap(), "the row at line 7 exceeds the limit of 64 MiB");

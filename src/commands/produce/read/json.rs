@@ -3,7 +3,7 @@
 //! Only one value is in memory at a time. It loses its whitespace, and keeps the order of its fields and the digits of
 //! its numbers.
 
-use super::{ITEM_BYTES_MAX, Sink, Unit, invalid, too_large};
+use super::{ITEM_BYTES_MAX, Sink, Unit, invalid, marks, too_large};
 use crate::cli::failure::Failure;
 use crate::commands::produce::input;
 use protocol::canonical;
@@ -47,7 +47,8 @@ pub(super) fn is_document(stream: &mut Stream) -> io::Result<bool> {
 }
 
 /// Reads all values.
-pub(super) fn read(mut stream: Stream, sink: &Sink) -> Result<(), Failure> {
+pub(super) fn read(stream: Stream, sink: &Sink) -> Result<(), Failure> {
+    let mut stream = stream.convert(marks::remove_from_json());
     sink.chunk.borrow_mut().unit = Unit::Element;
     let start = stream.peek(|start| !start.trim_ascii_start().is_empty());
     let start = start.map_err(|error| sink.failure(&error))?.trim_ascii_start();
@@ -151,6 +152,8 @@ mod tests {
             format!("\n[{first}, {second}]"),
             format!("[{first}]\n[]\n[{second}]\n"),
             format!("{first}\n{second}\n"),
+            format!("\u{feff}{first}\r\n\u{feff}{second}"),
+            format!("\u{feff}[{first}]\u{feff}[{second}]"),
         ] {
             for framing in [Framing::Detect, Framing::JsonLines, Framing::JsonValues] {
                 let (values, error) = values(&text, framing);
@@ -165,6 +168,8 @@ mod tests {
             values("[1,\"a\",null,[2]]", Framing::JsonValues).0,
             ["1", "\"a\"", "null", "[2]"]
         );
+        let marked = "\"\\\"\u{feff}\"";
+        assert_eq!(values(marked, Framing::JsonValues).0, [marked], "a string keeps its mark");
         assert_eq!(values(" \n", Framing::JsonValues), (Vec::new(), String::new()));
     }
 

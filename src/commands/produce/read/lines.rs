@@ -1,5 +1,6 @@
 //! Splits the input into lines.
 
+use super::marks::MARK;
 use super::{ITEM_BYTES_MAX, Sink, invalid, json, too_large};
 use crate::cli::failure::Failure;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -10,9 +11,9 @@ use textfile::stream::{PEEK_BYTES_MAX, Stream};
 pub(super) enum Content {
     /// Nothing is removed.
     Binary,
-    /// A carriage return at the end is removed.
+    /// A carriage return at the end is removed, and so are byte order marks at the start, where joined files have them.
     Text,
-    /// A byte order mark at the start is removed too, which concatenated files have in the middle.
+    /// The same is removed as from text.
     Json,
 }
 
@@ -34,9 +35,13 @@ pub(super) fn read(stream: Stream, content: Content, sink: &Sink) -> Result<(), 
         }
         if content != Content::Binary {
             line = line.strip_suffix(b"\r").unwrap_or(line);
-        }
-        if content == Content::Json {
-            line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+            while let Some(rest) = line.strip_prefix(MARK.as_bytes()) {
+                line = rest;
+            }
+            // The last of the joined files is empty.
+            if line.is_empty() && buffer.ends_with(MARK.as_bytes()) {
+                break;
+            }
         }
         if number == 1 && content == Content::Text && json::is_array(line) {
             sink.note(format!("line 1 is a JSON array, which is one record; {ARRAY_HINT}"));
@@ -80,9 +85,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_mark_and_a_trailing_carriage_return_are_removed() {
+    fn only_leading_marks_and_a_trailing_carriage_return_are_removed() {
         let text = ["\u{feff}a\r\n\u{feff}a\rb\na\0b\0"];
-        assert_eq!(lines(&text, Framing::Detect), ["a", "\u{feff}a\rb", "a\0b\0"]);
+        assert_eq!(lines(&text, Framing::Detect), ["a", "a\rb", "a\0b\0"]);
+        assert_eq!(lines(&["a\u{feff}\n\u{feff}"], Framing::Text), ["a\u{feff}"]);
         assert_eq!(lines(&text, Framing::Binary), ["\u{feff}a\r", "\u{feff}a\rb", "a\0b\0"]);
         assert_eq!(lines(&["\0a\0"], Framing::Detect), ["\0a\0"], "binary data is not UTF-16");
         assert_eq!(lines(&["\x01\r\x02"], Framing::Detect), ["\x01\r\x02"]);

@@ -10,12 +10,14 @@
 mod dialect;
 mod json;
 mod lines;
+mod marks;
 mod rows;
 
 pub(super) use rows::CsvArgs;
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use crate::cli::record::kcat;
 use std::cell::RefCell;
 use std::io::{self, Read};
 use std::ops::Range;
@@ -209,7 +211,8 @@ impl Sink {
         if !is_text {
             // Find the wrong encoding before any record is sent, as far as the input has arrived.
             let start = stream.peek(|start| !start.is_empty()).map_err(failure)?;
-            if let Some(error) = str::from_utf8(start).err().filter(|it| it.error_len().is_some()) {
+            let error = str::from_utf8(start).err().filter(|it| it.error_len().is_some());
+            if let Some(error) = error.filter(|_| !kcat::is_envelope(start)) {
                 return Err(not_utf8(1 + count_lines(start.iter().take(error.valid_up_to()))));
             }
         }

@@ -2,7 +2,8 @@
 //!
 //! A cell is never dropped or moved to another column: a row that does not fit the header is an error.
 
-use super::dialect::{self, QuoteCheck};
+use super::dialect::{self, QuoteCheck, Quotes};
+use super::marks::MARK;
 use super::{ITEM_BYTES_MAX, Sink, count_lines, invalid, json, not_utf8, too_large};
 use crate::cli::escapes;
 use crate::cli::failure::Failure;
@@ -12,11 +13,13 @@ use protocol::canonical;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::io::{self, BufRead as _, BufReader};
+use std::io::{self, BufRead as _, BufReader, Read as _};
 use textfile::stream::{PEEK_BYTES_MAX, Stream};
 
 /// The maximum number of characters of a cell or of the header that an error quotes.
 const QUOTED_CHARS_MAX: usize = 200;
+/// The maximum total size of the skipped lines that are recognized again in a joined file.
+const PREAMBLE_BYTES_MAX: u64 = 64 << 10;
 
 /// The flags for `--input csv`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
@@ -25,6 +28,9 @@ pub(in crate::commands::produce) struct CsvArgs {
     /// The character between fields; \t is a tab [default: a comma, semicolon, tab or |, whichever the file uses]
     #[arg(long, value_name = "CHAR", value_parser = parse_delimiter)]
     delimiter: Option<u8>,
+    /// The meaning of quotes [default: csv, with an error if a tab-separated file can be read both ways]
+    #[arg(long, value_enum, value_name = "MEANING")]
+    quotes: Option<Quotes>,
     /// The column names, comma-separated, for a file without a header
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     columns: Vec<String>,
@@ -77,43 +83,59 @@ fn parse_column_type(text: &str) -> Result<(String, ColumnType), String> {
 /// Reads all rows.
 pub(super) fn read(stream: Stream, args: &CsvArgs, sink: &Sink) -> Result<(), Failure> {
     let failure = |error| sink.failure(&error);
-    let (mut stream, declared, skipped) = skip_preamble(stream, args).map_err(failure)?;
+    let (mut stream, preamble) = skip_preamble(stream, args).map_err(failure)?;
+    let quotes = args.quotes.unwrap_or(Quotes::Csv);
     let has_header = args.columns.is_empty();
     // No record can be sent before the first row below the header has arrived.
     let start = stream.peek(|start| has_rows(start, 1 + usize::from(has_header)));
     let start = start.map_err(failure)?;
     reject_other_syntax(start, sink)?;
-    let delimiter = match args.delimiter.or(declared) {
+    let delimiter = match args.delimiter.or(preamble.delimiter) {
         Some(delimiter) => delimiter,
-        None => dialect::detect_delimiter(start)?,
+        None => dialect::detect_delimiter(start, quotes)?,
     };
-    let skips_spaces = has_header && dialect::has_spaced_header(start, delimiter);
-    let mut quotes = QuoteCheck::new(delimiter, skips_spaces, skipped + 1);
-    let stream = stream.convert(move |input, output| quotes.copy(input, output));
+    let skips_spaces = has_header && dialect::has_spaced_header(start, delimiter, quotes);
+    let mut check = QuoteCheck::new(delimiter, quotes, skips_spaces, preamble.lines + 1);
+    let stream = stream.convert(move |input, output| check.copy(input, output));
     // With a single terminator, the parser's line count is exact after every row.
-    let mut parser = ReaderBuilder::new()
-        .delimiter(delimiter)
-        .terminator(Terminator::Any(b'\n'))
-        .has_headers(false)
-        .flexible(true)
-        .buffer_capacity(PEEK_BYTES_MAX)
-        .from_reader(sink.feed(stream));
+    let mut builder = ReaderBuilder::new();
+    builder.delimiter(delimiter).terminator(Terminator::Any(b'\n')).quoting(quotes == Quotes::Csv);
+    builder.has_headers(false).flexible(true).buffer_capacity(PEEK_BYTES_MAX);
+    let mut parser = builder.from_reader(sink.feed(stream));
+    let skipped = builder.from_reader(preamble.text.as_slice()).into_byte_records();
+    let skipped: Vec<ByteRecord> = skipped.flatten().collect();
 
     let names: Vec<&str> = args.columns.iter().map(String::as_str).collect();
     let mut table = (!has_header).then(|| Table::new(&names, args)).transpose()?;
     let (mut row, mut object, mut has_repeated_header) = (ByteRecord::new(), Vec::new(), false);
+    let mut marks = 0;
+    // Whether a joined file has begun, and none of its rows has been read.
+    let mut is_file_start = false;
     while parser.read_byte_record(&mut row).map_err(|error| failure(io::Error::other(error)))? {
-        let line = skipped + parser.position().line() - 1 - count_lines(row.as_slice());
+        if row.len() == 1 && row.as_slice() == MARK.as_bytes() {
+            marks += 1;
+            is_file_start = true;
+            continue;
+        }
+        let last_line = (preamble.lines + parser.position().line() - 1).saturating_sub(marks);
+        let line = last_line.saturating_sub(count_lines(row.as_slice()));
         let cells = cells(&row).ok_or_else(|| not_utf8(line))?;
+        let is_preamble = || skipped.iter().any(|it| self::cells(it).as_ref() == Some(&cells));
         match &table {
             _ if cells.iter().all(|cell| cell.trim().is_empty()) => {}
+            _ if is_file_start && is_preamble() => {}
             None => table = Some(Table::new(&cells, args)?),
-            Some(table) if has_header && table.is_header(&cells) => {
+            Some(table) if has_header && table.is_header(&cells, is_file_start) => {
+                is_file_start = false;
                 if !std::mem::replace(&mut has_repeated_header, true) {
                     sink.note(format!("line {line} repeats the header; such lines were skipped"));
                 }
             }
             Some(table) => {
+                if std::mem::take(&mut is_file_start) {
+                    table.check_column_order(line, &cells)?;
+                }
+                table.check_one_row(line, &cells, delimiter)?;
                 object.clear();
                 table.write_object(line, &cells, &mut object)?;
                 sink.push(line, &object)?;
@@ -123,17 +145,33 @@ pub(super) fn read(stream: Stream, args: &CsvArgs, sink: &Sink) -> Result<(), Fa
     Ok(())
 }
 
-/// Skips a `sep=` line and then those of `--skip-lines`. Returns the declared delimiter and the number of skipped lines.
-fn skip_preamble(mut stream: Stream, args: &CsvArgs) -> io::Result<(Stream, Option<u8>, u64)> {
+/// The lines above the table.
+struct Preamble {
+    /// The delimiter that a `sep=` line declares.
+    delimiter: Option<u8>,
+    lines: u64,
+    /// The start of their text.
+    text: Vec<u8>,
+}
+
+/// Skips a `sep=` line and then those of `--skip-lines`.
+fn skip_preamble(mut stream: Stream, args: &CsvArgs) -> io::Result<(Stream, Preamble)> {
     let first_line = stream.peek_line()?.split_inclusive(|byte| *byte == b'\n').next();
-    let declared = first_line.and_then(dialect::declared_delimiter);
-    let count = args.skip_lines.unwrap_or(0).saturating_add(declared.is_some().into());
+    let delimiter = first_line.and_then(dialect::declared_delimiter);
+    let count = args.skip_lines.unwrap_or(0).saturating_add(delimiter.is_some().into());
     let mut reader = BufReader::with_capacity(PEEK_BYTES_MAX, stream);
-    let mut skipped = 0;
-    while skipped < count && reader.skip_until(b'\n')? > 0 {
-        skipped += 1;
+    let mut preamble = Preamble { delimiter, lines: 0, text: Vec::new() };
+    let mut room = PREAMBLE_BYTES_MAX;
+    while preamble.lines < count && !reader.fill_buf()?.is_empty() {
+        let mut limited = reader.by_ref().take(room);
+        let kept = limited.read_until(b'\n', &mut preamble.text)?;
+        room = limited.limit();
+        if kept == 0 || !preamble.text.ends_with(b"\n") {
+            reader.skip_until(b'\n')?;
+        }
+        preamble.lines += 1;
     }
-    Ok((Stream::new(reader), declared, skipped))
+    Ok((Stream::new(reader), preamble))
 }
 
 /// Returns whether `start` has at least `count` complete lines that are not blank.
@@ -179,6 +217,8 @@ struct Column {
     /// The name of the column. If it is empty, all cells of the column must be empty.
     name: String,
     json_type: ColumnType,
+    /// Whether the header has no name for the column, because it holds the row labels that pandas and R write first.
+    is_index: bool,
 }
 
 impl<'a> Table<'a> {
@@ -189,6 +229,11 @@ impl<'a> Table<'a> {
         if let Some(name) = names.iter().find(|name| !name.is_empty() && !distinct.insert(**name)) {
             let message = format!("the header has two columns named {:?}", excerpt(name));
             return Err(invalid(message).hint(RENAME_HINT));
+        }
+        let index_names = index_names(&names);
+        for (name, index_name) in names.iter_mut().zip(&index_names) {
+            *name = index_name.as_str();
+            distinct.insert(*name);
         }
         let mut selected = args.types.iter().map(|(name, _)| name).chain(&args.key_column);
         if let Some(name) = selected.find(|name| !distinct.contains(name.as_str())) {
@@ -203,29 +248,66 @@ impl<'a> Table<'a> {
             ))
             .hint("take the key from that column with --key-field"));
         }
-        let column = |name: &str| {
+        let column = |(position, name): (usize, &str)| {
             let json_type = args.types.iter().rfind(|(typed, _)| typed == name);
             Column {
                 name: name.to_owned(),
                 json_type: json_type.map_or(ColumnType::String, |it| it.1),
+                is_index: position < index_names.len(),
             }
         };
-        Ok(Self { columns: names.into_iter().map(column).collect(), args })
+        Ok(Self { columns: names.into_iter().enumerate().map(column).collect(), args })
     }
 
     /// Returns whether a row repeats the header, as in files that were concatenated.
-    fn is_header(&self, cells: &[&str]) -> bool {
-        let names = cells.iter().map(|cell| cell.trim_start_matches('\u{feff}').trim());
+    fn is_header(&self, cells: &[&str], is_file_start: bool) -> bool {
+        let names = cells.iter().map(|cell| cell.trim()).take(self.columns.len());
         // In a single column, such a row is as likely to be data.
-        self.columns.len() > 1
-            && names.take(self.columns.len()).eq(self.columns.iter().map(|it| it.name.as_str()))
+        (self.columns.len() > 1 || is_file_start) && names.eq(self.header())
+    }
+
+    /// Returns the names of the columns as the header has them.
+    fn header(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().map(|it| if it.is_index { "" } else { it.name.as_str() })
+    }
+
+    /// Rejects the header of a joined file that has the same columns in another order.
+    fn check_column_order(&self, line: u64, cells: &[&str]) -> Result<(), Failure> {
+        let names: BTreeSet<&str> = cells.iter().map(|cell| cell.trim()).collect();
+        if !self.args.columns.is_empty() || names != self.header().collect() {
+            return Ok(());
+        }
+        Err(invalid(format!("line {line} begins a file with the columns in another order"))
+            .hint("produce the files one at a time"))
+    }
+
+    /// Rejects a row whose quotes may have merged several rows. Files with commas or semicolons follow RFC 4180, but many
+    /// programs that write other delimiters do not quote.
+    fn check_one_row(&self, line: u64, cells: &[&str], delimiter: u8) -> Result<(), Failure> {
+        let separator = char::from(delimiter);
+        let spans_rows = |cell: &&str| cell.contains('\n') && cell.contains(separator);
+        if self.args.quotes.is_some() || b",;".contains(&delimiter) || !cells.iter().any(spans_rows)
+        {
+            return Ok(());
+        }
+        let text = cells.join(&separator.to_string());
+        let is_row = |line: &str| line.split(separator).count() >= self.columns.len();
+        let mut outer_lines = text.split('\n').take(1).chain(text.rsplit('\n').take(1));
+        if !self.args.allow_short_rows && !outer_lines.all(is_row) {
+            return Ok(());
+        }
+        Err(invalid(format!("line {line} has a quote that joins lines which are also valid rows")).hint(
+            "pass --quotes literal if quotes are ordinary characters, or --quotes csv if they enclose fields",
+        ))
     }
 
     /// Appends a row to `object` as JSON.
     fn write_object(&self, line: u64, cells: &[&str], object: &mut Vec<u8>) -> Result<(), Failure> {
         self.check_shape(line, cells)?;
-        for (index, Column { name, json_type }) in self.columns.iter().enumerate() {
-            if name.is_empty() {
+        for (index, Column { name, json_type, is_index }) in self.columns.iter().enumerate() {
+            // A spreadsheet's empty columns on the left look like an index.
+            let is_margin = *is_index && cells.get(index).is_none_or(|it| it.trim().is_empty());
+            if name.is_empty() || is_margin {
                 continue;
             }
             object.push(if object.is_empty() { b'{' } else { b',' });
@@ -301,6 +383,16 @@ impl<'a> Table<'a> {
     }
 }
 
+/// Returns names for the unnamed columns at the start of a header, as `reset_index` in pandas does. Returns none if a
+/// column already has one of them.
+fn index_names(header: &[&str]) -> Vec<String> {
+    let names: Vec<String> = match header.iter().take_while(|name| name.is_empty()).count() {
+        1 if !header.contains(&"index") => vec!["index".to_owned()],
+        count => (0..count).map(|level| format!("level_{level}")).collect(),
+    };
+    if names.iter().any(|name| header.contains(&name.as_str())) { Vec::new() } else { names }
+}
+
 const RENAME_HINT: &str =
     "name the columns with --columns, and skip the header with --skip-lines 1";
 
@@ -370,6 +462,48 @@ mod tests {
     }
 
     #[test]
+    fn quotes_are_literal_on_request() {
+        let table = "id\tsize\"\n1\t\"big\n2\tsmall\"\n3\t\"Best\" tea\n";
+        let expected = [
+            r#"{"id":"1","size\"":"\"big"}"#,
+            r#"{"id":"2","size\"":"small\""}"#,
+            r#"{"id":"3","size\"":"\"Best\" tea"}"#,
+        ];
+        assert_eq!(objects(table, "--quotes literal"), expected);
+        let ambiguous = "a\tb\n1\t\"x\n2\ty\"\n";
+        assert_eq!(objects(ambiguous, "--quotes csv"), [r#"{"a":"1","b":"x\n2\ty"}"#]);
+        assert_eq!(objects("a\tb\n1\t\"x\ty\nz\"\n", ""), [r#"{"a":"1","b":"x\ty\nz"}"#]);
+    }
+
+    #[test]
+    fn joined_files_have_the_rows_of_each_file() {
+        for (file, flags, expected) in [
+            ("\"id\",\"item\"\r\n\"1\",\"tea\"\r\n", "", r#"{"id":"1","item":"tea"}"#),
+            ("sep=;\r\nid;item\r\n1;tea\r\n", "", r#"{"id":"1","item":"tea"}"#),
+            ("Orders\r\nid\r\n1\r\n", "--skip-lines 1", r#"{"id":"1"}"#),
+            ("a,b\r\n1,2\r\n", "--skip-lines 1 --columns x,y", r#"{"x":"1","y":"2"}"#),
+            ("\"1\",\u{feff}\r\n", "--columns x,y", "{\"x\":\"1\",\"y\":\"\u{feff}\"}"),
+            ("x\r\n\u{fefc}\r\n", "", "{\"x\":\"\u{fefc}\"}"),
+        ] {
+            let (rows, error) = rows(format!("{MARK}{file}").repeat(2), flags);
+            let lines = count_lines(file.as_bytes());
+            assert_eq!(rows, [(lines, expected.into()), (2 * lines, expected.into())], "{error}");
+        }
+    }
+
+    #[test]
+    fn unnamed_columns_at_the_start_are_an_index() {
+        for (table, expected) in [
+            (",id\n0,7\n,id\n", r#"{"index":"0","id":"7"}"#),
+            ("\"\",\"index\"\n\"0\",7\n", r#"{"level_0":"0","index":"7"}"#),
+            (",,id\na,b,7\n", r#"{"level_0":"a","level_1":"b","id":"7"}"#),
+            (",id\n,7\n", r#"{"id":"7"}"#),
+        ] {
+            assert_eq!(objects(table, ""), [expected]);
+        }
+    }
+
+    #[test]
     fn cells_are_converted_only_on_request() {
         let types = "--types n=number,b=boolean,j=json";
         let table = "n,b,j,s\n1.10,TRUE,\"{\"\"a\"\": 1}\",1\n,,,\"x\r\ny\"\n";
@@ -399,7 +533,11 @@ mod tests {
             (b"a,b\n1,2\n3,\"4\n5,6\n", "", 1, "line 3 has a quote that is never closed"),
             (b"a,b\n\"1,2\n\"3\",4\n", "", 0, "line 2 has a quoted field with text after"),
             (b"a,b,a\n1,2,3\n", "", 0, "two columns named \"a\""),
-            (b",b\n1,2\n", "", 0, "column 1, which has no name"),
+            (b"a,,b\n1,2,3\n", "", 0, "column 2, which has no name"),
+            (b"a,b\n1,2\n\xef\xbb\xbfb,a\n", "", 1, "line 3 begins a file with the columns in"),
+            (b"a\tb\n1\t\"Best\" tea\n", "", 0, "--quotes literal"),
+            (b"a\tb\tc\n1\t\"big\tok\n2\tsmall\"\tok\n", "", 0, "line 2 has a quote that joins"),
+            (b"a|b\n1|\"big\n2\n3|small\"\n", "", 0, "--quotes literal"),
             (b"Orders\na;b\n1;2\n", "", 0, "--skip-lines"),
             (b"# Orders\n# 2026\na,b\n1,2\n", "", 0, "--skip-lines"),
             (b"Orders,\na,b\n1,2\n", "", 0, "--skip-lines"),

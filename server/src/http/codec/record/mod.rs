@@ -11,10 +11,11 @@
 //! `null` means null in every format. JSON stored as source text is normalized first ([`protocol::canonical`]). In both
 //! directions, `key_encoding` and `value_encoding` override the format's default encoding of a string: `utf8` for its
 //! text, `base64` for its decoded bytes. A fetched record can therefore be produced again without any change to its
-//! bytes.
+//! bytes. That includes a record that was read with `decode` (see [`decoded`]).
 
 use super::media::MediaType;
 
+pub mod decoded;
 mod headers;
 mod read;
 pub(in crate::http) mod shape;

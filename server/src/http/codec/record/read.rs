@@ -2,7 +2,7 @@
 //! needs no allocation unless it has escapes, base64 or headers.
 
 use super::headers::Encoding;
-use super::{BASE64, Headers, JsonRecordFormat};
+use super::{BASE64, Headers, JsonRecordFormat, decoded};
 use crate::broker::{Append, NewRecord};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::strict_json::{self, StrictObjects};
@@ -43,7 +43,7 @@ impl IncomingRecord<'_> {
 struct RawJsonRecord<'a> {
     #[serde(borrow, default)]
     key: Option<&'a RawValue>,
-    #[serde(borrow, default)]
+    #[serde(borrow, default, deserialize_with = "decoded::present")]
     value: Option<&'a RawValue>,
     #[serde(default)]
     partition: Option<u32>,
@@ -54,12 +54,33 @@ struct RawJsonRecord<'a> {
     #[serde(default)]
     key_encoding: Option<Encoding>,
     #[serde(default)]
-    value_encoding: Option<Encoding>,
+    value_encoding: Option<ValueEncoding>,
+    #[serde(default)]
+    value_source: Option<String>,
+    #[serde(default)]
+    key_schema: Option<IgnoredAny>,
+    #[serde(default)]
+    value_schema: Option<IgnoredAny>,
     #[serde(borrow, default)]
     topic: Option<&'a RawValue>,
-    /// Ignored, so that a fetched record can be produced again unchanged.
+    // The other fields are ignored, so that a record from a fetch or a queue can be produced again unchanged.
     #[serde(default, rename = "offset")]
     _offset: Option<IgnoredAny>,
+    #[serde(default, rename = "receipt")]
+    _receipt: Option<IgnoredAny>,
+    #[serde(default, rename = "delivery_count")]
+    _delivery_count: Option<IgnoredAny>,
+    #[serde(default, rename = "locked_until")]
+    _locked_until: Option<IgnoredAny>,
+}
+
+/// The encodings of a key, and the one that `decode=json` adds.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum ValueEncoding {
+    Utf8,
+    Base64,
+    Json,
 }
 
 /// How a JSON key or value is converted to bytes.
@@ -158,8 +179,15 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
             (None, JsonRecordFormat::V2Json) => JsonConversion::Json,
             (None, JsonRecordFormat::V2Text) => JsonConversion::TextOnly,
         };
-        let (key_conversion, value_conversion) =
-            (conversion(raw.key_encoding), conversion(raw.value_encoding));
+        let key_conversion = conversion(raw.key_encoding);
+        let value_conversion = match raw.value_encoding {
+            None => conversion(None),
+            Some(ValueEncoding::Utf8) => JsonConversion::Text,
+            Some(ValueEncoding::Base64) => JsonConversion::Base64,
+            Some(ValueEncoding::Json) => JsonConversion::Json,
+        };
+        let is_json = raw.value_encoding == Some(ValueEncoding::Json);
+        let json_value = raw.value.filter(|value| is_json || value.get() != "null");
         let add_context =
             |error: Error| Error { message: format!("record {index}: {}", error.message), ..error };
         if let (JsonRecordFormat::Native, Some(name)) = (self.format, raw.headers.ambiguous()) {
@@ -173,8 +201,15 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
             raw.timestamp.map(|raw| parse_timestamp(raw.get())).transpose().map_err(add_context)?;
         let key = decode_bytes(raw.key, key_conversion, self.depth_max, &mut self.key)
             .map_err(|error| add_context(error.into_error("key")))?;
-        let value = decode_bytes(raw.value, value_conversion, self.depth_max, &mut self.value)
+        let value = decode_bytes(json_value, value_conversion, self.depth_max, &mut self.value)
             .map_err(|error| add_context(error.into_error("value")))?;
+        let source = raw.value_source.as_deref().filter(|source| {
+            is_json && json_value.is_some_and(|value| decoded::is_source_of(source, value))
+        });
+        let value = source.map(str::as_bytes).or(value);
+        decoded::check_bytes_kept("key", key.is_some(), raw.key_schema.is_some())
+            .and(decoded::check_bytes_kept("value", value.is_some(), raw.value_schema.is_some()))
+            .map_err(|reason| add_context(Error::new(ErrorKind::NotConvertible, reason)))?;
         let incoming = IncomingRecord {
             topic: raw.topic,
             partition: raw.partition,
@@ -336,7 +371,7 @@ impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
 
 /// Returns the top-level fields of a produce request that are ignored.
 fn ignored_fields(format: JsonRecordFormat) -> &'static [&'static str] {
-    const PAGE_FIELDS: [&str; 7] = [
+    const PAGE_FIELDS: [&str; 8] = [
         "next_offset",
         "high_watermark",
         "log_start_offset",
@@ -344,6 +379,7 @@ fn ignored_fields(format: JsonRecordFormat) -> &'static [&'static str] {
         "partitions",
         "generation",
         "delivery",
+        "acks",
     ];
     const SCHEMA_FIELDS: [&str; 4] =
         ["key_schema", "key_schema_id", "value_schema", "value_schema_id"];

@@ -38,9 +38,18 @@ pub(in crate::http) struct Record {
     /// Set to `base64` if the key is a base64 string.
     #[serde(default)]
     key_encoding: Option<Encoding>,
-    /// Set to `base64` if the value is a base64 string.
+    /// Set to `base64` if the value is a base64 string, or to `json` to store a JSON string or null as its source text.
     #[serde(default)]
-    value_encoding: Option<Encoding>,
+    value_encoding: Option<ValueEncoding>,
+    /// With the encoding `json`, the text to store in place of `value`, provided that it is the same JSON.
+    #[serde(default)]
+    value_source: Option<String>,
+    /// Ignored, but rejected without a `key`, because Ottla does not encode to a schema.
+    #[serde(default)]
+    key_schema: Option<SchemaDecoding>,
+    /// Ignored, but rejected without a `value`, because Ottla does not encode to a schema.
+    #[serde(default)]
+    value_schema: Option<SchemaDecoding>,
     /// The target topic, which a transaction requires. A produce request ignores it, so that a fetched record can be
     /// produced again unchanged.
     #[serde(default)]
@@ -48,7 +57,21 @@ pub(in crate::http) struct Record {
     /// Ignored, so that a fetched record can be produced again unchanged.
     #[serde(default)]
     offset: Option<u64>,
+    /// Ignored, so that a record from a queue can be produced again unchanged.
+    #[serde(default)]
+    receipt: Option<String>,
+    /// Ignored, like `receipt`.
+    #[serde(default)]
+    delivery_count: Option<u32>,
+    /// Ignored, like `receipt`.
+    #[serde(default)]
+    locked_until: Option<i64>,
 }
+
+/// Raw bytes.
+#[derive(ToSchema)]
+#[schema(value_type = String, format = Binary)]
+pub(in crate::http) struct Binary(Vec<u8>);
 
 /// A record's header.
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -202,6 +225,10 @@ pub(in crate::http) struct Fetched {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     value_encoding: Option<ValueEncoding>,
+    /// The stored text of a `json` value, if it differs from `value` in whitespace or escapes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    value_source: Option<String>,
     /// The decoded key. Present only with `decode=schema`, for a key in the wire format of a schema registry.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

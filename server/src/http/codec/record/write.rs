@@ -70,8 +70,12 @@ fn native_from_partition(
 ) {
     json(buf, &partition);
     offset_and_timestamp(buf, record);
+    let json_value = record.value.filter(|_| decodings.value_as_json).and_then(compact_json);
+    if json_value.as_ref().is_some_and(|json| Some(json.as_bytes()) != record.value) {
+        text_field(buf, "value_source", record.value);
+    }
     text_field(buf, "key", record.key);
-    match record.value.filter(|_| decodings.value_as_json).and_then(compact_json) {
+    match json_value {
         Some(value) => {
             field_name(buf, "value");
             buf.put_slice(value.as_bytes());
