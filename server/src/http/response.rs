@@ -25,8 +25,8 @@ const PRODUCER_EPOCH: HeaderName = HeaderName::from_static("producer-epoch");
 /// The id of a request.
 pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 
-const JSON: &str = "application/json";
-const PROBLEM_JSON: &str = "application/problem+json";
+pub(super) const JSON: &str = "application/json";
+pub(super) const PROBLEM_JSON: &str = "application/problem+json";
 /// The default `Retry-After` for a retriable error that specifies no delay.
 const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -85,11 +85,15 @@ impl<'a> RecordError<'a> {
 }
 
 /// An error response in the problem details format of RFC 9457.
-#[derive(Serialize)]
-struct Problem<'a> {
+#[derive(Serialize, ToSchema)]
+pub(super) struct Problem<'a> {
+    /// Always `about:blank`. The `error_code` identifies the error.
     r#type: &'a str,
+    /// The reason phrase of the status.
     title: &'a str,
+    /// The HTTP status.
     status: u16,
+    /// The same text as `message`.
     detail: &'a str,
     #[serde(flatten)]
     body: ErrorBody<'a>,

@@ -1,7 +1,9 @@
-//! Checks that the OpenAPI description covers exactly the routes that exist.
+//! Checks that the OpenAPI description covers exactly the routes that exist, and everything that they return.
 
+use super::cluster::{Cluster, stable_leaders};
 use protocol::ErrorKind;
-use serde_json::Value;
+use regex_lite::Regex;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -18,6 +20,14 @@ fn operations(api: &Value) -> Vec<(String, String, Value)> {
         }
     }
     result
+}
+
+fn resolve<'a>(api: &'a Value, value: &'a Value) -> &'a Value {
+    value["$ref"].as_str().map_or(value, |it| api.pointer(it.trim_start_matches('#')).unwrap())
+}
+
+fn keys(object: &Value) -> impl Iterator<Item = String> {
+    object.as_object().into_iter().flatten().map(|(key, _)| key.to_lowercase())
 }
 
 fn collect_files(dir: &Path, files: &mut Vec<PathBuf>) {
@@ -83,10 +93,16 @@ fn each_operation_has_a_unique_id_and_a_summary() {
 
 #[test]
 fn each_operation_documents_every_status_in_the_error_table() {
-    for (method, path, operation) in operations(&openapi()) {
+    let api = openapi();
+    for (method, path, operation) in operations(&api) {
         for kind in ErrorKind::ALL {
             let status = kind.row().status.to_string();
-            assert!(operation["responses"].get(&status).is_some(), "{method} {path}: {status}");
+            let response = resolve(&api, &operation["responses"][&status]);
+            let problem = &response["content"]["application/problem+json"]["schema"]["$ref"];
+            assert_eq!(problem, "#/components/schemas/Problem", "{method} {path}: {status}");
+            assert!(response["content"]["application/json"].is_object(), "{method} {path}");
+            let has_delay = response["headers"]["Retry-After"].is_object();
+            assert!(has_delay || !kind.row().retriable, "{method} {path}: {status}");
         }
     }
 }
@@ -127,4 +143,139 @@ fn the_schema_of_a_fetched_record_allows_decoded_json_values() {
     let reference = fields["value_encoding"]["$ref"].as_str().unwrap();
     let encoding = api.pointer(reference.trim_start_matches('#')).unwrap();
     assert_eq!(encoding["enum"], serde_json::json!(["utf8", "base64", "json"]));
+}
+
+#[test]
+fn a_binary_body_is_described_as_bytes() {
+    let mut bodies = 0;
+    for (method, path, operation) in operations(&openapi()) {
+        let responses = operation["responses"].as_object().unwrap().values();
+        for message in responses.chain([&operation["requestBody"]]) {
+            for media_type in ["application/octet-stream", "application/vnd.kafka.recordbatch.v2"] {
+                let Some(Value::Object(content)) = message["content"].get(media_type) else {
+                    continue;
+                };
+                assert_eq!(content["schema"]["type"], "string", "{method} {path}");
+                assert_eq!(content["schema"]["format"], "binary", "{method} {path}");
+                bodies += 1;
+            }
+        }
+    }
+    assert!(bodies >= 7, "{bodies}");
+}
+
+#[test]
+fn every_header_that_a_handler_names_is_in_the_openapi_spec() {
+    let api = openapi();
+    let mut described = BTreeSet::new();
+    for (_, _, operation) in operations(&api) {
+        let parameters = operation["parameters"].as_array().into_iter().flatten();
+        let headers = parameters.filter(|it| it["in"] == "header");
+        described.extend(headers.map(|it| it["name"].as_str().unwrap().to_lowercase()));
+        for response in operation["responses"].as_object().unwrap().values() {
+            described.extend(keys(&resolve(&api, response)["headers"]));
+        }
+    }
+    let header =
+        Regex::new(r#"(?:HeaderName::from_static|headers(?:_mut\(\))?\.insert)\("([^"]+)""#);
+    let header = header.unwrap();
+    let mut files = Vec::new();
+    collect_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("server/src/http"), &mut files);
+    // These concern browsers, not the API.
+    files.retain(|file| !file.ends_with("cors.rs") && !file.iter().any(|it| it == "console"));
+    for file in files {
+        let text = std::fs::read_to_string(&file).unwrap();
+        for found in header.captures_iter(text.split("#[cfg(test)]").next().unwrap()) {
+            let name = &found[1];
+            assert!(described.contains(name), "add {name} of {file:?} to openapi/headers.rs");
+        }
+    }
+}
+
+/// Requests in order: the route with a query, a header, the body, and the expected status.
+const REQUESTS: &[(&str, &str, &str, u16)] = &[
+    ("POST /v1/topics/{topic}/records", "idempotency-key: k", RECORDS, 200),
+    ("POST /v1/topics/{topic}/records", "idempotency-key: k", RECORDS, 200),
+    ("POST /v1/topics/{topic}/records", "prefer: redirect", RECORDS, 307),
+    ("POST /v1/topics/{topic}/records", "accept: application/problem+json", "{", 400),
+    ("POST PARTITION/records", "if-match: \"9\"", RECORDS, 412),
+    ("POST PARTITION/records", "producer-id: p, producer-epoch: 1, producer-seq: 0", RECORDS, 200),
+    ("POST PARTITION/records", "producer-id: p, producer-epoch: 0, producer-seq: 1", RECORDS, 403),
+    ("POST PARTITION/records", "producer-id: p, producer-epoch: 1, producer-seq: 99", RECORDS, 409),
+    ("HEAD PARTITION", "", "", 200),
+    ("GET PARTITION/records?offset=0&rack=a", "", "", 200),
+    ("GET PARTITION/records?offset=0", "accept: application/octet-stream", "", 200),
+    ("GET PARTITION/records?offset=latest", "accept: application/octet-stream", "", 204),
+    ("GET PARTITION/records?offset=0", "accept: text/event-stream", "", 200),
+    ("GET PARTITION/records?offset=0", "prefer: redirect", "", 307),
+    ("GET PARTITION/records?offset=99", "", "", 416),
+    ("GET /v1/topics/{topic}/records", "", "", 200),
+    ("GET /v1/topics/{topic}/search?contains=v", "", "", 200),
+    (
+        "GET /topics/{topic}/partitions/{partition}/records?offset=0&timeout=0&max_bytes=999",
+        "",
+        "",
+        200,
+    ),
+    ("GET /v1/events", "accept: text/event-stream", "", 200),
+    ("POST /v1/groups/{group}/members", "", r#"{"member_id":"t","topics":["t"]}"#, 201),
+    ("GET /v1/groups/{group}/members/{member}/records", "", "", 200),
+    ("GET /v1/groups/{group}/records?topics=t", "accept: text/event-stream", "", 200),
+    ("POST /v1/transactions", "idempotency-key: k", RECORDS, 200),
+    ("POST /v1/transactions", "idempotency-key: k", RECORDS, 200),
+    ("GET /metrics", "", "", 200),
+];
+const RECORDS: &str = r#"{"records":[{"topic":"t","partition":0,"key":" k"}]}"#;
+/// The headers that concern the connection or a browser's security.
+const GENERIC_HEADERS: [&str; 7] = [
+    "connection",
+    "content-length",
+    "content-type",
+    "cross-origin-resource-policy",
+    "date",
+    "transfer-encoding",
+    "x-content-type-options",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn real_responses_have_only_described_headers_and_media_types() {
+    let cluster = Cluster::start_with(2, |config| {
+        stable_leaders(config);
+        config.rack = Some("a".to_owned());
+    })
+    .await;
+    cluster.client(0).create_topic("t", json!({"partitions": 1, "replication_factor": 1})).await;
+    let view = cluster.client(0).json("/v1/topics/t").await;
+    let client = cluster.client(usize::from(view["partitions"][0]["replicas"][0] == 1));
+    let api = openapi();
+    let name = Regex::new(r"\{\w+\}").unwrap();
+    for (line, headers, body, status) in REQUESTS {
+        let line = line.replace("PARTITION", "/v1/topics/{topic}/partitions/{partition}");
+        let (method, target) = line.split_once(' ').unwrap();
+        let path = name.replace_all(&target.replace("{partition}", "0"), "t").into_owned();
+        // A redirect needs a single partition.
+        let is_redirect = *status == 307 && method == "POST";
+        let path = if is_redirect { format!("{path}?partition=0") } else { path };
+        let mut request = client.request(method.parse().unwrap(), &path);
+        if !body.is_empty() {
+            request = request.header("content-type", "application/json").body(*body);
+        }
+        for (name, value) in headers.split(", ").filter_map(|it| it.split_once(": ")) {
+            request = request.header(name, value);
+        }
+        let response = request.send().await.unwrap();
+        assert_eq!(response.status(), *status, "{line}: {response:?}");
+
+        let operation = &api["paths"][target.split('?').next().unwrap()][method.to_lowercase()];
+        let described = resolve(&api, &operation["responses"][status.to_string()]);
+        for name in response.headers().keys().map(reqwest::header::HeaderName::as_str) {
+            let is_described = keys(&described["headers"]).any(|it| it == name);
+            assert!(is_described || GENERIC_HEADERS.contains(&name), "{line}: {status}: {name}");
+        }
+        if let Some(media_type) = response.headers().get("content-type") {
+            let media_type = media_type.to_str().unwrap().split(';').next().unwrap();
+            assert!(described["content"].get(media_type).is_some(), "{line}: {media_type}");
+        }
+    }
+    cluster.stop().await;
 }

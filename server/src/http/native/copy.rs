@@ -3,6 +3,7 @@
 use super::trim::Ends;
 use crate::error::Error;
 use crate::http::codec::media::MediaType;
+use crate::http::codec::record::shape::Binary;
 use crate::http::extract::body;
 use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::state::HttpState;
@@ -40,8 +41,8 @@ pub(super) struct CopyParams {
         CopyParams
     ),
     request_body(description = "Record batches", content(
-        (Vec<u8> = "application/vnd.kafka.recordbatch.v2"),
-        (Vec<u8> = "application/octet-stream"),
+        (inline(Binary) = "application/vnd.kafka.recordbatch.v2"),
+        (inline(Binary) = "application/octet-stream"),
     )),
     responses((status = 200, description = "The partition's start and end offsets after the copy", body = Ends))
 )]

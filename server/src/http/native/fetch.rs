@@ -11,7 +11,7 @@ use crate::client_limits::{Budget, ResponseBuffer, with_reservation};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::MediaType;
 use crate::http::codec::offset;
-use crate::http::codec::record::shape::{Page, V2Fetched};
+use crate::http::codec::record::shape::{Binary, Page, V2Fetched};
 use crate::http::codec::record::{BASE64, native};
 use crate::http::decoding::Decode;
 use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
@@ -171,17 +171,9 @@ impl FetchParams {
                 (Vec<V2Fetched> = "application/vnd.kafka.json.v2+json"),
                 (Vec<V2Fetched> = "application/vnd.kafka.binary.v2+json"),
                 (Vec<V2Fetched> = "application/vnd.kafka.text.v2+json"),
-                (Vec<u8> = "application/vnd.kafka.recordbatch.v2"),
-                (Vec<u8> = "application/octet-stream"),
+                (inline(Binary) = "application/vnd.kafka.recordbatch.v2"),
+                (inline(Binary) = "application/octet-stream"),
             ),
-            headers(
-                ("Next-Offset" = u64, description = "The offset at which to start the next fetch"),
-                ("High-Watermark" = u64, description = "The offset after the last committed record"),
-                ("Last-Stable-Offset" = u64, description = "The first offset of the oldest open transaction, or else the high watermark"),
-                ("Log-Start-Offset" = u64, description = "The first offset that can be read"),
-                ("Leader-Epoch" = u64, description = "The leader epoch (Raft term)"),
-                ("Preferred-Replica" = String, description = "With `rack`: the host and port of a replica in that rack, if there is one"),
-            )
         ),
         (status = 204, description = "A single raw value was requested, but no record is available"),
         (status = 304, description = "The page matches If-None-Match"),

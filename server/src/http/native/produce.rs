@@ -17,7 +17,7 @@ use crate::broker::{AppendOptions, AppendResult, RecordResult};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::idempotence;
 use crate::http::codec::media::MediaType;
-use crate::http::codec::record::shape::{Offsets, Records, V2Records};
+use crate::http::codec::record::shape::{Binary, Offsets, Records, V2Records};
 use crate::http::extract::body;
 use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::records::read_records;
@@ -99,7 +99,7 @@ pub(in crate::http) struct ProduceParams {
         (V2Records = "application/vnd.kafka.json.v2+json"),
         (V2Records = "application/vnd.kafka.binary.v2+json"),
         (V2Records = "application/vnd.kafka.text.v2+json"),
-        (Vec<u8> = "application/octet-stream"),
+        (inline(Binary) = "application/octet-stream"),
     )),
     responses(
         (status = 200, description = "All records were appended", body = Offsets),
@@ -154,8 +154,8 @@ pub(super) async fn to_topic(
         (V2Records = "application/vnd.kafka.json.v2+json"),
         (V2Records = "application/vnd.kafka.binary.v2+json"),
         (V2Records = "application/vnd.kafka.text.v2+json"),
-        (Vec<u8> = "application/octet-stream"),
-        (Vec<u8> = "application/vnd.kafka.recordbatch.v2"),
+        (inline(Binary) = "application/octet-stream"),
+        (inline(Binary) = "application/vnd.kafka.recordbatch.v2"),
     )),
     responses(
         (status = 200, description = "All records were appended", body = Offsets),

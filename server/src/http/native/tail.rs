@@ -37,14 +37,7 @@ pub(super) struct TailParams {
         ("partition" = u32, Path, description = "The partition"),
         TailParams
     ),
-    responses((status = 200, description = "The partition exists", headers(
-        ("High-Watermark" = u64, description = "The offset after the last committed record"),
-        ("Last-Stable-Offset" = u64, description = "The first offset of the oldest open transaction, or else the high watermark"),
-        ("Next-Offset" = u64, description = "The offset at which a fetch from `latest` starts"),
-        ("Log-Start-Offset" = u64, description = "The first offset that can be read"),
-        ("Leader-Epoch" = u64, description = "The leader epoch (Raft term)"),
-        ("ETag" = String, description = "The last record's offset, quoted"),
-    )))
+    responses((status = 200, description = "The partition exists"))
 )]
 pub(super) async fn tail(
     State(state): State<HttpState>,

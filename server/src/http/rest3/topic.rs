@@ -108,7 +108,7 @@ pub(super) async fn list(
     params(("cluster" = String, Path, description = "The cluster's id")),
     request_body = CreateTopicRequest,
     responses(
-        (status = 201, description = "A KafkaTopic", body = Value, headers(("Location" = String))),
+        (status = 201, description = "A KafkaTopic", body = Value),
         (status = 200, description = "The request is valid (validate_only)", body = Value),
     )
 )]

@@ -196,9 +196,7 @@ impl NewMember {
     post, path = "/v1/groups/{group}/members", tag = "groups",
     params(("group" = String, Path, description = "The group; created if it does not exist"), TimeParams),
     request_body = NewMember,
-    responses((status = 201, description = "The member has joined", body = Member, headers(
-    ("Location" = String, description = "The path of the member"),
-    )))
+    responses((status = 201, description = "The member has joined", body = Member))
 )]
 pub(super) async fn join(
     State(state): State<HttpState>,

@@ -105,10 +105,6 @@ impl PollParams {
             (Vec<V2Fetched> = "application/vnd.kafka.json.v2+json"),
             (Vec<V2Fetched> = "application/vnd.kafka.binary.v2+json"),
         ),
-        headers(
-            ("Generation" = u32, description = "The group's generation"),
-            ("Delivery" = u64, description = "The number of this delivery"),
-        )
     ))
 )]
 pub(super) async fn poll(

@@ -115,9 +115,6 @@ impl FromRequestParts<HttpState> for StreamConnection {
     ),
     responses((status = 200, description = "An unbounded stream of records",
         content((String = "text/event-stream"), (String = "application/x-ndjson")),
-        headers(
-            ("Member-Id" = String, description = "The id of this connection's group member"),
-        )
     ))
 )]
 pub(super) async fn stream(

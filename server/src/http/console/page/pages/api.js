@@ -19,6 +19,7 @@ function shape(schema, schemas, depth = 0) {
     if (choices.length === 1) return shape(choices[0], schemas, depth);
     if (choices.length > 1) return choices.map((/** @type {any} */ one) => words(shape(one, schemas, depth + 1))).join(' | ');
     if (schema.allOf) return Object.assign({}, ...schema.allOf.map((/** @type {any} */ one) => shape(one, schemas, depth)));
+    if (schema.format === 'binary') return 'bytes';
     if (schema.enum) return schema.enum.join(' | ');
     const type =
         [schema.type]
@@ -56,7 +57,7 @@ function curl({ method, route, operation }) {
     return `curl${verb} '${base}${route}'${media ? ` -H 'content-type: ${media}' -d '…'` : ''}`;
 }
 
-function Operation({ method, route, operation, schemas }) {
+function Operation({ method, route, operation, schemas, errors }) {
     const [isOpen, setOpen] = useState(false);
     const parameters = (operation.parameters ?? []).map(
         (
@@ -64,9 +65,12 @@ function Operation({ method, route, operation, schemas }) {
         ) => html`<dt><code>${it.name}</code> <span class="faint">${it.in}${it.required ? ', required' : ''}</span></dt>
         <dd>${prose(it.description)} <span class="faint">${words(shape(it.schema, schemas))}</span></dd>`,
     );
-    const answers = Object.entries(operation.responses).map(
+    const responses = Object.entries(operation.responses).map(([status, it]) => [status, it.$ref ? errors[it.$ref.split('/').pop()] : it]);
+    const headers = (/** @type {any} */ answer) =>
+        html`<p class="faint">Headers: ${Object.keys(answer.headers).join(', ')}</p>`;
+    const answers = responses.map(
         ([status, answer]) => html`<dt class=${status < '300' ? 'good' : 'faint'}>${status}</dt>
-        <dd>${prose(answer.description)}${status < '300' && html`<${Content} content=${answer.content} schemas=${schemas} />`}</dd>`,
+        <dd>${prose(answer.description)}${status < '300' && html`<${Content} content=${answer.content} schemas=${schemas} />${headers(answer)}`}</dd>`,
     );
     return html`<details class="operation" onToggle=${(/** @type {any} */ event) => setOpen(event.target.open)}>
         <summary><span class="method">${method}</span> <code>${route}</code> <span class="faint">${prose(operation.summary)}</span></summary>
@@ -102,7 +106,7 @@ export default function Api({ route }) {
         return (
             own.length > 0 &&
             html`<section class="card" key=${tag.name}><div class="head"><h2>${tag.name}</h2><span class="faint">${tag.description}</span></div>
-            <div>${own.map((it) => html`<${Operation} key=${`${it.method} ${it.route}`} ...${it} schemas=${live.data.components.schemas} />`)}</div></section>`
+            <div>${own.map((it) => html`<${Operation} key=${`${it.method} ${it.route}`} ...${it} schemas=${live.data.components.schemas} errors=${live.data.components.responses} />`)}</div></section>`
         );
     });
     return html`
