@@ -1,5 +1,7 @@
 //! `ottla server`: runs one broker until a signal arrives, its parent exits, or a fatal error occurs.
 
+mod alias;
+
 use super::{kernel, systemd};
 use crate::cli::args;
 use crate::cli::exit::Exit;
@@ -43,6 +45,9 @@ pub(crate) struct ServerArgs {
     /// Stop when standard input is closed, which happens when the parent process exits
     #[arg(long, hide = true)]
     exit_with_parent: bool,
+    /// Also accept HTTP connections on this loopback address
+    #[arg(long, hide = true, value_name = "ADDRESS")]
+    http_alias: Option<std::net::SocketAddr>,
 }
 
 /// Runs `ottla server`.
@@ -87,6 +92,7 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
             return report_fatal(&error.to_string(), exit);
         }
     };
+    let _alias = alias::start(args.http_alias, server.http_address()).await;
     systemd::notify_ready();
     let parent_exited = async {
         if args.exit_with_parent {

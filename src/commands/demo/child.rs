@@ -61,6 +61,7 @@ impl Child {
         command
             .arg("server")
             .args(["--node-id", &node.id.to_string(), "--http", &node.http])
+            .args(node.http_alias().map(|alias| format!("--http-alias={alias}")))
             .args(["--peer", node.proxied_peer.as_ref().unwrap_or(&node.peer)])
             .args(node.proxied_peer.is_some().then(|| format!("--advertise-peer={}", node.peer)))
             .args(["--kafka", &node.kafka, "--auto-create-topics"])

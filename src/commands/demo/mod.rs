@@ -53,8 +53,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Flags of `ottla demo`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Nodes listen on 127.0.0.1: HTTP on 8080, 9080, 10080 and so on, the Kafka protocol on 9092, 10092,
-11092 and so on, and peer traffic on 7001, 8001, 9001 and so on.
+Nodes listen on 127.0.0.1: HTTP on 8080, 9080, 10081, 11080 and so on, the Kafka protocol on 9092,
+10092, 11092 and so on, and peer traffic on 7001, 8001, 9001 and so on. The third node also serves HTTP
+on 10080, a port that browsers refuse.
 Ctrl-C stops all nodes. Run the demo again with the same directory to restart them with their data.
 
 Examples:

@@ -17,6 +17,10 @@ const HTTP_PORT: u16 = 8080;
 const PEER_PORT: u16 = 7001;
 const KAFKA_PORT: u16 = 9092;
 const PORT_STEP: u16 = 1000;
+/// The third node's address in that sequence. Browsers and `fetch` refuse its port (Fetch Standard, "port blocking").
+const BLOCKED_HTTP: &str = "127.0.0.1:10080";
+/// The address that the third node uses instead. It forwards the blocked one, which existing programs rely on.
+const UNBLOCKED_HTTP: &str = "127.0.0.1:10081";
 
 /// The choice of ports for a new cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +53,13 @@ pub(crate) struct NodePlan {
     /// The address on which the node listens for peers, if a proxy listens on `peer`.
     #[serde(skip)]
     pub(crate) proxied_peer: Option<String>,
+}
+
+impl NodePlan {
+    /// Returns a second address at which the node accepts HTTP connections, if it has one.
+    pub(super) fn http_alias(&self) -> Option<&'static str> {
+        (self.http == UNBLOCKED_HTTP).then_some(BLOCKED_HTTP)
+    }
 }
 
 fn no_listener() -> String {
@@ -115,7 +126,7 @@ impl Plan {
                 Err(Failure::new(Exit::Conflict, message)
                     .hint("omit -n, or start a new cluster with --data DIR"))
             }
-            Some(_) | None => Ok(plan),
+            Some(_) | None => Ok(plan.without_blocked_port()),
         }
     }
 
@@ -144,13 +155,21 @@ impl Plan {
         });
         let nodes: io::Result<Vec<NodePlan>> = nodes.collect();
         let to_failure = |error| Failure::new(Exit::Failed, format!("no free port: {error}"));
-        nodes.map(|nodes| Self { nodes }).map_err(to_failure)
+        nodes.map(|nodes| Self { nodes }.without_blocked_port()).map_err(to_failure)
+    }
+
+    fn without_blocked_port(mut self) -> Self {
+        for node in self.nodes.iter_mut().filter(|node| node.http == BLOCKED_HTTP) {
+            UNBLOCKED_HTTP.clone_into(&mut node.http);
+        }
+        self
     }
 
     fn check_ports_free(&self) -> Result<(), Failure> {
         for node in &self.nodes {
-            let addresses = [&node.http, &node.peer, &node.kafka];
-            for address in addresses.into_iter().filter(|address| **address != no_listener()) {
+            let addresses = [&node.http, &node.peer, &node.kafka].map(String::as_str);
+            let addresses = addresses.into_iter().chain(node.http_alias());
+            for address in addresses.filter(|address| *address != no_listener()) {
                 if let Err(error) = TcpListener::bind(address) {
                     let message = format!("node {} cannot listen on {address}: {error}", node.id);
                     return Err(Failure::new(Exit::Conflict, message).hint(
@@ -205,7 +224,7 @@ mod tests {
     fn default_ports_of_nodes_are_1000_apart() {
         let plan = Plan::allocate(3, Ports::Default).unwrap();
         let http: Vec<&str> = plan.nodes.iter().map(|node| node.http.as_str()).collect();
-        assert_eq!(http, ["127.0.0.1:8080", "127.0.0.1:9080", "127.0.0.1:10080"]);
+        assert_eq!(http, ["127.0.0.1:8080", "127.0.0.1:9080", "127.0.0.1:10081"]);
         assert_eq!(plan.initial_members(), "1=127.0.0.1:7001,2=127.0.0.1:8001,3=127.0.0.1:9001");
         let addresses: BTreeSet<String> = Plan::allocate(9, Ports::Default)
             .unwrap()
@@ -214,6 +233,15 @@ mod tests {
             .flat_map(|node| [node.http, node.peer, node.kafka])
             .collect();
         assert_eq!(addresses.len(), 27, "all ports are distinct");
+    }
+
+    #[test]
+    fn a_saved_port_that_browsers_refuse_becomes_an_alias() {
+        let saved =
+            br#"{"nodes": [{"id": 3, "http": "127.0.0.1:10080", "peer": "127.0.0.1:9001"}]}"#;
+        let node = Plan::parse(Path::new("demo.json"), saved, None).unwrap().nodes.remove(0);
+        assert_eq!(node.http, "127.0.0.1:10081");
+        assert_eq!(node.http_alias(), Some("127.0.0.1:10080"));
     }
 
     #[test]

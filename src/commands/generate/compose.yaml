@@ -52,7 +52,8 @@ services:
       - --node-id=3
       - --advertise-http=ottla-3:8080
       - --advertise-kafka=internal=ottla-3:9092,host=127.0.0.1:11092
-    ports: ["127.0.0.1:10080:8080", "127.0.0.1:11092:19092"]
+    # Browsers refuse port 10080, so the console is on 10081.
+    ports: ["127.0.0.1:10081:8080", "127.0.0.1:10080:8080", "127.0.0.1:11092:19092"]
     volumes: ["ottla-3:/data", "ottla-shared:/shared"]
 
 volumes:

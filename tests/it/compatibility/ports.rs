@@ -1,7 +1,7 @@
-//! Nodes start with the flags of the first release, which had no Kafka listener.
+//! The ports of earlier releases: the first had no Kafka listener, and the demo's third node had another HTTP port.
 
 use super::deployment::Binary;
-use crate::harness::{Cluster, Options};
+use crate::harness::{Cluster, Options, eventually, free_addresses};
 use std::net::TcpListener;
 use std::process::Command;
 
@@ -49,4 +49,21 @@ async fn nodes_on_one_machine_start_although_the_default_kafka_port_is_in_use() 
     let warned =
         (0..3).filter(|node| cluster.log_text(*node).contains("Kafka port 9092 is in use"));
     assert!(warned.count() >= 2, "{}", cluster.logs());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alias_port_serves_requests_while_its_node_runs() {
+    let mut cluster = Cluster::prepare(Options { nodes: 1, engine: "segment", flags: Vec::new() });
+    let alias = free_addresses(1).remove(0);
+    let mut command = cluster.command(0);
+    command.args(["--http-alias", &alias]);
+    cluster.start_node_with(0, command);
+    eventually("the alias serves", async || {
+        let response = cluster.client.get(format!("http://{alias}/livez")).send().await.ok()?;
+        (response.text().await.ok()? == "ok\n").then_some(())
+    })
+    .await;
+    cluster.terminate(0).await;
+    let refused = std::net::TcpStream::connect(&alias).unwrap_err();
+    assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
 }

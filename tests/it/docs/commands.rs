@@ -158,7 +158,7 @@ fn the_examples_work() {
     let replacements = [
         ("localhost:8080", http(0)),
         ("localhost:9080", http(1)),
-        ("localhost:10080", http(2)),
+        ("localhost:10081", http(2)),
         ("other.example:8080", &other.servers),
         ("--from a.example:8080", &format!("--from {}", http(0))),
         ("--server b.example:8080", &format!("--server {}", mirror.servers)),
