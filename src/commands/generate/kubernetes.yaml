@@ -87,6 +87,8 @@ spec:
       containers:
         - name: ottla
           image: "{image}"
+          # Kubernetes otherwise pulls an image without a tag even if it was loaded onto the node, as in kind or minikube.
+          imagePullPolicy: IfNotPresent
           command: ["/bin/sh", "-c"]
           args:
             - |
@@ -96,6 +98,11 @@ spec:
               # The node id is the pod's ordinal plus one, unless the ConfigMap assigns the pod a new id.
               id=$((${HOSTNAME##*-} + 1))
               if [ -e "/etc/ottla-state/$HOSTNAME" ]; then id=$(cat "/etc/ottla-state/$HOSTNAME"); fi
+
+              # The image listens only on IPv4. A pod with an IPv6 address listens on both families.
+              case $(hostname -i) in
+                *:*) export OTTLA_HTTP='[::]:8080' OTTLA_KAFKA='[::]:9092' OTTLA_PEER='[::]:7001' ;;
+              esac
 
               # Nodes 1 to 3 bootstrap the cluster. Every other node joins it through their pods.
               initial= join=
