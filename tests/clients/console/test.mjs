@@ -11,6 +11,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { api, browse, cluster, PATIENCE } from './browser.mjs';
 import { failedBroker, fullDisk, lostQuorum, memberIdentities, steadyRates } from './health.mjs';
+import { layout } from './layout.mjs';
 import { restrictedUser } from './permissions.mjs';
 import { queues } from './queues.mjs';
 import { recordTools } from './records.mjs';
@@ -88,6 +89,7 @@ try {
     await decodedRecords(browser, positionals[0]);
     await queues(browser, positionals[0], accessible);
     await transactions(browser, positionals[0], accessible);
+    await layout(browser, positionals[0], accessible);
 } finally {
     await browser.close();
     await nodes.stop();

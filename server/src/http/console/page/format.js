@@ -42,6 +42,20 @@ export function span(seconds) {
     return `${Math.round(seconds / 86_400)} days`;
 }
 
+/** An exact length of time: `250 ms`, `1 min 30 s`, `2 days`.
+ * @param {number} ms @returns {string} */
+export function duration(ms) {
+    const amounts = [
+        [Math.floor(ms / 3_600_000) % 24, 'h'],
+        [Math.floor(ms / 60_000) % 60, 'min'],
+        [Math.floor(ms / 1000) % 60, 's'],
+        [ms % 1000, 'ms'],
+    ];
+    const parts = amounts.filter(([amount]) => amount !== 0).map((part) => part.join(' '));
+    if (ms >= 86_400_000) parts.unshift(plural(Math.floor(ms / 86_400_000), 'day'));
+    return parts.join(' ') || '0 s';
+}
+
 /** @param {number} ms @param {number} [now] */
 export const ago = (ms, now = Date.now()) => (now - ms < 1500 ? 'now' : `${span((now - ms) / 1000)} ago`);
 

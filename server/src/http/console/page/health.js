@@ -7,7 +7,9 @@ import { html } from './html.js';
 import { Pill } from './parts.js';
 import { href } from './route.js';
 
-/** @typedef {{ topic: string, leaderless: number[], without_quorum: number[], under_replicated: number[] }} TopicHealth
+/** @typedef {{ partition: number, transactional_id: string | null, age_ms: number }} Blocked
+ * @typedef {{ topic: string, leaderless: number[], without_quorum: number[], under_replicated: number[],
+ *     blocked?: Blocked[] }} TopicHealth
  * @typedef {{ reasons: string[], warnings: string[], nodes_down: number[], leaderless: string[], without_quorum: string[],
  *     under_replicated: string[], broken: string[], lost: string[] }} HealthReport */
 
@@ -55,15 +57,17 @@ const unavailable = (health) => health.leaderless.length + health.without_quorum
  * @param {TopicHealth | undefined} health */
 export function severityRank(health) {
     if (health && unavailable(health) > 0) return 0;
-    return health?.under_replicated.length ? 1 : 2;
+    if (health?.blocked?.length) return 1;
+    return health?.under_replicated.length ? 2 : 3;
 }
 
 /** The most severe problem of a topic's partitions, linked to them.
  * @param {{ health: TopicHealth | undefined }} props `health` may be undefined for a healthy topic. */
 export function TopicHealthLabel({ health }) {
     const rank = severityRank(health);
-    if (!health || rank === 2) return html`<${Pill} tone="good">healthy</${Pill}>`;
+    if (!health || rank === 3) return html`<${Pill} tone="good">healthy</${Pill}>`;
     const link = href(['topics', health.topic, 'partitions']);
+    if (rank === 1) return html`<a class="pill warn" href=${link}>${count(health.blocked?.length)} blocked by a transaction</a>`;
     return rank === 0
         ? html`<a class="pill bad" href=${link}>${count(unavailable(health))} without a leader</a>`
         : html`<a class="pill warn" href=${link}>${count(health.under_replicated.length)} under-replicated</a>`;
@@ -111,6 +115,14 @@ export function Problem({ text, report }) {
     }
     const problem = PARTITION_PROBLEMS.find(([, words]) => /^\d+ partitions? /.test(text) && text.endsWith(words));
     if (problem) return html`${text}: ${topicLinks(report[problem[0]])}`;
+    const [, blocked, names] = /^(\d+ partitions? blocked by an old open transaction) \((.*?)\):/.exec(text) ?? [];
+    if (blocked) {
+        const links = names.split(', ').map((name, index) => {
+            const topic = topicOf(name);
+            return html`${index > 0 && ', '}${topic ? html`<a href=${href(['topics', topic, 'partitions'])}>${name}</a>` : name}`;
+        });
+        return html`${blocked}: ${links}. Consumers of committed records wait until it ends.`;
+    }
     if (/^\d+ replicas? stopped/.test(text)) return html`${text}:${replicaList(report.broken)}`;
     if (/^\d+ replicas? whose/.test(text)) return html`${text}:${replicaList(report.lost)}`;
     return html`<${BrokerLinks} text=${sentence(text)} />`;

@@ -78,7 +78,7 @@ export function Action({ title, action, run, close, danger = false, name, disabl
             ${children}
             ${
                 name !== undefined &&
-                html`<label>Type <code>${name}</code> to confirm
+                html`<label><span>Type <code>${name}</code> to confirm</span>
                 <input value=${typed} onInput=${(/** @type {any} */ event) => setTyped(event.target.value)} autocomplete="off" /></label>`
             }
             <${Failure} error=${state.error} />

@@ -49,15 +49,29 @@ export function Table({ label, columns, rows, keyOf, first = [0, false] }) {
     });
     const body = sorted.slice(from, to).map(
         (row) => html`<tr key=${keyOf(row)}>
-            ${columns.map((each) => html`<td class=${`${each.number ? 'number' : ''} ${each.kind ?? ''}`}>${each.of(row)}</td>`)}
+            ${columns.map((each) => html`<td class=${`${each.number ? 'number' : ''} ${each.kind ?? ''}`}>${cell(each, row)}</td>`)}
         </tr>`,
     );
-    return html`<div class="table" ref=${box} onScroll=${look} tabindex="0" role="region" aria-label=${label}>
+    return html`<div class=${sorted.length > ALL_DRAWN_MAX ? 'table windowed' : 'table'} ref=${box} onScroll=${look} tabindex="0" role="region" aria-label=${label}>
         <table aria-rowcount=${sorted.length + 1}>
             <thead><tr>${heads}</tr></thead>
             <tbody>${spacer(from, 'above')}${body}${spacer(sorted.length - to, 'below')}</tbody>
         </table>
     </div>`;
+}
+
+/** Gives text that is cut off a tooltip.
+ * @param {MouseEvent} event */
+function showFullText(event) {
+    const box = /** @type {HTMLElement} */ (event.currentTarget);
+    box.title = box.scrollWidth > box.clientWidth ? box.innerText : '';
+}
+
+/** @template Row
+ * @param {Column<Row>} column @param {Row} row */
+function cell(column, row) {
+    if (column.number || column.kind?.includes('wide')) return column.of(row);
+    return html`<div class="cell" onMouseEnter=${showFullText}>${column.of(row)}</div>`;
 }
 
 /** @template Row

@@ -31,7 +31,7 @@ function Effects({ broker, state }) {
                 const stop = await get(`v1/brokers/${broker.id}/safe-to-stop`);
                 return stop.safe
                     ? 'The broker can be stopped now: every partition keeps its quorum.'
-                    : `The broker cannot be stopped yet: ${stop.in_the_way.join('; ')}`;
+                    : `The broker cannot be stopped yet: ${(stop.reasons ?? stop.in_the_way).join('; ')}.`;
             },
             leaving: async () => {
                 const { moves } = await call('POST', 'v1/moves', { body: { away_from: [broker.id], dry_run: true } });

@@ -59,7 +59,7 @@ function Reset({ name, offsets, close, changed }) {
     };
     const rows = preview.rows.map(
         (/** @type {any} */ row) =>
-            html`<tr><td>${row.topic}/${row.partition}</td><td class="number">${row.from === null ? 'none' : count(row.from)}</td><td class="number">${count(row.to)}</td></tr>`,
+            html`<tr><td><div class="cell">${row.topic}/${row.partition}</div></td><td class="number">${row.from === null ? 'none' : count(row.from)}</td><td class="number">${count(row.to)}</td></tr>`,
     );
     return html`<${Action} title="Reset offsets" action="Reset" run=${run} close=${close} disabled=${preview.rows.length === 0}>
         <${Field} label="Reset to" value=${kind} set=${setKind} options=${TARGETS} />
@@ -102,12 +102,12 @@ function Members({ group }) {
     const hosts = new Map((listed.data?.members ?? []).map((/** @type {any} */ member) => [member.member_id, member.host]));
     const hasStatic = group.members.some((/** @type {any} */ member) => member.instance_id !== null);
     const rows = group.members.map(
-        (/** @type {any} */ member) => html`<tr key=${member.member_id}><td><bdi class="mono">${member.member_id}</bdi></td>
-            <td><bdi>${member.client_id || '–'}</bdi></td><td>${hosts.get(member.member_id) ?? '–'}</td>
-            ${hasStatic && html`<td><bdi>${member.instance_id ?? '–'}</bdi></td>`}<td class="wide">${assignment(member.assigned)}
+        (/** @type {any} */ member) => html`<tr key=${member.member_id}><td><div class="cell"><bdi class="mono">${member.member_id}</bdi></div></td>
+            <td><div class="cell"><bdi>${member.client_id || '–'}</bdi></div></td><td>${hosts.get(member.member_id) ?? '–'}</td>
+            ${hasStatic && html`<td><div class="cell"><bdi>${member.instance_id ?? '–'}</bdi></div></td>`}<td class="wide">${assignment(member.assigned)}
                 ${assignment(member.target) !== assignment(member.assigned) && html` <span class="faint">(rebalancing to ${assignment(member.target)})</span>`}</td></tr>`,
     );
-    return html`<section class="card"><h2>Members</h2><div class="table" tabindex="0" role="region" aria-label="Members"><table>
+    return html`<section class="card"><h2>Members</h2><div class="table members" tabindex="0" role="region" aria-label="Members"><table>
         <thead><tr><th scope="col">Member id</th><th scope="col">Client id</th><th scope="col">Host</th>
             ${hasStatic && html`<th scope="col">Instance id</th>`}<th scope="col">Assigned partitions</th></tr></thead>
         <tbody>${rows}</tbody></table></div></section>`;

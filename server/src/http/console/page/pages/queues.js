@@ -2,7 +2,7 @@
 /** Work queues: the list, and one queue with its partitions. */
 
 import { call, mayWrite, path } from '../api.js';
-import { ago, count, plural } from '../format.js';
+import { ago, count, duration, plural } from '../format.js';
 import { html, useState } from '../html.js';
 import { useLive } from '../live.js';
 import { Action, Empty, Failure, Filter, Pill } from '../parts.js';
@@ -102,10 +102,10 @@ function Facts({ of }) {
     const { config } = of;
     const totals = Object.entries({ ...STATES, acknowledged_total: 'Acknowledged' }).map(([field, name]) => [name, amount(of, field)]);
     const settings = [
-        ['Lock', `${count(config.lock_ms)} ms`],
+        ['Lock', duration(config.lock_ms)],
         ['Deliveries per record', count(config.deliveries_max)],
         ['Locks per partition', count(config.locks_max)],
-        ['Back-off', config.backoff_ms === 0 ? 'none' : `${count(config.backoff_ms)} to ${count(config.backoff_max_ms)} ms`],
+        ['Back-off', config.backoff_ms === 0 ? 'none' : `${duration(config.backoff_ms)} to ${duration(config.backoff_max_ms)}`],
         ['Order by key', config.order_by_key ? 'yes' : 'no'],
         ['Dead-letter topic', config.dead_letter_topic ? topicLink(config.dead_letter_topic) : 'none'],
     ];

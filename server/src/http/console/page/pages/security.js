@@ -10,13 +10,15 @@ import { Table } from '../table.js';
 
 /** @typedef {{ principal: string, host: string, operation: string, resource: string, name: string, is_prefix: boolean, permission: string }} Rule */
 
-const RESOURCES = { topic: 'Topic', group: 'Consumer group', cluster: 'Cluster', 'transactional-id': 'Transactional id' };
-const OPERATIONS = Object.fromEntries(
-    ['read', 'write', 'create', 'delete', 'alter', 'describe', 'describe-configs', 'alter-configs', 'all'].map((name) => [
-        name,
-        name,
-    ]),
-);
+const RESOURCES = { topic: 'Topic', group: 'Consumer group or queue', cluster: 'Cluster', 'transactional-id': 'Transactional id' };
+/** The operations that apply to each resource type, beginning with the most common one.
+ * @type {Record<string, string[]>} */
+const OPERATIONS = {
+    topic: ['read', 'write', 'create', 'delete', 'alter', 'describe', 'describe-configs', 'alter-configs', 'all'],
+    group: ['read', 'delete', 'describe', 'describe-configs', 'alter-configs', 'all'],
+    cluster: ['describe', 'create', 'alter', 'describe-configs', 'alter-configs', 'idempotent-write', 'cluster-action', 'all'],
+    'transactional-id': ['write', 'describe', 'all'],
+};
 
 function NewUser({ close, changed }) {
     const [name, setName] = useState('');
@@ -44,6 +46,11 @@ function NewRule({ close, changed }) {
         permission: 'allow',
     });
     const set = (/** @type {string} */ field) => (/** @type {string} */ value) => setRule({ ...rule, [field]: value });
+    const setResource = (/** @type {string} */ resource) => {
+        const operation = OPERATIONS[resource].includes(rule.operation) ? rule.operation : OPERATIONS[resource][0];
+        setRule({ ...rule, resource, operation });
+    };
+    const operations = Object.fromEntries(OPERATIONS[rule.resource].map((name) => [name, name]));
     const run = async () => {
         const name = rule.resource === 'cluster' ? 'kafka-cluster' : rule.name;
         await call('POST', 'v1/acls', { body: { add: [{ ...rule, name }] } });
@@ -53,8 +60,8 @@ function NewRule({ close, changed }) {
         <div class="row"><${Field} label="Principal: User:NAME, Role:NAME, or User:*" value=${rule.principal} set=${set('principal')} autocomplete="off" />
             <${Field} label="Host" value=${rule.host} set=${set('host')} /></div>
         <div class="row"><${Field} label="Permission" value=${rule.permission} set=${set('permission')} options=${{ allow: 'allow', deny: 'deny' }} />
-            <${Field} label="Operation" value=${rule.operation} set=${set('operation')} options=${OPERATIONS} /></div>
-        <div class="row"><${Field} label="Resource type" value=${rule.resource} set=${set('resource')} options=${RESOURCES} />
+            <${Field} label="Operation" value=${rule.operation} set=${set('operation')} options=${operations} key=${rule.resource} /></div>
+        <div class="row"><${Field} label="Resource type" value=${rule.resource} set=${setResource} options=${RESOURCES} />
             <${Field} label="Resource name" value=${rule.name} set=${set('name')} disabled=${rule.resource === 'cluster'} autocomplete="off" />
             <${Field} label="Pattern type" value=${rule.is_prefix ? 'prefix' : 'whole'} set=${(value) => setRule({ ...rule, is_prefix: value === 'prefix' })} options=${{ whole: 'literal', prefix: 'prefixed' }} /></div>
     </${Action}>`;

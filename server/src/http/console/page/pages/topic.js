@@ -23,11 +23,26 @@ function tone(partition) {
     return partition.in_sync.length < partition.replicas.length ? 'warn' : '';
 }
 
-/** @param {any} topic @returns {import('../health.js').TopicHealth} */
-function healthOf(topic) {
+/** @param {any} topic @param {import('../health.js').Blocked[]} blocked @returns {import('../health.js').TopicHealth} */
+function healthOf(topic, blocked) {
     const numbers = (/** @type {string} */ wanted) =>
         topic.partitions.filter((/** @type {any} */ it) => tone(it) === wanted).map((/** @type {any} */ it) => it.partition);
-    return { topic: topic.name, leaderless: numbers('bad'), without_quorum: [], under_replicated: numbers('warn') };
+    return { topic: topic.name, leaderless: numbers('bad'), without_quorum: [], under_replicated: numbers('warn'), blocked };
+}
+
+/** The partitions that an old open transaction blocks.
+ * @param {{ blocked: import('../health.js').Blocked[] }} props */
+function BlockedPartitions({ blocked }) {
+    const transaction = (/** @type {string | null} */ id) =>
+        id === null ? html`<span class="none">no permission</span>` : html`<a href=${href(['transactions', id])}><bdi>${id}</bdi></a>`;
+    const columns = [
+        { name: 'Partition', number: true, of: (it) => it.partition, sort: (it) => it.partition },
+        { name: 'Transactional id', of: (it) => transaction(it.transactional_id), sort: (it) => it.transactional_id },
+        { name: 'Open for', number: true, of: (it) => span(it.age_ms / 1000), sort: (it) => it.age_ms },
+    ];
+    return html`<section class="card"><h2>Blocked by an open transaction</h2>
+        <p>Consumers of committed records cannot read past the transaction’s first record until it ends.</p>
+        <${Table} label="Blocked partitions" columns=${columns} rows=${blocked} keyOf=${(it) => it.partition} /></section>`;
 }
 
 function Partitions({ topic, mayRead }) {
@@ -81,6 +96,8 @@ function Consumers({ name, cluster }) {
 export default function Topic({ name, route, cluster }) {
     const may = usePermissions({ topic: name });
     const topic = useLive(may.topic('describe') ? `v1/topics/${path(name)}` : null, 5000);
+    const unhealthy = useLive(may.topic('describe') ? 'v1/cluster/health/topics' : null, 5000);
+    const blocked = unhealthy.data?.topics.find((/** @type {any} */ it) => it.topic === name)?.blocked ?? [];
     const [shown, show] = useState(/** @type {'produce' | 'delete' | null} */ (null));
     const [round, setRound] = useState(0);
     const close = () => {
@@ -111,7 +128,7 @@ export default function Topic({ name, route, cluster }) {
         <div class="head"><a href="#/topics">Topics</a><span aria-hidden="true">/</span><h1>${name}</h1>
             ${
                 topic.data &&
-                html`${!topic.error && html`<${TopicHealthLabel} health=${healthOf(topic.data)} />`}<${Pill}>${plural(topic.data.partitions.length, 'partition')}</${Pill}>
+                html`${!topic.error && html`<${TopicHealthLabel} health=${healthOf(topic.data, blocked)} />`}<${Pill}>${plural(topic.data.partitions.length, 'partition')}</${Pill}>
                 <${Pill}>${isCounted ? `about ${plural(records, 'record')}` : 'record count unknown'}</${Pill}>`
             }
             ${
@@ -124,6 +141,7 @@ export default function Topic({ name, route, cluster }) {
         <${Tabs} at=${at} of=${['topics', name]} names=${tabs} label="Topic sections" />
         ${topic.data === null ? html`<${Empty} live=${topic} />` : html`<${Failure} error=${topic.error} />`}
         ${topic.data && at === 'records' && html`<${Records} topic=${topic.data} route=${route} round=${round} mayProduce=${mayWrite && may.anyTopic('write')} />`}
+        ${at === 'partitions' && blocked.length > 0 && html`<${BlockedPartitions} blocked=${blocked} />`}
         ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} mayRead=${may.topic('read')} />`}
         ${topic.data && at === 'consumers' && html`<${Consumers} name=${name} cluster=${cluster} />`}
         ${topic.data && at === 'settings' && html`<${Settings} topic=${topic.data} may=${may} changed=${topic.reload} />`}
