@@ -33,6 +33,7 @@ mod repack;
 pub use keys::{KEYS_BYTES_MAX, KEYS_MAX, LatestKeys};
 pub(crate) use lag::AppendTimes;
 pub use lag::CompactionLag;
+pub(crate) use pass::AbortLookup;
 pub use pass::{CompactionResult, Pass};
 pub(crate) use repack::{PACKS_MAX, Packer, repack_range};
 

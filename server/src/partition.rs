@@ -25,7 +25,6 @@ mod machine;
 mod transactional_append;
 mod transactions;
 
-pub(crate) use aborts::AbortCursor;
 pub use aborts::AbortedTransaction;
 pub use append::{BatchAppend, Receipt};
 pub(crate) use follower::{FollowerLease, FollowerState};

@@ -4,7 +4,7 @@
 //! A prefix is repacked when that frees at least twice what it writes. The size of a log therefore stays within about twice
 //! its live records, and the copies never add more traffic than the producers caused.
 
-use crate::partition::AbortCursor;
+use super::pass::AbortLookup;
 use protocol::batch::RecordBatch;
 use raft::Offset;
 use std::io;
@@ -58,7 +58,7 @@ pub(crate) struct Packer {
     /// The packs and segments that hold the range now.
     sources: Vec<SealedEnd>,
     retention_ms: Option<u64>,
-    aborts: Option<AbortCursor>,
+    aborts: AbortLookup,
 }
 
 impl Packer {
@@ -66,7 +66,7 @@ impl Packer {
         log: Log,
         range: Range<Offset>,
         retention_ms: Option<u64>,
-        aborts: Option<AbortCursor>,
+        aborts: AbortLookup,
     ) -> io::Result<Self> {
         let (sources, _) = log.record_ends()?;
         Ok(Self { log, unread: range, sources, retention_ms, aborts })
@@ -116,11 +116,8 @@ impl Packer {
             return Ok(batch);
         }
         let offset = batch.base_offset().cast_unsigned();
-        let is_aborted = match &mut self.aborts {
-            Some(aborts) => aborts.is_aborted(batch.producer_id(), offset)?,
-            None => false,
-        };
-        Ok(if is_aborted || batch.is_control() {
+        let is_aborted = (self.aborts)(batch.producer_id(), offset)?;
+Ok(if is_aborted || batch.is_control() {
             batch.to_hole()
         } else {
             batch.without_producer()

@@ -5,8 +5,9 @@
 //! The state machine runs ahead of the published watermark. A reader therefore takes the watermark first, then the last
 //! stable offset, and then the aborts. An abort enters the index before its transaction stops being open.
 
-use super::aborts::{AbortIndex, AbortedTransaction};
+use super::aborts::{AbortCursor, AbortIndex, AbortedTransaction};
 use super::counts::RecordCounts;
+use crate::compaction::AbortLookup;
 use crate::transaction::{Admitted, Gate, GateChange, ProducerEpoch, Ticket, TransactionalId};
 use parking_lot::Mutex;
 use protocol::batch::Decision;
@@ -87,6 +88,14 @@ impl PartitionTransactions {
     /// Returns the index of aborts as of now, or `None` if no transaction was ever aborted.
     pub(crate) fn aborts(&self) -> Option<AbortIndex> {
         self.abort_index().filter(|index| index.end > 0)
+    }
+
+    /// Returns a lookup in the aborts as of now, for a scan of the log.
+    pub(crate) fn abort_lookup(&self) -> AbortLookup {
+        match self.aborts().map(AbortCursor::new) {
+            Some(mut cursor) => Box::new(move |producer, offset| cursor.is_aborted(producer, offset)),
+            None => Box::new(|_, _| Ok(false)),
+        }
     }
 
     /// Returns the transaction that a producer has open once all entries in the leader's log are applied.
@@ -195,7 +204,6 @@ impl PartitionTransactions {
 
 #[cfg(test)]
 mod tests {
-    use super::super::aborts::AbortCursor;
     use super::*;
     use raft::Offset;
 

@@ -4,11 +4,11 @@
 //! queue. `inner` is held only briefly, never during disk I/O. The commit thread acquires only `inner`.
 
 use super::catalogue::{Catalogue, SealedSegmentMeta, SegmentRow, TruncationEffect};
-use super::packed::ActivePacks;
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
 use crate::backing::{SharedLogResources, group_key, with_log_name};
+use crate::pack::PackIndex;
 use crate::{
     Fault, FlushPolicy, GroupId, Index, LogState, Marker, Offset, Position, Roll, State, Table,
     codec,
@@ -17,6 +17,13 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, OnceLock};
+
+/// The index of packs that a log reads from, and the position of its entry.
+#[derive(Clone)]
+pub(super) struct ActivePacks {
+    pub(super) position: Position,
+    pub(super) index: Arc<PackIndex>,
+}
 
 /// The state of one log, shared by its readers and its writer.
 pub(crate) struct LogCore {

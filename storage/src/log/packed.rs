@@ -4,7 +4,7 @@
 //! were copied from still exist. An index becomes active before those entries are purged. A read that finds the same
 //! index before and after it has therefore missed nothing.
 
-use super::core::LogCore;
+use super::core::{ActivePacks, LogCore};
 use crate::backing::group_key;
 use crate::pack::{self, PackIndex, PackSummary, end_of};
 use crate::{EntryKind, GroupId, Header, Marker, Offset, Position, StoredEntry, Table, codec};
@@ -12,13 +12,6 @@ use bytes::Bytes;
 use protocol::batch::{self, HEADER_BYTES, RecordBatch};
 use std::io;
 use std::sync::Arc;
-
-/// The index that a log reads from, and the position of its entry.
-#[derive(Clone)]
-pub(super) struct ActivePacks {
-    position: Position,
-    pub(super) index: Arc<PackIndex>,
-}
 
 /// Returns whether a log that is purged up to `purged` has all packs of `index`, and all records after them.
 pub(super) fn is_usable(index: &PackIndex, purged: Option<Marker>) -> bool {

@@ -369,7 +369,7 @@ async fn metadata_never_reports_a_leader_that_is_known_to_be_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_commits_only_with_its_epoch_and_for_its_own_partitions() {
+async fn a_member_commits_only_with_its_epoch_and_also_for_partitions_without_an_owner() {
     use api::{consumer_group_heartbeat, offset_commit};
     let cluster = Cluster::start(1).await;
     create_topic(cluster.broker(0), "t", 1).await;
@@ -391,7 +391,7 @@ async fn a_member_commits_only_with_its_epoch_and_for_its_own_partitions() {
     let (none, stale) = (ErrorCode::NONE, ErrorCode::STALE_MEMBER_EPOCH);
     for (epoch, codes) in [
         (joined.member_epoch + 1, [stale, stale]),
-        (joined.member_epoch, [none, ErrorCode::UNKNOWN_MEMBER_ID]),
+        (joined.member_epoch, [none, none]),
     ] {
         let topic = |name: &str| {
             let partition =

@@ -5,13 +5,14 @@
 //! normal throttled rate.
 
 use super::repack::Repack;
+use super::throttle::throttle;
 use crate::broker::cluster::Cluster;
 use crate::broker::replicas::Replicas;
 use crate::broker::routing::Router;
 use crate::compaction::{AppendTimes, CompactionLag, CompactionPolicy, KEYS_BYTES_MAX, Pass};
 use crate::config::{Config, LiveConfig};
 use crate::metadata::Image;
-use crate::partition::{AbortCursor, Command, ReplicatedState};
+use crate::partition::{Command, ReplicatedState};
 use crate::retention::Extent;
 use crate::tasks::blocking;
 use futures::future::join_all;
@@ -31,8 +32,7 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(15);
 const PROPOSALS_IN_FLIGHT_MAX: usize = 16;
 /// The timeout of a proposal. A failed one is repeated at the next check.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The read rate limit of a pass, which leaves the remaining disk bandwidth to producers and consumers.
-const BYTES_PER_SECOND: u64 = 64 << 20;
+
 
 /// A replica of a compacted topic.
 struct CompactedReplica {
@@ -201,11 +201,8 @@ impl Compactor {
         }
         let partition = self.router.name_of(group.id());
         let started_at = Instant::now();
-        let mut pass = Pass::new(group.log().clone(), reached, goal);
-        if let Some(mut cursor) = replica.state.transactions.aborts().map(AbortCursor::new) {
-            pass = pass
-                .with_aborts(Box::new(move |producer, offset| cursor.is_aborted(producer, offset)));
-        }
+        let aborts = replica.state.transactions.abort_lookup();
+        let pass = Pass::new(group.log().clone(), reached, goal).with_aborts(aborts);
         let outcome = run_pass(pass, &self.memory, &self.stopping).await;
         self.memory.set(0);
         replica.state.transactions.counts.forget_compacted();
@@ -288,13 +285,3 @@ async fn run_pass(
     }
 }
 
-/// Waits for as long as `bytes` take at the rate limit.
-pub(super) async fn throttle(bytes: u64) {
-    sleep(Duration::from_secs(1).mul_f64(throttle_seconds(bytes))).await;
-}
-
-/// Returns the number of seconds that reading `bytes` may take at the rate limit.
-fn throttle_seconds(bytes: u64) -> f64 {
-    let kib = |bytes: u64| f64::from(u32::try_from(bytes >> 10).unwrap_or(u32::MAX));
-    kib(bytes) / kib(BYTES_PER_SECOND)
-}

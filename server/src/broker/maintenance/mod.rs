@@ -21,6 +21,7 @@ mod reconcile;
 mod repack;
 mod retention;
 mod scrub;
+mod throttle;
 
 pub(super) use balance::Balancer;
 pub(super) use compaction::{Compactor, MemoryGauge};

@@ -1,10 +1,10 @@
 //! Repacks the compacted prefix of a partition that this node leads. [`crate::compaction`] has the rules.
 
-use super::compaction::throttle;
+use super::throttle::throttle;
 use crate::broker::replicas::Replicas;
 use crate::compaction::{PACKS_MAX, Packer, repack_range};
 use crate::metadata::Image;
-use crate::partition::{AbortCursor, ReplicatedState, epoch_starts};
+use crate::partition::{ReplicatedState, epoch_starts};
 use crate::tasks::blocking;
 use raft::{Group, Offset, Outcome, Position, Role, Term};
 use std::io;
@@ -67,7 +67,7 @@ impl Repack<'_> {
     async fn append_packs(&self, range: Range<Offset>, term: Term) -> io::Result<Vec<PackSummary>> {
         let topic = self.image.group(self.group.id()).map(|(_, _, topic, _)| topic);
         let retention_ms = topic.and_then(|topic| topic.settings.retention().ms);
-        let aborts = self.state.transactions.aborts().map(AbortCursor::new);
+        let aborts = self.state.transactions.abort_lookup();
         let log = self.group.log().clone();
         let mut packer = blocking(move || Packer::new(log, range, retention_ms, aborts)).await??;
         let mut summaries = Vec::new();

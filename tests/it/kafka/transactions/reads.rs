@@ -107,8 +107,12 @@ async fn assert_reads_from_every_offset(reader: &mut Session, committed: &[i64],
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compaction_removes_aborted_records_and_keeps_abort_markers_and_open_transactions() {
-    let (cluster, nodes) =
-        start(&[], |config| config.retention_check = Duration::from_millis(100)).await;
+    let (cluster, nodes) = start(&[], |config| {
+        config.retention_check = Duration::from_millis(100);
+        // At this level no repacking removes the markers.
+        config.feature_level = 3;
+    })
+    .await;
     let http = cluster.client(0);
     let config = json!({ "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0" });
     http.create_topic("t", json!({ "config": config })).await;
