@@ -6,7 +6,7 @@
 #![allow(clippy::duplicate_mod, reason = "each program includes the shared modules")]
 #![allow(deprecated, clippy::large_futures, reason = "the programs cannot be changed")]
 
-/// The `request` module of both releases imports this type from its crate root.
+/// The `request` module of each release imports this type from its crate root.
 mod cluster {
     pub(crate) type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 }
@@ -45,6 +45,32 @@ mod release_b5cbde0 {
     mod embedded;
     #[path = "etl.rs"]
     mod etl;
+    #[path = "notification.rs"]
+    mod notification;
+    #[path = "pipeline.rs"]
+    mod pipeline;
+    #[path = "produce.rs"]
+    mod produce;
+    #[path = "tail.rs"]
+    mod tail;
+    #[path = "word_count.rs"]
+    mod word_count;
+    #[path = "work_queue.rs"]
+    mod work_queue;
+}
+
+#[path = "0ca5845a/examples"]
+mod release_0ca5845a {
+    #[path = "activity.rs"]
+    mod activity;
+    #[path = "broadcast.rs"]
+    mod broadcast;
+    #[path = "embedded.rs"]
+    mod embedded;
+    #[path = "etl.rs"]
+    mod etl;
+    #[path = "exactly_once.rs"]
+    mod exactly_once;
     #[path = "notification.rs"]
     mod notification;
     #[path = "pipeline.rs"]

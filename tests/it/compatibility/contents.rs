@@ -1,6 +1,7 @@
 //! Fills a cluster with everything that its release can store, and reads it back.
 
 use super::deployment::Deployment;
+use super::unfinished::{self, UNSETTLED};
 use crate::harness::eventually;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Map, Value, json};
@@ -8,7 +9,7 @@ use serde_json::{Map, Value, json};
 /// The password of the user `alice`.
 pub const PASSWORD: &str = "the password of a fixture";
 /// The longest session. Every group keeps a member, because a group without members expires as the fixture ages.
-const SESSION_MS: u32 = 3_600_000;
+pub const SESSION_MS: u32 = 3_600_000;
 
 /// Creates topics, records, groups, settings and users. Returns the generated values that a client would keep.
 pub async fn fill(deployment: &Deployment) -> Value {
@@ -20,10 +21,19 @@ pub async fn fill(deployment: &Deployment) -> Value {
     }
     produce(deployment).await;
     join_groups(deployment).await;
+    if has_queues(deployment).await {
+        client_state["receipt"] = unfinished::fill(deployment).await;
+    }
     if deployment.is_secure() {
         client_state["token"] = create_admin_state(deployment).await;
     }
     client_state
+}
+
+/// Returns whether the cluster's feature level includes transactions and queues.
+async fn has_queues(deployment: &Deployment) -> bool {
+    let level = deployment.get("/v1/cluster").await["feature_level"].as_u64();
+    level >= Some(server::queue::QUEUES_LEVEL.into())
 }
 
 /// Returns two requests that must be stored once, however often they are sent.
@@ -44,25 +54,48 @@ pub async fn append(deployment: &Deployment, target: &str, records: Value) -> Va
     deployment.call(Method::POST, &path, &json!({ "records": records })).await
 }
 
-async fn create_topics(deployment: &Deployment) {
-    let compacted = json!({
+/// Returns the settings of a topic that is compacted whenever a segment is sealed, and keeps its tombstones.
+pub fn compacted_config() -> Value {
+    json!({
         "cleanup.policy": "compact", "segment.bytes": "65536", "min.cleanable.dirty.ratio": "0",
         "delete.retention.ms": "3000000000000",
-    });
+    })
+}
+
+/// Creates a topic with one partition, whose records do not expire as the fixture ages.
+pub async fn create_topic(deployment: &Deployment, name: &str, mut config: Value) {
+    config["retention.ms"] = json!("-1");
+    let factor = deployment.cluster.nodes.len();
+    let topic = json!({ "partitions": 1, "replication_factor": factor, "config": config });
+    deployment.call(Method::PUT, &format!("/v1/topics/{name}"), &topic).await;
+}
+
+/// Returns one record, two of which fill a segment.
+pub fn large_record(number: u32) -> Value {
+    json!([{ "key": format!("large-{number}"), "value": "x".repeat(40_000) }])
+}
+
+/// Waits until compaction has removed the records with the value `old`.
+pub async fn await_compaction(deployment: &Deployment, topic: &str) {
+    eventually("the overwritten records are compacted away", async || {
+        let records = records(deployment, topic, 0).await;
+        records.iter().all(|record| record["value"] != "old").then_some(())
+    })
+    .await;
+}
+
+async fn create_topics(deployment: &Deployment) {
     let log_append_time =
         json!({ "message.timestamp.type": "LogAppendTime", "compression.type": "zstd" });
     let topics = [
         ("orders", json!({ "max.message.bytes": "500000" })),
-        ("compacted", compacted),
+        ("compacted", compacted_config()),
         ("trimmed", json!({ "segment.bytes": "65536" })),
         ("stamped", log_append_time),
         ("deleted", json!({})),
     ];
-    for (name, mut config) in topics {
-        config["retention.ms"] = json!("-1");
-        let factor = deployment.cluster.nodes.len();
-        let topic = json!({ "partitions": 1, "replication_factor": factor, "config": config });
-        deployment.call(Method::PUT, &format!("/v1/topics/{name}"), &topic).await;
+    for (name, config) in topics {
+        create_topic(deployment, name, config).await;
     }
     deployment.call(Method::PATCH, "/v1/topics/orders", &json!({ "partitions": 2 })).await;
     deployment.ottla("topic alter orders --set flush.messages=77").await;
@@ -84,9 +117,7 @@ async fn produce(deployment: &Deployment) {
     }
     append(deployment, "stamped/records", json!([{ "value": { "n": 1 } }])).await;
 
-    // Two of these records fill a segment.
-    let large =
-        |number: u32| json!([{ "key": format!("large-{number}"), "value": "x".repeat(40_000) }]);
+    let large = large_record;
     let first = json!([
         { "key": "changed", "value": "old" }, { "key": "deleted", "value": "old" }, { "key": "kept", "value": "only" },
     ]);
@@ -94,11 +125,7 @@ async fn produce(deployment: &Deployment) {
     for records in [first, second, large(1), large(2), large(3), large(4)] {
         append(deployment, "compacted/records", records).await;
     }
-    eventually("the overwritten records are compacted away", async || {
-        let records = records(deployment, "compacted", 0).await;
-        records.iter().all(|record| record["value"] != "old").then_some(())
-    })
-    .await;
+    await_compaction(deployment, "compacted").await;
 
     for records in [large(1), large(2), large(3), json!([{ "value": "cut" }, { "value": "kept" }])]
     {
@@ -193,11 +220,12 @@ pub async fn force_checkpoints(deployment: &Deployment) {
 /// Reads everything that the cluster stores, without the values that a restart may change.
 pub async fn read(deployment: &Deployment) -> Value {
     let (mut topics, mut groups) = (Map::new(), Map::new());
-    for topic in list(&deployment.ottla("topic list").await) {
+    for topic in list(&deployment.ottla("topic list").await).filter(|it| it["name"] != UNSETTLED) {
         let name = topic["name"].as_str().unwrap();
         topics.insert(name.to_owned(), read_topic(deployment, name).await);
     }
-    for group in list(&deployment.get("/v1/groups").await["groups"]) {
+    let listed = deployment.get("/v1/groups").await;
+    for group in list(&listed["groups"]).filter(|it| it["group"] != UNSETTLED) {
         let name = group["group"].as_str().unwrap();
         let view = deployment.get(&format!("/v1/groups/{name}")).await;
         let fields = ["member_id", "instance_id", "topics", "assigned", "session_timeout_ms"];
@@ -211,6 +239,9 @@ pub async fn read(deployment: &Deployment) -> Value {
         "topics": topics.into_iter().collect::<Vec<_>>(),
         "groups": groups.into_iter().collect::<Vec<_>>(),
     });
+    if has_queues(deployment).await {
+        contents["queues"] = read_queues(deployment).await;
+    }
     if deployment.is_secure() {
         for kind in ["user", "token", "acl", "quota"] {
             contents[kind] = deployment.ottla(&format!("{kind} list")).await;
@@ -220,6 +251,20 @@ pub async fn read(deployment: &Deployment) -> Value {
         contents["config"] = list(&settings).filter(is_set).map(|it| it["value"].clone()).collect();
     }
     contents
+}
+
+async fn read_queues(deployment: &Deployment) -> Value {
+    let listed = eventually("every partition of the queues has a leader", async || {
+        let listed = deployment.get("/v1/queues").await;
+        let is_available = list(&listed["queues"]).all(|it| it["unavailable_partitions"] == 0);
+        is_available.then_some(listed)
+    });
+    let stored = |summary: &Value| {
+        let mut queue = pick(summary, &["name", "topics", "config"]);
+        queue["counts"] = pick(&summary["counts"], &["dead", "dead_total", "acknowledged_total"]);
+        queue
+    };
+    list(&listed.await["queues"]).map(stored).collect()
 }
 
 async fn read_topic(deployment: &Deployment, name: &str) -> Value {
@@ -241,7 +286,7 @@ async fn read_topic(deployment: &Deployment, name: &str) -> Value {
 }
 
 /// Returns all records of a partition. A long value is replaced by its length and checksum.
-async fn records(deployment: &Deployment, topic: &str, partition: usize) -> Vec<Value> {
+pub async fn records(deployment: &Deployment, topic: &str, partition: usize) -> Vec<Value> {
     let (mut records, mut from) = (Vec::new(), "earliest".to_owned());
     loop {
         let path = format!("/v1/topics/{topic}/partitions/{partition}/records");

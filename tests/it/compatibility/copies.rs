@@ -3,6 +3,7 @@
 use super::data::unpack;
 use super::deployment::{Binary, Deployment, Layout, release_dir};
 use crate::copies::site::{Site, assert_copied};
+use crate::harness::transactions::TransactionalProducer;
 use crate::harness::{Cluster, Options, eventually};
 use std::path::Path;
 use std::process::Command;
@@ -25,7 +26,16 @@ async fn start(binary: &Binary, archive: Option<(&[u8], &str)>) -> (Site, Deploy
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_and_mirrors_written_by_b5cbde0_can_be_continued() {
-    let archive = std::fs::read(release_dir("b5cbde0").join("copies.tar.zst")).unwrap();
+    assert_copies_continue("b5cbde0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_and_mirrors_written_by_0ca5845a_can_be_continued() {
+    assert_copies_continue("0ca5845a").await;
+}
+
+async fn assert_copies_continue(release: &str) {
+    let archive = std::fs::read(release_dir(release).join("copies.tar.zst")).unwrap();
     let ((source, _source_files), (target, _target_files), fresh) = tokio::join!(
         async { start(&Binary::current(), Some((&archive, "source"))).await },
         async { start(&Binary::current(), Some((&archive, "target"))).await },
@@ -45,6 +55,11 @@ async fn backups_and_mirrors_written_by_b5cbde0_can_be_continued() {
         assert_eq!(copy.content(), original.content(), "{topic}");
     }
     assert_eq!(fresh.topic("orders").await.unwrap().groups[&("billing".into(), 0)].0, 3);
+    let has_transactions = source.topic("ledger").await.is_some();
+    if has_transactions {
+        assert_eq!(fresh.partition("ledger", 0).await.records[0]["value"], "committed");
+        assert_eq!(fresh.get("/v1/queues/q").await["partitions"][0]["start_offset"], 1);
+    }
 
     // The mirror continues before and after both clusters finish their upgrade.
     for finalized in [None, Some(&target), Some(&source)] {
@@ -64,6 +79,26 @@ async fn backups_and_mirrors_written_by_b5cbde0_can_be_continued() {
     fresh.run_ok(&format!("backup restore {location}")).await;
     assert_copied(&source, &fresh, "orders").await;
     assert_copied(&source, &fresh, "table").await;
+    if has_transactions {
+        assert_copied(&source, &target, "ledger").await;
+        assert_copied(&source, &fresh, "ledger").await;
+    }
+}
+
+/// Writes a committed and an aborted transaction to `ledger`, and a third one that spans the first record of an open one.
+/// Returns the producer of the open one.
+async fn write_transactions(source: &Site) -> TransactionalProducer {
+    let mut producer = source.transactional_producer("app").await;
+    let mut other = source.transactional_producer("other").await;
+    producer.produce("ledger", 0, &["committed"]).await;
+    producer.commit().await;
+    producer.produce("ledger", 0, &["aborted"]).await;
+    producer.abort().await;
+    producer.produce("ledger", 0, &["debit"]).await;
+    other.produce("ledger", 0, &["open"]).await;
+    producer.produce("ledger", 0, &["credit"]).await;
+    producer.commit().await;
+    other
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -86,6 +121,16 @@ async fn write_release_backup_and_mirror_fixtures() {
     source.produce("orders", 1, "a=0").await;
     source.produce("table", 0, "stay=1 k=1").await;
     run_release(&source, "topic trim orders -p 0 --before 1");
+    let mut open = None;
+    if binary.has_flag("--transaction-timeout-max-ms") {
+        run_release(&source, "topic create ledger -p 1 -c retention.ms=-1");
+        run_release(&source, "topic create jobs -p 1 -c retention.ms=-1");
+        run_release(&source, "queue create q -t jobs --lock 1h");
+        open = Some(write_transactions(&source).await);
+        source.produce("jobs", 0, "a=acknowledged b=locked c=unread").await;
+        run_release(&source, &format!("queue ack q {}", source.receive_offset(0).await));
+        source.receive_offset(1).await;
+    }
     run_release(&source, &backup);
     run_release(&target, &source.mirror_command("--once"));
 
@@ -104,6 +149,14 @@ async fn write_release_backup_and_mirror_fixtures() {
             .then_some(())
     })
     .await;
+    if let Some(producer) = &mut open {
+        producer.commit().await;
+        eventually("the marker is written", async || {
+            let history = source.get("/v1/topics/ledger/partitions/0/history").await;
+            (history["last_stable_offset"] == history["ends"]["high_watermark"]).then_some(())
+        })
+        .await;
+    }
 
     for (site, role) in [(&mut source, "source"), (&mut target, "target")] {
         site.cluster.terminate(0).await;

@@ -2,19 +2,28 @@
 
 use super::contents::{self, PASSWORD, append, idempotent_requests};
 use super::deployment::{Binary, Deployment, Layout};
+use super::unfinished;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
 
+/// A release and what its fixtures hold.
+struct Release {
+    name: &'static str,
+    feature_level: u32,
+    topics: usize,
+}
+
 /// Defines one test for each stored cluster of a release.
 macro_rules! release {
-    ($module:ident, $release:literal) => {
+    ($module:ident, $release:expr) => {
         mod $module {
-            release!(@ $release: one_segment_node 0, three_killed_segment_nodes 1, one_sled_node 2, three_killed_sled_nodes 3);
+            use super::Release;
+            release!(@ $release; one_segment_node 0, three_killed_segment_nodes 1, one_sled_node 2, three_killed_sled_nodes 3);
         }
     };
-    (@ $release:literal: $($name:ident $layout:literal),*) => {
+    (@ $release:expr; $($name:ident $layout:literal),*) => {
         $(#[tokio::test(flavor = "multi_thread")]
         async fn $name() {
             super::assert_opens_without_loss($release, super::Layout::ALL[$layout]).await;
@@ -22,14 +31,16 @@ macro_rules! release {
     };
 }
 
-release!(written_by_86fdaec, "86fdaec");
-release!(written_by_b5cbde0, "b5cbde0");
+release!(written_by_86fdaec, Release { name: "86fdaec", feature_level: 1, topics: 4 });
+release!(written_by_b5cbde0, Release { name: "b5cbde0", feature_level: 1, topics: 4 });
+release!(written_by_0ca5845a, Release { name: "0ca5845a", feature_level: 3, topics: 7 });
 
-async fn assert_opens_without_loss(release: &str, layout: Layout) {
+async fn assert_opens_without_loss(release: Release, layout: Layout) {
+    let Release { name: release, feature_level, topics } = release;
     let fixture: Value =
         serde_json::from_slice(&fs::read(layout.file(release, "json")).unwrap()).unwrap();
     let (expected, client_state) = (&fixture["contents"], &fixture["kept"]);
-    assert_eq!(expected["topics"].as_array().unwrap().len(), 4, "the fixture is complete");
+    assert_eq!(expected["topics"].as_array().unwrap().len(), topics, "the fixture is complete");
     let mut deployment = Deployment::prepare(Binary::current(), layout);
     unpack(&deployment, &fs::read(layout.file(release, "tar.zst")).unwrap());
     let data = deployment.cluster.nodes[0].data.to_str().unwrap().to_owned();
@@ -40,7 +51,8 @@ async fn assert_opens_without_loss(release: &str, layout: Layout) {
 
     deployment.start().await;
     assert_contains(&contents::read(&deployment).await, expected, "contents");
-    assert_eq!(deployment.get("/v1/cluster").await["feature_level"], 1, "it can be rolled back");
+    let level = deployment.get("/v1/cluster").await["feature_level"].take();
+    assert_eq!(level, feature_level, "it can be rolled back");
     for request in idempotent_requests(&deployment, client_state) {
         deployment.send(request).await;
     }
@@ -48,6 +60,9 @@ async fn assert_opens_without_loss(release: &str, layout: Layout) {
     assert_ne!(producer["producer_id"], client_state["producer_id"]);
     if deployment.is_secure() {
         check_credentials(&deployment, client_state).await;
+    }
+    if client_state.get("receipt").is_some() {
+        unfinished::check_transactions(&deployment).await;
     }
 
     // The repeated requests appended nothing, and finishing the upgrade loses nothing.
@@ -58,6 +73,10 @@ async fn assert_opens_without_loss(release: &str, layout: Layout) {
     assert_contains(&contents::read(&deployment).await, expected, "contents after finalize");
     let appended = append(&deployment, "trimmed/records", json!([{ "value": "new" }])).await;
     assert_eq!(appended["offsets"][0]["offset"], 6);
+    if let Some(receipt) = client_state.get("receipt") {
+        unfinished::check_transactions(&deployment).await;
+        unfinished::check_queue(&deployment, receipt).await;
+    }
 }
 
 pub fn unpack(deployment: &Deployment, archive: &[u8]) {

@@ -30,6 +30,12 @@ const OUTPUTS: &[&str] = &[
     "group list",
     "group describe g",
     "group reset g --to earliest",
+    "queue create q -t t",
+    "queue receive q --wait 5m",
+    "queue list",
+    "queue describe q",
+    "transaction list",
+    "search t v",
     "cluster health",
     "cluster info",
     "cluster safe-to-stop 1",
@@ -45,7 +51,7 @@ async fn everything_that_a_release_offered_still_exists() {
     command.build();
     parsed_commands(&command, "ottla", &mut current);
     let mut missing = Vec::new();
-    for release in ["86fdaec", "b5cbde0"] {
+    for release in ["86fdaec", "b5cbde0", "0ca5845a"] {
         let text = std::fs::read_to_string(release_dir(release).join("interface.txt")).unwrap();
         for kind in ["command", "output", "route", "request", "response", "metric", "settings"] {
             assert!(text.lines().any(|line| line.starts_with(kind)), "{release} lists no {kind}");
@@ -156,6 +162,9 @@ async fn runtime_interface(binary: &Binary) -> Interface {
     node.ottla("topic create t").await;
     append(&node, "t/records", json!([{ "key": "k", "value": "v", "headers": { "h": "x" } }]))
         .await;
+    // A release without transactions refuses this one.
+    let transaction = json!({ "records": [{ "topic": "t", "value": "v" }] });
+    node.request(Method::POST, "/v1/transactions").json(&transaction).send().await.unwrap();
     let mut interface = Interface::new();
     for line in OUTPUTS {
         let output = node.run(&line.split(' ').collect::<Vec<_>>()).await;

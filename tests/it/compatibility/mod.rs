@@ -8,3 +8,4 @@ mod deployment;
 mod interface;
 mod ports;
 mod rust_api;
+mod unfinished;

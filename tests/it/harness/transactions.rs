@@ -74,12 +74,38 @@ impl TransactionalProducer {
             ..Record::default()
         };
         let records: Vec<Record> = values.iter().map(record).collect();
+        self.produce_records(topic, partition, &records).await
+    }
+
+    /// Appends one batch of keys and values in the current transaction, and returns its first offset.
+    pub async fn produce_keyed(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        pairs: &[(&str, &str)],
+    ) -> u64 {
+        let record = |(key, value): &(&str, &str)| Record {
+            key: Some(Bytes::copy_from_slice(key.as_bytes())),
+            value: Some(Bytes::copy_from_slice(value.as_bytes())),
+            ..Record::default()
+        };
+        let records: Vec<Record> = pairs.iter().map(record).collect();
+        self.produce_records(topic, partition, &records).await
+    }
+
+    /// Appends one batch of records in the current transaction, and returns its first offset.
+    pub async fn produce_records(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        records: &[Record],
+    ) -> u64 {
         let sequence = self.sequences.entry((topic.to_owned(), partition)).or_default();
-        let batch = RecordBatch::build(&records, Compression::None)
+        let batch = RecordBatch::build(records, Compression::None)
             .with_producer(self.producer_id, self.epoch, *sequence)
             .into_transactional();
-        *sequence += i32::try_from(values.len()).unwrap();
-        let mut request = produce_request(topic, values);
+        *sequence += i32::try_from(records.len()).unwrap();
+        let mut request = produce_request(topic, &["replaced below"]);
         request.transactional_id = Some(self.id.clone());
         request.topic_data[0].partition_data[0] = api::produce::PartitionProduceData {
             index: partition,
