@@ -1,9 +1,9 @@
 """A rolling upgrade with a rollback, under load. `rolling-upgrade` runs it: rolling_upgrade.py OLD_BINARY NEW_BINARY.
 
-The load is an idempotent producer over HTTP and one over the Kafka protocol, and a consumer group of each kind. After every
-restart all of them must make progress, and topics and groups are changed through every node. At the end each acknowledged
-record must be in the log exactly once, and every group must have read it. Transactions and queues must be refused until
-the upgrade is finalized, and work from then on.
+The load is an idempotent producer, a transactional producer and a consumer group for each protocol, and a queue worker. After
+every restart all of them must make progress, and topics and groups are changed through every node. A transaction stays open
+across each restart, and a queue keeps a locked, a delayed and a dead record throughout. At the end each acknowledged or
+committed record must be in the log exactly once, no aborted one may be visible, and every group and the queue must have read all.
 """
 
 import itertools
@@ -26,9 +26,9 @@ from pathlib import Path
 from typing import Any
 
 from confluent_kafka import (
+    OFFSET_INVALID,
     Consumer,
     KafkaError,
-    KafkaException,
     Message,
     Producer,
     TopicPartition,
@@ -110,16 +110,16 @@ class Load:
     def __init__(self, cluster: Cluster, binary: str) -> None:
         self.cluster = cluster
         self.acknowledged: dict[str, set[str]] = {"http": set(), "kafka": set()}
+        self.committed: dict[str, set[str]] = {"http": set(), "kafka": set()}
         self.read: dict[str, set[str]] = {group: set() for group in ["http", *KAFKA_GROUPS]}
-        self.sent: set[str] = set()
-        self.is_finalized = False
+        self.worked: set[str] = set()
         self.errors: list[str] = []
         self.producing = self.consuming = True
         self.bootstrap = {"bootstrap.servers": ",".join(cluster.kafka.values()), "log_level": 2}
         consume = cluster.command(binary, "consume", "load", "--group", "http", "--quiet")
         self.http_member = subprocess.Popen(consume, stdout=subprocess.PIPE, text=True)
-        self.producers = [self.spawn(self.produce_http), self.spawn(self.produce_kafka)]
-        self.consumers = [self.spawn(self.consume_http)]
+        self.producers = [self.spawn(work) for work in (self.produce_http, self.produce_kafka, self.transact_http, self.transact_kafka)]
+        self.consumers = [self.spawn(self.consume_http), self.spawn(self.work)]
         self.consumers += [self.spawn(partial(self.consume_kafka, group)) for group in KAFKA_GROUPS]
 
     def spawn(self, work: Callable[[], None]) -> threading.Thread:
@@ -144,6 +144,10 @@ class Load:
             assert time.monotonic() < deadline, f"not within {DEADLINE_S} s: {what}"
             time.sleep(0.1)
 
+    def call(self, node: int, method: str, path: str, body: Any = None) -> Any:
+        """Repeats a request until it succeeds, and returns its JSON."""
+        return self.until(f"{method} {path}", lambda: (it := self.cluster.request(node, method, path, body)) is not None and [it])[0]
+
     def produce_http(self) -> None:
         for number in itertools.takewhile(lambda _: self.producing, itertools.count()):
             value, path = f"http-{number}", f"/v1/topics/load/partitions/{number % PARTITIONS}/records"
@@ -154,27 +158,49 @@ class Load:
             time.sleep(0.02)
 
     def produce_kafka(self) -> None:
-        """The old version can end an idempotent producer when a leader changes, so a new one takes over until finalize."""
-        numbers = itertools.takewhile(lambda _: self.producing, itertools.count())
-
         def delivered(error: KafkaError | None, message: Message) -> None:
-            assert error is None or not self.is_finalized, error
-            if error is None:
-                self.acknowledged["kafka"].add(message.value().decode())
+            assert error is None, error
+            self.acknowledged["kafka"].add(message.value().decode())
 
-        while True:
-            producer = Producer({**self.bootstrap, "enable.idempotence": True, "compression.type": "zstd"})
-            try:
-                for number in numbers:
-                    self.sent.add(f"kafka-{number}")
-                    producer.produce("load", f"kafka-{number}", key=str(number), on_delivery=delivered)
-                    producer.poll(0)
-                    time.sleep(0.02)
-                assert producer.flush(DEADLINE_S) == 0, "records were not delivered"
-                return
-            except (KafkaException, SystemError):
-                if self.is_finalized:
-                    raise
+        producer = Producer({**self.bootstrap, "enable.idempotence": True, "compression.type": "zstd"})
+        for number in itertools.takewhile(lambda _: self.producing, itertools.count()):
+            producer.produce("load", f"kafka-{number}", key=str(number), on_delivery=delivered)
+            producer.poll(0)
+            time.sleep(0.02)
+        assert producer.flush(DEADLINE_S) == 0, "records were not delivered"
+
+    def transact_http(self) -> None:
+        for number in itertools.takewhile(lambda _: self.producing, itertools.count()):
+            records = [{"topic": "atomic", "partition": index, "value": f"http-{number}-{index}"} for index in range(PARTITIONS)]
+            headers = {"idempotency-key": f"atomic-{number}"}
+            while self.cluster.request(random.choice(NODES), "POST", "/v1/transactions", {"records": records}, headers) is None:
+                time.sleep(0.05)
+            self.committed["http"].update(record["value"] for record in records)
+            time.sleep(0.1)
+
+    def transact_kafka(self) -> None:
+        """Commits two of three transactions, and aborts the third."""
+        producer = Transactor(self, "atomic")
+        for number in itertools.takewhile(lambda _: self.producing, itertools.count()):
+            values = producer.begin(number)
+            if producer.end(commit=number % 3 != 2):
+                self.committed["kafka"].update(values)
+            time.sleep(0.1)
+        producer.close()
+
+    def work(self) -> None:
+        """Acknowledges the records of the queue `jobs`, none of which may be delivered again afterwards."""
+        while self.consuming:
+            received = self.cluster.request(random.choice(NODES), "POST", "/v1/queues/jobs/receive", {"max": 50, "wait_ms": 200})
+            if not (records := (received or {}).get("records")):
+                time.sleep(0.05)
+                continue
+            assert not (repeated := self.worked & {record["value"] for record in records}), f"delivered after the ack: {repeated}"
+            receipts = {"receipts": [record["receipt"] for record in records]}
+            results = ["unknown"]
+            while "unknown" in results:
+                results = (self.cluster.request(random.choice(NODES), "POST", "/v1/queues/jobs/ack", receipts) or {}).get("results", results)
+            self.worked.update(record["value"] for record, result in zip(records, results, strict=True) if result == "ok")
 
     def consume_http(self) -> None:
         for line in self.http_member.stdout or []:
@@ -195,7 +221,12 @@ class Load:
         consumer.close()
 
     def make_progress(self) -> None:
-        for kind, sets in (("producer", self.acknowledged), ("group", self.read)):
+        for kind, sets in (
+            ("producer", self.acknowledged),
+            ("transactional producer", self.committed),
+            ("group", self.read),
+            ("queue", {"jobs": self.worked}),
+        ):
             for name, values, goal in [(name, values, len(values) + PROGRESS) for name, values in sets.items()]:
                 self.until(f"the {kind} {name} makes progress", lambda values=values, goal=goal: len(values) >= goal)
 
@@ -207,117 +238,110 @@ class Load:
         for group, read in self.read.items():
             print(f"the group {group} has {len(written - read)} of {len(written)} records left to read", flush=True)
             self.until(f"the group {group} reads every record", lambda read=read: written <= read)
+        self.until("the queue delivers every record", lambda: written <= self.worked)
         self.consuming = False
         self.http_member.terminate()
         self.until("the consumers stop", lambda: not any(thread.is_alive() for thread in self.consumers))
         log = Counter(self.cluster.ottla(binary, "consume", "load", "--no-follow").stdout.split())
         assert not (lost := written - set(log)), f"lost: {lost}"
-        assert not (extra := log - Counter(written | self.sent)), f"duplicated or never sent: {extra}"
-        return len(written)
+        assert not (extra := log - Counter(written)), f"duplicated or never sent: {extra}"
+        committed = self.committed["http"] | self.committed["kafka"]
+        self.require_visible(binary, "atomic", committed)
+        return len(written) + len(committed)
+
+    def require_visible(self, binary: str, topic: str, values: set[str]) -> None:
+        """Waits for the last markers, after which a topic must show exactly these records."""
+        self.until(
+            f"exactly the committed records of {topic} are visible",
+            lambda: sorted(self.cluster.ottla(binary, "consume", topic, "--no-follow").stdout.split()) == sorted(values),
+        )
+
+
+class Transactor:
+    """A Kafka producer whose transactions write to each partition of a topic, and commit an offset of a group of that name."""
+
+    def __init__(self, load: Load, topic: str) -> None:
+        self.topic = topic
+        self.producer = Producer({**load.bootstrap, "transactional.id": topic, "transaction.timeout.ms": 3 * DEADLINE_S * 1000})
+        self.producer.init_transactions(DEADLINE_S)
+        self.group = Consumer({**load.bootstrap, "group.id": topic})
+        self.pending = self.offset = OFFSET_INVALID
+
+    def begin(self, number: int) -> list[str]:
+        """Begins a transaction with the offset `number`, and returns its values once they are in the log."""
+        values = [f"kafka-{number}-{partition}" for partition in range(PARTITIONS)]
+        self.producer.begin_transaction()
+        for partition, value in enumerate(values):
+            self.producer.produce(self.topic, value, partition=partition)
+        offsets = [TopicPartition(self.topic, 0, number)]
+        self.producer.send_offsets_to_transaction(offsets, self.group.consumer_group_metadata(), DEADLINE_S)
+        assert self.producer.flush(DEADLINE_S) == 0
+        self.pending = number
+        return values
+
+    def end(self, commit: bool) -> bool:
+        """Commits or aborts the transaction, checks the group's offset, and returns `commit`."""
+        if commit:
+            self.producer.commit_transaction(DEADLINE_S)
+            self.offset = self.pending
+        else:
+            self.producer.abort_transaction(DEADLINE_S)
+        assert self.group.committed([TopicPartition(self.topic, 0)], DEADLINE_S)[0].offset == self.offset
+        return commit
+
+    def close(self) -> None:
+        self.group.close()
 
 
 def administer(load: Load, step: int) -> None:
     """Changes the metadata and a group through every node, and reads each change through the next one."""
     for node in NODES:
         name, other = f"step-{step}-{node}", node % len(NODES) + 1
-
-        def call(through: int, method: str, path: str, body: Any = None) -> Any:
-            return load.until(
-                f"{method} {path}", lambda: (it := load.cluster.request(through, method, path, body)) is not None and [it]
-            )[0]
-
-        call(node, "PUT", f"/v1/topics/{name}", {"config": {"cleanup.policy": "compact"}})
-        call(node, "PATCH", f"/v1/topics/{name}/config", {"retention.ms": "86400000"})
+        load.call(node, "PUT", f"/v1/topics/{name}", {"config": {"cleanup.policy": "compact"}})
+        load.call(node, "PATCH", f"/v1/topics/{name}/config", {"retention.ms": "86400000"})
         offset = {"topic": name, "partition": 0, "offset": step, "metadata": "m" * 4000}
-        call(node, "PUT", f"/v1/groups/{name}/offsets", {"offsets": [offset]})
-        assert call(other, "GET", f"/v1/groups/{name}/offsets")["offsets"][0]["offset"] == step
+        load.call(node, "PUT", f"/v1/groups/{name}/offsets", {"offsets": [offset]})
+        assert load.call(other, "GET", f"/v1/groups/{name}/offsets")["offsets"][0]["offset"] == step
         for group in load.read:
-            assert call(other, "GET", f"/v1/groups/{group}")["group"] == group
+            assert load.call(other, "GET", f"/v1/groups/{group}")["group"] == group
 
 
-def require_no_transactions(load: Load, node: int) -> None:
-    """Checks that a node of the new version refuses transactions over both protocols."""
-    body = json.dumps({"records": [{"topic": "load", "value": "refused"}]}).encode()
-    url = f"http://{load.cluster.http[node]}/v1/transactions"
-    try:
-        urllib.request.urlopen(urllib.request.Request(url, body, {"content-type": "application/json"}), timeout=60).close()
-    except urllib.error.HTTPError as error:
-        message = error.read().decode()
-        assert 400 <= error.code < 500 and "finalize" in message, f"{error.code} {message}"
-    else:
-        raise AssertionError("an HTTP transaction was accepted before finalize")
-    try:
-        Producer({**load.bootstrap, "log_level": 0, "transactional.id": "early"}).init_transactions(DEADLINE_S)
-    except KafkaException as error:
-        assert not error.args[0].retriable(), error
-    else:
-        raise AssertionError("a transactional producer was initialized before finalize")
+def park_records(load: Load) -> str:
+    """Gives the queue `parked` a dead, a delayed and a locked record, and returns the receipt of the lock."""
+    load.call(1, "POST", "/v1/topics/parked/records", {"records": [{"value": value} for value in ("dead", "delayed", "locked")]})
+    load.call(1, "PUT", "/v1/queues/parked", {"topics": ["parked"], "lock_ms": 3_600_000})
+
+    def receive() -> str:
+        records = load.until("a record is locked", lambda: load.call(1, "POST", "/v1/queues/parked/receive")["records"])
+        return str(records[0]["receipt"])
+
+    load.call(1, "POST", "/v1/queues/parked/reject", {"receipts": [receive()]})
+    load.call(1, "POST", "/v1/queues/parked/release", {"receipts": [receive()], "delay_ms": 86_400_000})
+    return receive()
 
 
-def require_no_queues(load: Load, node: int) -> None:
-    """Checks that a node of the new version refuses to create a queue."""
-    url = f"http://{load.cluster.http[node]}/v1/queues/early"
-    request = urllib.request.Request(url, b'{"topics": ["load"]}', {"content-type": "application/json"}, method="PUT")
-    try:
-        urllib.request.urlopen(request, timeout=60).close()
-    except urllib.error.HTTPError as error:
-        message = error.read().decode()
-        assert 400 <= error.code < 500 and "finalize" in message, f"{error.code} {message}"
-    else:
-        raise AssertionError("a queue was created before finalize")
-
-
-def lock_old_record(load: Load) -> str:
-    """Creates a queue on the topic that the old version wrote, and returns the receipt of one record."""
-    request = load.cluster.request
-    load.until("the queue exists", lambda: request(1, "PUT", "/v1/queues/jobs", {"topics": ["load"], "lock_ms": 3_600_000}))
-    records = load.until("a record is locked", lambda: (request(1, "POST", "/v1/queues/jobs/receive") or {}).get("records"))
-    return str(records[0]["receipt"])
-
-
-def transact_across(load: Load, binary: str, restart: Callable[[int], None]) -> None:
-    """Restarts each node during a Kafka transaction. The second transaction is aborted, and the others are committed."""
-    assert load.cluster.ottla(binary, "topic", "create", "atomic", "-p", str(PARTITIONS)).returncode == 0
-    producer = Producer({**load.bootstrap, "transactional.id": "upgraded", "transaction.timeout.ms": 3 * DEADLINE_S * 1000})
-    producer.init_transactions(DEADLINE_S)
-    # The old version created this group.
-    group = Consumer({**load.bootstrap, "group.id": "step-1-1"})
-    committed = []
-    for node in NODES:
-        values = [f"kafka-{node}-{partition}" for partition in range(PARTITIONS)]
-        producer.begin_transaction()
-        for partition, value in enumerate(values):
-            producer.produce("atomic", value, partition=partition)
-        producer.send_offsets_to_transaction([TopicPartition("atomic", 0, node)], group.consumer_group_metadata(), DEADLINE_S)
-        assert producer.flush(DEADLINE_S) == 0
-        restart(node)
-        if node == NODES[1]:
-            producer.abort_transaction(DEADLINE_S)
-        else:
-            producer.commit_transaction(DEADLINE_S)
-            committed += values
-            offset = node
-        assert group.committed([TopicPartition("atomic", 0)], DEADLINE_S)[0].offset == offset
-
-        records = [{"topic": "atomic", "partition": index, "value": f"http-{node}-{index}"} for index in range(PARTITIONS)]
-        headers = {"idempotency-key": f"atomic-{node}"}
-        load.until("an HTTP transaction", partial(load.cluster.request, node, "POST", "/v1/transactions", {"records": records}, headers))
-        committed += [record["value"] for record in records]
-    group.close()
-    load.until(
-        "exactly the committed records are visible",
-        lambda: sorted(load.cluster.ottla(binary, "consume", "atomic", "--no-follow").stdout.split()) == sorted(committed),
-    )
+def require_parked(load: Load, node: int, receipt: str) -> None:
+    """Checks that the records of `park_records` keep their states, and that the lock can be extended."""
+    view = load.until("the queue is available", lambda: (it := load.call(node, "GET", "/v1/queues/parked"))["partitions"] and it)
+    assert [view["counts"][state] for state in ("ready", "locked", "delayed", "dead")] == [0, 1, 1, 1], view
+    locked = {"receipts": [receipt]}
+    load.until("the lock is extended", lambda: load.call(node, "POST", "/v1/queues/parked/extend", locked) == {"results": ["ok"]})
 
 
 def run(cluster: Cluster, old: str, new: str) -> None:
     for node in NODES:
         cluster.start(node, old)
     assert cluster.ottla(old, "cluster", "health", "--exit-when-healthy").returncode == 0
-    assert cluster.ottla(old, "topic", "create", "load", "-p", str(PARTITIONS)).returncode == 0
+    for topic, partitions in (("load", PARTITIONS), ("atomic", PARTITIONS), ("across", PARTITIONS), ("parked", 1)):
+        assert cluster.ottla(old, "topic", "create", topic, "-p", str(partitions)).returncode == 0
+    assert cluster.ottla(old, "queue", "create", "jobs", "-t", "load", "--lock", "10s").returncode == 0
     load, steps = Load(cluster, old), itertools.count(1)
+    across = Transactor(load, "across")
+    committed_across: set[str] = set()
 
     def restart(node: int, binary: str) -> None:
+        step = next(steps)
+        values = across.begin(step)
         # An older broker's answer can be out of date, so every broker has to agree.
         path = f"/v1/brokers/{node}/safe-to-stop"
         load.until(
@@ -327,8 +351,11 @@ def run(cluster: Cluster, old: str, new: str) -> None:
         cluster.start(node, binary)
         load.until(f"node {node} is back", lambda: (cluster.request(node, "GET", "/v1/cluster/health") or {}).get("healthy"))
         load.until(f"node {node} has the metadata", lambda: cluster.request(node, "GET", "/v1/topics"))
+        if across.end(commit=step % 4 != 2):
+            committed_across.update(values)
         load.make_progress()
-        administer(load, next(steps))
+        administer(load, step)
+        require_parked(load, node, receipt)
         print(f"node {node} runs the {'old' if binary == old else 'new'} version", flush=True)
 
     def level() -> int:
@@ -336,23 +363,21 @@ def run(cluster: Cluster, old: str, new: str) -> None:
 
     try:
         load.make_progress()
+        receipt = park_records(load)
         before = level()
         for binary in (new, old, new):
             for node in NODES:
                 restart(node, binary)
-                if binary == new:
-                    require_no_transactions(load, node)
-                    require_no_queues(load, node)
                 if node == NODES[0]:
                     assert cluster.ottla(new, "cluster", "finalize").returncode != 0, "a mixed cluster was finalized"
         assert level() == before, "the feature level rose without finalize"
         assert cluster.ottla(new, "cluster", "finalize").returncode == 0
         assert level() > before
         load.make_progress()
-        load.is_finalized = True
-        locked = {"receipts": [lock_old_record(load)]}
-        transact_across(load, new, lambda node: restart(node, new))
-        load.until("the lock is extended", lambda: cluster.request(2, "POST", "/v1/queues/jobs/extend", locked) == {"results": ["ok"]})
+        for node in NODES:
+            restart(node, new)
+        across.close()
+        load.require_visible(new, "across", committed_across)
         count = load.finish(new)
     finally:
         load.http_member.kill()
