@@ -4,6 +4,7 @@
 //!   append               ── appends batches, deduplicating those of idempotent producers
 //!   transactional_append ── appends the batches and markers of transactions
 //!   counts               ── counts the records in a range of offsets
+//!   copied               ── the transactions that a mirror or a restore has copied only in part
 //!   follower             ── reads from a follower, under a lease from its leader
 //!   isolation            ── hides markers and aborted batches from readers
 //!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records are available
@@ -17,6 +18,7 @@
 
 mod aborts;
 mod append;
+mod copied;
 mod counts;
 mod follower;
 mod isolation;
@@ -27,6 +29,7 @@ mod transactions;
 
 pub use aborts::AbortedTransaction;
 pub use append::{BatchAppend, Receipt};
+pub(crate) use copied::COPIED_SEQUENCE;
 pub(crate) use follower::{FollowerLease, FollowerState};
 pub(crate) use isolation::ReadView;
 pub use isolation::{PartitionRead, StableEnds};

@@ -7,6 +7,7 @@ mod counts;
 mod group;
 mod moves;
 mod queue;
+mod spans;
 mod topic;
 mod transaction;
 mod user;
@@ -31,9 +32,13 @@ pub use queue::{
     QUEUE_RECORDS_MAX, QueueConfig, QueueCounts, QueuePartitionView, QueueSummary, QueueView,
     REJECT_REASON_BYTES_MAX, ReceiptStatus,
 };
+pub use spans::{
+    CHAINED_TRANSACTIONS_MAX, COPIED_TRANSACTIONS_LEVEL, CopyCut, TransactionHistory,
+    TransactionSpan, TransactionSpans,
+};
 pub use topic::{PartitionView, SettingView, TopicSummary, TopicView};
 pub use transaction::{
-    AppendedBatch, Isolation, TransactionPage, TransactionPartition, TransactionReceipt,
-    TransactionState, TransactionSummary, TransactionView,
+    AppendedBatch, HeldPartition, Isolation, TransactionPage, TransactionPartition,
+    TransactionReceipt, TransactionState, TransactionSummary, TransactionView,
 };
 pub use user::{TokenView, UserView};

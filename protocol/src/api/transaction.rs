@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 
 /// The records of transactions that a read returns.
@@ -206,6 +207,39 @@ pub struct TransactionPartition {
     pub topic: String,
     /// The partition number.
     pub partition: u32,
+}
+
+/// A partition in which an open transaction hides records from committed reads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct HeldPartition {
+    /// The name of the topic.
+    pub topic: String,
+    /// The partition number.
+    pub partition: u32,
+    /// The first hidden offset.
+    pub last_stable_offset: u64,
+    /// The offset after the last hidden one.
+    pub high_watermark: u64,
+    /// The id of the oldest open transaction. Null if the caller may not describe it, and below feature level 4.
+    pub transactional_id: Option<String>,
+    /// Whether the cause is a transaction that a mirror or a restore has not copied completely.
+    pub is_unfinished_copy: bool,
+}
+
+impl HeldPartition {
+    /// Describes a partition whose `offsets` are hidden by an unknown transaction.
+    pub fn new(topic: String, partition: u32, offsets: Range<u64>) -> Self {
+        Self {
+            topic,
+            partition,
+            last_stable_offset: offsets.start,
+            high_watermark: offsets.end,
+            transactional_id: None,
+            is_unfinished_copy: false,
+        }
+    }
 }
 
 #[cfg(test)]

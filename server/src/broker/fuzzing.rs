@@ -12,8 +12,9 @@ use super::groups::{
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
 use super::queues::{Acquire, AwaitRecords, GetQueueStats, Redrive, Settle};
 use super::replicas::{
-    AppendBatch, ConfirmFollower, CopyBatches, CountRecords, FetchBatches, GetHistory,
-    GetStableEnds, GetTail, ReadBatches, ReadReplica, ReportDiskUsage, SkipRecords, TrimLog,
+    AppendBatch, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, EndCopied,
+    FetchBatches, GetHeldBack, GetHistory, GetStableEnds, GetTail, GetTransactionHistory,
+    ReadBatches, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
 use super::routing::{Call, GetLeaders, reencode_reply, reencode_request};
 use super::transactions::{
@@ -105,4 +106,9 @@ pub const CALLS: &[Row] = &[
     codec::<CountRecords>(),
     codec::<SkipRecords>(),
     codec::<GetBlockers>(),
+    codec::<ReadWithMarkers>(),
+    codec::<CopyTransactions>(),
+    codec::<EndCopied>(),
+    codec::<GetTransactionHistory>(),
+    codec::<GetHeldBack>(),
 ];

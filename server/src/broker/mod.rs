@@ -70,6 +70,7 @@ pub(crate) use read::{
     DecodedText, PageMatcher, PartitionReadResult, RecordFilter, SearchConditions, SearchStep,
     TopicFetch, TopicSearch, long_poll,
 };
+pub(crate) use replicas::EndCopied;
 pub(crate) use replicas::ReadSource;
 pub use replicas::{
     Append, AppendOptions, AppendResult, Durability, Fetch, Fetched, Idempotence,

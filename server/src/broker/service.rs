@@ -14,8 +14,9 @@ use super::groups::{
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
 use super::queues::{Acquire, AwaitRecords, GetQueueStats, Redrive, Settle};
 use super::replicas::{
-    AppendBatch, ConfirmFollower, CopyBatches, CountRecords, FetchBatches, GetHistory,
-    GetStableEnds, GetTail, ReadBatches, ReadReplica, ReportDiskUsage, SkipRecords, TrimLog,
+    AppendBatch, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, EndCopied,
+    FetchBatches, GetHeldBack, GetHistory, GetStableEnds, GetTail, GetTransactionHistory,
+    ReadBatches, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
 use super::routing::{
     Call, GetLeaders, NotServed, Peers, RELAY_KIND, Serve, Target, decode_request,
@@ -90,6 +91,18 @@ impl PeerService {
                 let (call, deadline) = raw.decode::<CopyBatches>()?;
                 let _permit = replicas.admission().produce(call.bytes())?;
                 Ok(encode_reply(Box::pin(replicas.serve(&raw.target, call, deadline)).await?))
+            }
+            CopyTransactions::KIND => {
+                let (call, deadline) = raw.decode::<CopyTransactions>()?;
+                let _permit = replicas.admission().produce(call.0.bytes())?;
+                Ok(encode_reply(Box::pin(replicas.serve(&raw.target, call, deadline)).await?))
+            }
+            EndCopied::KIND => raw.serve::<EndCopied>(replicas).await,
+            GetTransactionHistory::KIND => raw.serve::<GetTransactionHistory>(replicas).await,
+            GetHeldBack::KIND => raw.serve::<GetHeldBack>(replicas).await,
+            ReadWithMarkers::KIND => {
+                let _permit = replicas.admission().fetch()?;
+                raw.serve::<ReadWithMarkers>(replicas).await
             }
             FetchBatches::KIND => {
                 let _permit = replicas.admission().fetch()?;

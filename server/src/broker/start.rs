@@ -257,6 +257,7 @@ impl BrokerComponents {
         let (cluster, groups) = (|| Arc::clone(cluster), Arc::clone(groups));
         let transactions = Arc::clone(&self.transactions);
         tasks.spawn("orphaned transactions", Arc::clone(&transactions).sweep());
+        tasks.spawn("unfinished copies", replicas().sweep_copies());
         tasks.spawn("queue leaders", Arc::clone(&self.queues).sweep());
         tasks.spawn("deleted queues", Arc::clone(&self.queues).clean_up());
         let reconciler = Reconciler {

@@ -1,13 +1,14 @@
 //! Presents a log with transactions to its readers.
 //!
 //! Kafka clients get every batch with a list of aborted transactions, and filter the records themselves. All other
-//! readers get markers and aborted batches as holes, which they also meet in a compacted log.
+//! readers get markers and aborted batches as holes, which they also meet in a compacted log. Backups and mirrors
+//! also get the commit markers.
 
 use super::aborts::{AbortedSet, AbortedTransaction};
 use super::{LogEnds, Partition, PartitionFetchResult, PartitionReadError, end_offset};
 use crate::tasks::blocking;
 use protocol::api::Isolation;
-use protocol::batch::RecordBatch;
+use protocol::batch::{Decision, RecordBatch};
 use serde::{Deserialize, Serialize};
 use std::ops::Deref;
 
@@ -67,18 +68,22 @@ pub(crate) struct ReadView {
     pub(crate) isolation: Isolation,
     /// Whether the reader interprets markers and aborted transactions itself.
     pub(crate) is_raw: bool,
+    /// Whether a reader that is not raw gets the commit markers.
+    has_commits: bool,
 }
 
 impl ReadView {
     /// The view of a reader that knows nothing about transactions.
     pub(crate) const COMMITTED: Self = Self::filtered(Isolation::Committed);
+    /// The view of a backup or a mirror, which must know where each committed transaction ends.
+    pub(crate) const COPIED: Self = Self { has_commits: true, ..Self::COMMITTED };
 
     pub(crate) const fn filtered(isolation: Isolation) -> Self {
-        Self { isolation, is_raw: false }
+        Self { isolation, is_raw: false, has_commits: false }
     }
 
     pub(crate) const fn raw(isolation: Isolation) -> Self {
-        Self { isolation, is_raw: true }
+        Self { isolation, is_raw: true, has_commits: false }
     }
 }
 
@@ -89,13 +94,15 @@ impl Partition {
         mut batches: Vec<RecordBatch>,
         view: ReadView,
     ) -> Result<Vec<RecordBatch>, PartitionReadError> {
-        let hides_aborted = view == ReadView::COMMITTED;
+        let hides_aborted = view.isolation == Isolation::Committed && !view.is_raw;
         let aborted = if hides_aborted { self.aborted_among(&batches).await? } else { Vec::new() };
         let aborted = AbortedSet::new(&aborted);
         for batch in batches.iter_mut().filter(|batch| batch.is_transactional()) {
             let is_hidden = if batch.is_control() {
+                let is_wanted = view.is_raw
+                    || (view.has_commits && matches!(batch.decision(), Ok(Some(Decision::Commit))));
                 // Some Kafka clients cannot parse a marker that compaction has emptied.
-                !view.is_raw || batch.record_count() == 0
+                !is_wanted || batch.record_count() == 0
             } else {
                 aborted.contains(batch.producer_id(), base_offset(batch))
             };

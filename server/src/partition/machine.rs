@@ -1,5 +1,6 @@
 //! The state machine of a partition, which holds the replicated state other than the records.
 
+use super::copied::{COPIED_SEQUENCE, CopiedTransactions};
 use super::transactions::{OpenTransaction, PartitionTransactions, TransactionsCheckpoint};
 use crate::compaction::{Compact, Compactions, Goal};
 use crate::producers::{ProducerCheckpoint, ProducerStateManager, Table};
@@ -27,6 +28,8 @@ pub(super) enum Entry {
     Open(OpenTransaction),
     /// Changes the progress of queues. Requires feature level 3.
     Queue(QueueCommand),
+    /// Commits the copied transactions that began below an offset, without markers. Requires feature level 4.
+    CommitCopied { below: u64 },
 }
 
 /// Encodes a command of the partition's queues as a log entry.
@@ -100,6 +103,8 @@ pub struct PartitionMachine {
 const VERSION_WITH_TRANSACTIONS: u8 = 2;
 /// The version of a checkpoint in which a [`QueuesCheckpoint`] follows those two.
 const VERSION_WITH_QUEUES: u8 = 3;
+/// The version of a checkpoint in which [`CopiedTransactions`] follow those three.
+const VERSION_WITH_COPIES: u8 = 4;
 
 /// The serialized state of a partition without transactions, which nodes below feature level 2 can read.
 #[derive(Default, Serialize, Deserialize)]
@@ -139,6 +144,7 @@ impl Machine for PartitionMachine {
                 self.state.transactions.counts.set_compaction_goal(compactions.goal().upto);
             }
             Entry::Queue(command) => self.state.queues.apply(command),
+            Entry::CommitCopied { below } => self.state.transactions.commit_copied(below),
             Entry::Open(open) => {
                 self.state.producers.set_in_transaction(open.producer.id, true);
                 self.state.transactions.apply_open(position.term, open);
@@ -150,6 +156,9 @@ impl Machine for PartitionMachine {
     fn data(&mut self, position: Position, base_offset: Offset, batch_header: &[u8]) {
         let Some(sequenced) = Sequenced::of(batch_header) else { return };
         if batch::is_transactional(batch_header) {
+            if sequenced.first == COPIED_SEQUENCE {
+                return self.state.transactions.apply_copied_batch(&sequenced, base_offset.get());
+            }
             self.state.transactions.apply_batch(sequenced.producer_id, base_offset.get());
         }
         self.state.producers.applied(position, &sequenced, base_offset);
@@ -180,6 +189,13 @@ impl Machine for PartitionMachine {
         };
         let transactions = self.state.transactions.checkpoint();
         let queues = self.state.queues.checkpoint();
+        let copied = self.state.transactions.with_copied(Clone::clone);
+        if copied != CopiedTransactions::default() {
+            return storage::codec::encode_versioned(
+                VERSION_WITH_COPIES,
+                &(checkpoint, transactions, queues, copied),
+            );
+        }
         if queues != QueuesCheckpoint::default() {
             return storage::codec::encode_versioned(
                 VERSION_WITH_QUEUES,
@@ -193,6 +209,7 @@ impl Machine for PartitionMachine {
     }
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
+        let mut copied = CopiedTransactions::default();
         let ((checkpoint, transactions), queues) = match storage::codec::version_of(state) {
             // The checkpoint predates partition state.
             _ if state.is_empty() => Default::default(),
@@ -204,9 +221,14 @@ impl Machine for PartitionMachine {
                 (storage::codec::decode(state)?, QueuesCheckpoint::default())
             }
             VERSION_WITH_QUEUES => storage::codec::decode(state)?,
+            VERSION_WITH_COPIES => {
+                let earlier_parts;
+                (earlier_parts, copied) = storage::codec::decode(state)?;
+                earlier_parts
+            }
             version => {
                 let message = format!(
-                    "the partition checkpoint has format {version}; this version supports formats up to {VERSION_WITH_QUEUES}"
+                    "the partition checkpoint has format {version}; this version supports formats up to {VERSION_WITH_COPIES}"
                 );
                 return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }
@@ -219,6 +241,7 @@ impl Machine for PartitionMachine {
         self.state.transactions.counts.set_compaction_goal(compactions.goal().upto);
         *self.state.compactions.lock() = compactions;
         self.state.transactions.restore(transactions);
+        self.state.transactions.restore_copied(copied, self.state.producers.may_have_transacted());
         self.state.queues.restore(queues);
         Ok(())
     }
@@ -254,6 +277,39 @@ mod tests {
             other.checkpoint(),
             PartitionMachine::with_state(ReplicatedState::default()).checkpoint()
         );
+    }
+
+    #[test]
+    fn a_checkpoint_restores_an_unfinished_copy() {
+        let mut machine = PartitionMachine::with_state(ReplicatedState::default());
+        let batch = RecordBatch::build(&[batch::Record::default()], Compression::None);
+        let batch = batch.with_producer(7, 0, COPIED_SEQUENCE).into_transactional().into_bytes();
+        let position = Position::new(Term::new(1), Index::new(1));
+        machine.data(position, Offset::new(3), &batch[..HEADER_BYTES]);
+        let state = ReplicatedState::default();
+        let mut restored = PartitionMachine::with_state(state.clone());
+        restored.restore(&machine.checkpoint()).unwrap();
+        let watermark = raft::Watermark::new(Offset::ZERO, Offset::new(9), None);
+        assert_eq!(state.transactions.last_stable_offset(&watermark), 3);
+        for (below, stable) in [(3, 3), (4, 9)] {
+            restored
+                .apply(position, &storage::codec::encode(&Entry::CommitCopied { below }))
+                .unwrap();
+            assert_eq!(state.transactions.last_stable_offset(&watermark), stable);
+        }
+    }
+
+    #[test]
+    fn after_a_restore_only_a_log_with_transactional_producers_may_have_commits() {
+        let transactional = crate::producers::ProducerId::random_transactional().get();
+        for (producer, commits_end) in [(7, 0), (transactional, 9)] {
+            let mut machine = PartitionMachine::with_state(ReplicatedState::default());
+            apply_batch(&mut machine, Some(producer), 0);
+            let state = ReplicatedState::default();
+            PartitionMachine::with_state(state.clone()).restore(&machine.checkpoint()).unwrap();
+            assert_eq!(state.transactions.history(9).commits_end, commits_end);
+            assert_eq!(state.transactions.history(20).commits_end, commits_end);
+        }
     }
 
     #[test]

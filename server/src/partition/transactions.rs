@@ -6,11 +6,13 @@
 //! stable offset, and then the aborts. An abort enters the index before its transaction stops being open.
 
 use super::aborts::{AbortCursor, AbortIndex, AbortedTransaction};
+use super::copied::CopiedTransactions;
 use super::counts::RecordCounts;
 use crate::compaction::AbortLookup;
 use crate::transaction::{Admitted, Gate, GateChange, ProducerEpoch, Ticket, TransactionalId};
 use parking_lot::Mutex;
-use protocol::batch::Decision;
+use protocol::api::TransactionHistory;
+use protocol::batch::{Decision, Sequenced};
 use raft::{GroupId, Term, Watermark};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +58,23 @@ struct Applied {
     first_offsets: BTreeSet<u64>,
     /// The offset after the last abort marker.
     aborts_end: u64,
+    /// The offset after the last commit marker.
+    commits_end: u64,
+    /// Whether `commits_end` is unknown, because checkpoints do not have it and no commit has followed the last restore.
+    is_commits_end_lost: bool,
+    copied: CopiedTransactions,
+}
+
+impl Applied {
+    /// Returns the first offset that an open or an unfinished copied transaction holds back.
+    fn first_held(&self) -> Option<u64> {
+        self.first_offsets
+            .first()
+            .copied()
+            .into_iter()
+            .chain(self.copied.spans.stable_offset())
+            .min()
+    }
 }
 
 /// The checkpoint format of a partition's transactions.
@@ -75,7 +94,7 @@ impl PartitionTransactions {
     /// result is at least the log start offset.
     pub fn last_stable_offset(&self, watermark: &Watermark) -> u64 {
         let end = watermark.high_watermark.get();
-        let first_open = self.applied.lock().first_offsets.first().copied();
+        let first_open = self.applied.lock().first_held();
         let first_open = first_open.filter(|_| !planted!(LsoIsHw));
         first_open.map_or(end, |first| first.clamp(watermark.log_start.get(), end))
     }
@@ -147,13 +166,26 @@ impl PartitionTransactions {
         marker_offset: u64,
         decision: Decision,
     ) -> io::Result<()> {
-        let first_offset =
-            self.applied.lock().open.get(&producer_id).and_then(|it| it.first_offset);
+        let applied = self.applied.lock();
+        let copied = applied.copied.spans.open();
+        let first_offset = match copied.get(&producer_id) {
+            Some(span) => Some(span.first_offset),
+            None => applied.open.get(&producer_id).and_then(|it| it.first_offset),
+        };
         let aborted_from = first_offset.filter(|_| decision == Decision::Abort);
+        let other = aborted_from.and_then(|own| {
+            let copied = copied.values().map(|span| span.first_offset);
+            applied
+                .first_offsets
+                .iter()
+                .copied()
+                .take(2)
+                .chain(copied)
+                .filter(|it| *it != own)
+                .min()
+        });
+        drop(applied);
         if let Some(first_offset) = aborted_from {
-            let applied = self.applied.lock();
-            let other = applied.first_offsets.iter().copied().find(|it| *it != first_offset);
-            drop(applied);
             let index = self.abort_index().ok_or_else(|| io::Error::other("no index of aborts"))?;
             let aborted = AbortedTransaction { producer_id, first_offset, marker_offset };
             index.append(aborted, other.unwrap_or(marker_offset + 1))?;
@@ -161,6 +193,13 @@ impl PartitionTransactions {
         let mut applied = self.applied.lock();
         if aborted_from.is_some() {
             applied.aborts_end = marker_offset + 1;
+        }
+        if applied.copied.apply_marker(producer_id, marker_offset, decision).is_some() {
+            return Ok(());
+        }
+        if decision == Decision::Commit {
+            applied.commits_end = marker_offset + 1;
+            applied.is_commits_end_lost = false;
         }
         applied.open.remove(&producer_id);
         if let Some(first_offset) = first_offset {
@@ -184,7 +223,43 @@ impl PartitionTransactions {
             first_offsets: open.iter().filter_map(|open| open.first_offset).collect(),
             open: open.into_iter().map(|open| (open.producer.id, open)).collect(),
             aborts_end: if planted!(AbortsLostOnRestart) { 0 } else { aborts_end },
+            ..Applied::default()
         };
+    }
+
+    /// Completes [`Self::restore`]. `may_have_commits` tells whether producers may have run transactions in this log.
+    pub(super) fn restore_copied(&self, copied: CopiedTransactions, may_have_commits: bool) {
+        let mut applied = self.applied.lock();
+        applied.copied = copied;
+        applied.is_commits_end_lost = may_have_commits;
+    }
+
+    /// Applies a batch of a copied transaction.
+    pub(super) fn apply_copied_batch(&self, batch: &Sequenced, base_offset: u64) {
+        self.applied.lock().copied.spans.write(batch.producer_id, batch.epoch, base_offset);
+    }
+
+    /// Applies a `CommitCopied` command.
+    pub(super) fn commit_copied(&self, below: u64) {
+        self.applied.lock().copied.commit_below(below);
+    }
+
+    pub(super) fn with_copied<T>(&self, read: impl FnOnce(&CopiedTransactions) -> T) -> T {
+        read(&self.applied.lock().copied)
+    }
+
+    /// Returns what a copy needs to know about these transactions. `high_watermark` must be that of the leader.
+    pub(crate) fn history(&self, high_watermark: u64) -> TransactionHistory {
+        let mut applied = self.applied.lock();
+        if std::mem::take(&mut applied.is_commits_end_lost) {
+            applied.commits_end = high_watermark;
+        }
+        let mut history = TransactionHistory::default();
+        history.commits_end = applied.commits_end.max(applied.copied.commits_end);
+        history.unmarked_below = applied.copied.unmarked_below;
+        history.copied = applied.copied.spans.clone();
+        history.cut = applied.copied.cut;
+        history
     }
 
     /// Returns how often a checkpoint has replaced this state.

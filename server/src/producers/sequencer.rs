@@ -203,6 +203,11 @@ impl ProducerStateManager {
         })
     }
 
+    /// Returns whether a transactional producer may have written to the partition.
+    pub(crate) fn may_have_transacted(&self) -> bool {
+        self.lock().table.may_have_transacted()
+    }
+
     /// Records whether a producer has an open transaction, which exempts it from eviction.
     pub(crate) fn set_in_transaction(&self, producer_id: i64, is_open: bool) {
         if let Some(id) = ProducerId::new(producer_id) {

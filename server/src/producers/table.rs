@@ -283,6 +283,12 @@ impl Table {
         }
     }
 
+    /// Returns whether a transactional producer is in the table, or may have been evicted from it.
+    pub(super) fn may_have_transacted(&self) -> bool {
+        self.producers.len() >= PRODUCERS_RETAINED
+            || self.producers.keys().any(|id| id.is_transactional())
+    }
+
     /// Returns the known producers, excluding one-shot producers.
     pub(super) fn summaries(&self) -> Vec<ProducerSummary> {
         let summary = |(id, entry): (&ProducerId, &ProducerStateEntry)| {

@@ -8,9 +8,10 @@ use crate::broker::replicas::{Fetch, Fetched, Replicas};
 use crate::error::{Error, ErrorKind};
 use crate::partition::{FetchFrom, Freshness, PartitionRead};
 use futures::future::try_join_all;
-use protocol::api::Isolation;
+use protocol::api::{HeldPartition, Isolation};
 use protocol::batch::RecordRef;
 use protocol::{PartitionId, TopicName};
+use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -57,6 +58,8 @@ struct PartitionScan {
     next: u64,
     /// The offset at which the scan stops.
     end: u64,
+    /// The offsets after `end` that the scan would cover if no transaction were open.
+    held_back: Range<u64>,
 }
 
 /// Selects the matching records of one page.
@@ -179,6 +182,15 @@ impl TopicSearch {
         self.partitions.iter().map(|scan| scan.end.saturating_sub(scan.next)).sum()
     }
 
+    /// Returns the partitions in which the search ends early because a transaction is open.
+    pub(crate) fn held_back(&self) -> Vec<HeldPartition> {
+        let describe = |scan: &PartitionScan| {
+            let Fetch { topic, partition, .. } = &scan.fetch;
+            HeldPartition::new(topic.to_string(), partition.0, scan.held_back.clone())
+        };
+        self.partitions.iter().filter(|scan| !scan.held_back.is_empty()).map(describe).collect()
+    }
+
     /// Returns the offsets from which another search can resume this one, in partition order.
     pub(crate) fn positions(&self) -> Vec<(PartitionId, u64)> {
         let mut positions: Vec<_> =
@@ -201,7 +213,10 @@ impl PartitionScan {
             Some(until) => replicas.read(probe(FetchFrom::Timestamp(until)), isolation).await?.from,
             None => u64::MAX,
         };
-        Ok(Self { next: opened.from, end: end.min(opened.end(isolation)), fetch })
+        let readable = opened.end(isolation);
+        // A lookup by time stops at an open transaction too.
+        let held_end = if end < readable { readable } else { opened.tail.high_watermark };
+        Ok(Self { next: opened.from, end: end.min(readable), held_back: readable..held_end, fetch })
     }
 }
 

@@ -12,16 +12,18 @@
 //! restore first claims the topic, and passes its session ID with each request.
 
 use super::Replicas;
+use super::copied_transactions::{check_with_transaction, match_markers};
 use super::normalize::validate_copies;
 use super::serve::await_in_sync;
 use crate::broker::routing::{Call, Message, NotServed, RetrySafety, Serve, Target};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::settings::BATCH_BYTES_MAX;
-use crate::partition::{Freshness, LogEnds};
+use crate::partition::{Freshness, LogEnds, Partition};
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
 use protocol::{PartitionId, TopicName};
 use raft::{NotAppended, Offset, Outcome};
+use std::convert::identity;
 use std::io;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -83,7 +85,7 @@ impl Replicas {
         let target = self.router.partition(topic, partition)?;
         let id = self.router.image().topic(topic)?.id;
         self.copies.admit_writer(&target.name, id, deadline).await?;
-        self.copy_to(&target, batches, deadline).await
+        self.copy_to(&target, batches, identity, deadline).await
     }
 
     /// Appends batches of another log at their original offsets, on behalf of the session that has claimed the topic.
@@ -94,22 +96,37 @@ impl Replicas {
         batches: Vec<RecordBatch>,
         deadline: Instant,
     ) -> Result<LogEnds, Error> {
+        let target = self.claimed_partition(session, topic, partition)?;
+        self.copy_to(&target, batches, identity, deadline).await
+    }
+
+    /// Returns a partition of a topic that `session` has claimed.
+    pub(super) fn claimed_partition(
+        &self,
+        session: Uuid,
+        topic: &TopicName,
+        partition: PartitionId,
+    ) -> Result<Target, Error> {
         let image = self.router.image();
         let (metadata, placement) = image.partition(topic, partition)?;
         if !image.origins().get(metadata.id).is_some_and(|origin| origin.is_claimed_by(session)) {
             let message = format!("this session no longer holds the claim on topic {topic}");
             return Err(Error::new(ErrorKind::IllegalState, message));
         }
-        let target = Target::from_placement(format!("{topic}-{partition}"), placement);
-        self.copy_to(&target, batches, deadline).await
+        Ok(Target::from_placement(format!("{topic}-{partition}"), placement))
     }
 
-    async fn copy_to(
+    /// Sends batches to the leader, in the calls that `to_call` makes of them.
+    pub(super) async fn copy_to<C: Call<Reply = LogEnds>>(
         &self,
         target: &Target,
         batches: Vec<RecordBatch>,
+        to_call: fn(CopyBatches) -> C,
         deadline: Instant,
-    ) -> Result<LogEnds, Error> {
+    ) -> Result<LogEnds, Error>
+    where
+        Self: Serve<C>,
+    {
         let bytes_max = usize::try_from(BATCH_BYTES_MAX).unwrap_or(usize::MAX);
         let mut batches = batches.into_iter().peekable();
         loop {
@@ -127,7 +144,7 @@ impl Replicas {
             }
             super::check_batch_size(&target.name, bytes, bytes_max)?;
             let _permit = self.admission.produce(bytes)?;
-            let ends = self.router.route(self, target, call, deadline).await?;
+            let ends = self.router.route(self, target, to_call(call), deadline).await?;
             if batches.peek().is_none() {
                 return Ok(ends);
             }
@@ -142,21 +159,39 @@ impl Serve<CopyBatches> for Replicas {
         call: CopyBatches,
         deadline: Instant,
     ) -> Result<LogEnds, NotServed> {
+        self.append_copy(target, call, false, deadline).await
+    }
+}
+
+impl Replicas {
+    /// Appends batches to a partition that this node leads. Without `keeps_transactions`, they become plain batches.
+    pub(super) async fn append_copy(
+        &self,
+        target: &Target,
+        call: CopyBatches,
+        keeps_transactions: bool,
+        deadline: Instant,
+    ) -> Result<LogEnds, NotServed> {
         let (partition, topic) = self.partition(target)?;
         let to_error = |error| self.router.read_error(target, error);
         if partition.is_leader() {
             self.check_disk_space(target)?;
         }
         await_in_sync(target, &partition, topic.settings.in_sync_min(), deadline).await?;
-        let batches = validate_copies(&target.name, call.batches).await?;
+        let check =
+            if keeps_transactions { check_with_transaction } else { RecordBatch::check_copied };
+        let batches = validate_copies(&target.name, call.batches, check).await?;
         loop {
             let ends =
                 partition.log_ends(Freshness::Linearizable, deadline).await.map_err(to_error)?;
-            let missing = missing_batches(&target.name, ends, batches.clone())?;
+            let mut missing = missing_batches(&target.name, ends, batches.clone())?;
             if missing.is_empty() {
                 return Ok(ends);
             }
-            let records = missing.iter().map(RecordBatch::record_count).sum();
+            check_continuable(&target.name, &partition, ends, keeps_transactions)?;
+            match_markers(&target.name, partition.copied_spans(), &mut missing)?;
+            let data = missing.iter().filter(|batch| !batch.is_control());
+            let records = data.map(RecordBatch::record_count).sum();
             let bytes = missing.iter().map(|batch| batch.bytes().len()).sum();
             let end = Offset::new(ends.high_watermark);
             let outcome = partition.append_copied(missing, end, deadline).await;
@@ -168,6 +203,23 @@ impl Serve<CopyBatches> for Replicas {
             self.traffic.record_produced(topic.id, records, bytes);
         }
     }
+}
+
+/// Checks that more batches would not leave the copy with part of a transaction.
+fn check_continuable(
+    name: &str,
+    partition: &Partition,
+    ends: LogEnds,
+    keeps_transactions: bool,
+) -> Result<(), Error> {
+    let reason = if partition.is_cut_at(ends.high_watermark) {
+        "ends with transactions that were copied in part and then aborted, so the copy cannot continue"
+    } else if !keeps_transactions && partition.has_unfinished_copy() {
+        "has part of a transaction, which only a copy with transactions=true can continue"
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(ErrorKind::IllegalState, format!("{name} {reason}")))
 }
 
 /// Returns the batches that the log lacks, with filler batches for gaps in the offsets.

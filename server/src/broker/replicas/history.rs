@@ -1,11 +1,12 @@
-//! Reports the leader epochs and the compaction of a partition, by which a copy recognizes its source.
+//! Reports the leader epochs and the compaction of a partition, by which a copy recognizes its source, and its transactions.
 
 use super::{READ_TIMEOUT, Replicas};
 use crate::broker::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use crate::compaction::Goal;
 use crate::error::Error;
 use crate::partition::{Freshness, StableEnds};
-use protocol::api::{CompactionMark, PartitionEnds, PartitionHistory};
+use crate::transaction::TransactionalId;
+use protocol::api::{CompactionMark, PartitionEnds, PartitionHistory, TransactionHistory};
 use protocol::{PartitionId, TopicName};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -23,9 +24,45 @@ impl Call for GetHistory {
     }
 }
 
-plain_messages!(GetHistory, PartitionHistory);
+/// Asks a partition's leader for its history and its transactions. Needs feature level 4.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct GetTransactionHistory {
+    lists_open: bool,
+}
+
+/// The history of a partition with its transactions.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct HistoryWithTransactions {
+    pub(crate) history: PartitionHistory,
+    pub(crate) transactions: TransactionHistory,
+    /// The ids of the open transactions, if they were requested.
+    pub(crate) open: Vec<TransactionalId>,
+}
+
+impl Call for GetTransactionHistory {
+    type Reply = HistoryWithTransactions;
+    const KIND: u8 = 123;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+plain_messages!(GetHistory, PartitionHistory, GetTransactionHistory, HistoryWithTransactions);
 
 impl Replicas {
+    /// Returns the history of a partition with its transactions. The cluster must be at feature level 4.
+    pub(crate) async fn transaction_history(
+        &self,
+        topic: &TopicName,
+        partition: PartitionId,
+        lists_open: bool,
+    ) -> Result<HistoryWithTransactions, Error> {
+        let target = self.router.partition(topic, partition)?;
+        let call = GetTransactionHistory { lists_open };
+        self.router.route(self, &target, call, Instant::now() + READ_TIMEOUT).await
+    }
+
     /// Returns the history of a partition, including everything that was acknowledged before the call.
     pub async fn history(
         &self,
@@ -67,6 +104,24 @@ impl Serve<GetHistory> for Replicas {
             compaction_decided: to_mark(decided),
             compaction_applied: to_mark(applied),
         })
+    }
+}
+
+impl Serve<GetTransactionHistory> for Replicas {
+    async fn serve(
+        &self,
+        target: &Target,
+        call: GetTransactionHistory,
+        deadline: Instant,
+    ) -> Result<HistoryWithTransactions, NotServed> {
+        let history = self.serve(target, GetHistory, deadline).await?;
+        let state = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
+        let mut transactions = state.transactions.history(history.ends.high_watermark);
+        transactions.unmarked_below =
+            transactions.unmarked_below.max(history.compaction_decided.compacted_below);
+        let open = if call.lists_open { state.transactions.open() } else { Vec::new() };
+        let open = open.into_iter().map(|open| open.id).collect();
+        Ok(HistoryWithTransactions { history, transactions, open })
     }
 }
 

@@ -6,6 +6,8 @@
 //!     │     └── idempotence ── deduplication of retries
 //!     ├── copy ── appends batches of another log at their original offsets
 //!     ├── counts ── the number of records in a range of offsets
+//!     ├── copied_transactions ── copies transactions with their markers, and ends unfinished ones
+//!     ├── held_back ── the partitions in which an open transaction hides records
 //!     ├── history ── leader epochs and compaction, by which a copy recognizes its source
 //!     ├── calls, serve ── requests that a leader serves from its own log
 //!     ├── leader_local ── requests that are not forwarded, for clients that locate leaders themselves
@@ -20,10 +22,12 @@
 mod admission;
 mod append;
 mod calls;
+mod copied_transactions;
 mod copy;
 mod counts;
 mod disks;
 mod follower_leases;
+mod held_back;
 mod history;
 mod hosted;
 mod idempotence;
@@ -43,11 +47,14 @@ pub(super) use calls::{
     AppendBatch, FetchBatches, GetStableEnds, GetTail, ReadBatches, ReadReplica, ReportDiskUsage,
     TrimLog,
 };
+pub(crate) use copied_transactions::EndCopied;
+pub(super) use copied_transactions::{CopyTransactions, ReadWithMarkers};
 pub(super) use copy::CopyBatches;
 pub(super) use counts::{CountRecords, Counted, SkipRecords};
 pub(super) use disks::describe_disk;
 pub(super) use follower_leases::ConfirmFollower;
-pub(super) use history::GetHistory;
+pub(super) use held_back::GetHeldBack;
+pub(super) use history::{GetHistory, GetTransactionHistory};
 pub use idempotence::Idempotence;
 pub use leader_local::{LocalAppendResult, LocalPartition, LocalProduce, LocalRead, ReadLimits};
 pub(crate) use request::ReadSource;

@@ -101,11 +101,12 @@ pub(super) async fn validate_batch(
 pub(super) async fn validate_copies(
     name: &str,
     batches: Vec<RecordBatch>,
+    check: fn(RecordBatch, usize) -> Result<RecordBatch, BatchError>,
 ) -> Result<Vec<RecordBatch>, Error> {
     let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
     let name = name.to_owned();
     let validated = blocking(move || {
-        let validated = batches.into_iter().map(|it| it.check_copied(DECOMPRESSED_BATCH_BYTES_MAX));
+        let validated = batches.into_iter().map(|it| check(it, DECOMPRESSED_BATCH_BYTES_MAX));
         validated.collect::<Result<_, _>>().map_err(|error| invalid_batch(&name, &error))
     });
     validated.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?

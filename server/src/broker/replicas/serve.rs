@@ -63,6 +63,10 @@ impl Replicas {
         let batch_bytes_max = settings.batch_bytes_max();
         super::check_batch_size(&target.name, batch.bytes().len(), batch_bytes_max)?;
         self.copies.admit_writer(&target.name, topic.id, deadline).await?;
+        if partition.has_unfinished_copy() {
+            // Boxed because every append carries this future, and almost none gets here.
+            Box::pin(self.abort_copied(target, &partition, deadline)).await?;
+        }
         let sequenced = batch.sequenced();
         let append_time_ms = match settings.timestamp_type() {
             TimestampType::LogAppendTime => Some(batch.max_timestamp()),

@@ -63,7 +63,8 @@ impl Traffic {
         if batches.is_empty() {
             return;
         }
-        let records = batches.iter().map(|batch| u64::from(batch.record_count())).sum();
+        let data = batches.iter().filter(|batch| !batch.is_control());
+        let records = data.map(|batch| u64::from(batch.record_count())).sum();
         let bytes = batches.iter().map(|batch| batch.bytes().len()).sum();
         self.counters(topic).fetched.add(records, bytes);
     }

@@ -158,7 +158,8 @@ pub(super) async fn mirrors(
 
 /// Opens copies to all writers, all at once, and keeps mirrors from claiming them again.
 ///
-/// This request does not check the lag; `ottla mirror promote` does. It needs `Alter` on each topic.
+/// Transactions that were copied only in part are aborted. This request does not check the lag;
+/// `ottla mirror promote` does. It needs `Alter` on each topic.
 #[utoipa::path(
     post, path = "/v1/mirrors/promote", tag = "copies",
     params(TimeParams),
@@ -173,17 +174,19 @@ pub(super) async fn promote(
 ) -> Result<StatusCode, Error> {
     let (cluster, mut ids) = (state.broker.cluster(), Vec::new());
     let image = cluster.metadata();
-    for name in topics {
-        let name = TopicName::new(&name)?;
-        principal.check_topics(Operation::Alter, [&name])?;
-        let id = image.topic(&name)?.id;
+    let topics: Vec<_> = topics.iter().map(|it| TopicName::new(it)).collect::<Result<_, _>>()?;
+    for name in &topics {
+        principal.check_topics(Operation::Alter, [name])?;
+        let id = image.topic(name)?.id;
         if image.origins().get(id).is_none() {
             return Err(Error::new(ErrorKind::IllegalState, format!("topic {name} is not a copy")));
         }
         ids.push(id);
     }
     if !ids.is_empty() {
-        cluster.promote(ids, state.deadline(query.timeout_ms)?).await?;
+        let deadline = state.deadline(query.timeout_ms)?;
+        cluster.promote(ids, deadline).await?;
+        state.broker.replicas().abort_promoted(&topics, deadline).await;
     }
     Ok(StatusCode::NO_CONTENT)
 }

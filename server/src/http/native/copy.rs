@@ -1,17 +1,21 @@
-//! `POST /v1/topics/{topic}/partitions/{partition}/copy`.
+//! `POST /v1/topics/{topic}/partitions/{partition}/copy` and `…/copy/end`.
 
+use super::topic::TimeParams;
 use super::trim::Ends;
-use crate::error::Error;
+use crate::broker::EndCopied;
+use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::MediaType;
 use crate::http::codec::record::shape::Binary;
 use crate::http::extract::body;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::{Request, State};
+use axum::http::StatusCode;
 use protocol::batch::RecordBatch;
 use serde::Deserialize;
-use utoipa::IntoParams;
+use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 /// The query parameters of a copy request.
@@ -21,6 +25,9 @@ use uuid::Uuid;
 pub(super) struct CopyParams {
     /// The session that has claimed the topic. The request is rejected (409) if the session no longer holds the claim.
     session: Option<Uuid>,
+    /// Keeps the transactions of batches that were fetched with `markers=true`, and hides each until its marker is appended.
+    /// Needs `session` and feature level 4.
+    transactions: Option<bool>,
     /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     timeout_ms: Option<u64>,
@@ -62,11 +69,49 @@ pub(super) async fn copy(
     let batches = RecordBatch::split_stored(received.bytes.clone());
     let batches = batches.map_err(|error| Error::new((&error).into(), error.to_string()))?;
     let replicas = state.broker.replicas();
-    let tail = match query.session {
-        Some(session) => {
+    let tail = match (query.session, query.transactions.unwrap_or(false)) {
+        (Some(session), true) => {
+            replicas.copy_transactions(session, &topic, partition, batches, deadline).await?
+        }
+        (Some(session), false) => {
             replicas.copy_claimed(session, (&topic, partition), batches, deadline).await?
         }
-        None => replicas.copy(&topic, partition, batches, deadline).await?,
+        (None, true) => {
+            return Err(Error::new(ErrorKind::InvalidRequest, "transactions=true needs a session"));
+        }
+        (None, false) => replicas.copy(&topic, partition, batches, deadline).await?,
     };
     Ok(Json(Ends::from_log_ends(tail)))
+}
+
+/// A request to end the transactions that a copy has only in part.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CopyEnd {
+    /// The session that has claimed the topic.
+    session: Uuid,
+    /// Commits the transactions that began below this offset, because the source no longer has their markers. Without this
+    /// field, all are aborted, and the copy cannot continue.
+    commit_below: Option<u64>,
+}
+
+/// Ends the transactions that a copy has only in part.
+///
+/// Requires feature level 4.
+#[utoipa::path(
+    post, path = "/v1/topics/{topic}/partitions/{partition}/copy/end", tag = "copies",
+    params(TopicPath, ("partition" = u32, Path, description = "The partition"), TimeParams),
+    request_body = CopyEnd,
+    responses((status = 204, description = "The transactions have ended"))
+)]
+pub(super) async fn end_transactions(
+    State(state): State<HttpState>,
+    PartitionPath(topic, partition): PartitionPath,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(CopyEnd { session, commit_below }): JsonBody<CopyEnd>,
+) -> Result<StatusCode, Error> {
+    let end = commit_below.map_or(EndCopied::Abort, EndCopied::CommitBelow);
+    let deadline = state.deadline(query.timeout_ms)?;
+    state.broker.replicas().end_copied(session, &topic, partition, end, deadline).await?;
+    Ok(StatusCode::NO_CONTENT)
 }

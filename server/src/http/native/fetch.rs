@@ -84,6 +84,9 @@ pub(super) struct FetchParams {
     /// `uncommitted` returns both.
     #[param(inline)]
     pub(super) isolation: Option<Isolation>,
+    /// Also returns the commit markers, by which a copy knows where each transaction ends. Only for committed batches,
+    /// without `wait_ms`. Needs feature level 4.
+    pub(super) markers: Option<bool>,
     /// With NDJSON, keep the response open and stream records as they arrive. `text/event-stream` always streams.
     pub(super) follow: Option<bool>,
     /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
@@ -135,6 +138,21 @@ impl FetchParams {
             }
         };
         Ok(Fetch { topic, partition, from, bytes_max, bytes_min, wait, freshness })
+    }
+
+    /// Returns whether markers are requested. Fails if they cannot be part of the response.
+    fn check_markers(&self, media: MediaType) -> Result<bool, Error> {
+        let has_markers = self.markers.unwrap_or(false);
+        let is_possible = media == MediaType::Batches
+            && self.isolation != Some(Isolation::Uncommitted)
+            && self.wait_ms.unwrap_or(0) == 0;
+        if has_markers && !is_possible {
+            let batches = MediaType::Batches;
+            let message =
+                format!("markers=true needs {batches}, committed isolation and no wait_ms");
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+        Ok(has_markers)
     }
 
     /// Returns the limits at which the page ends.
@@ -191,6 +209,7 @@ pub(super) async fn fetch(
     Decode::check(query.decode, media)?;
     let page_decoder = PageDecoder::new(query.decode, &state);
     let fetch = query.to_fetch(&state, topic, partition)?;
+    let has_markers = query.check_markers(media)?;
     let (topic, from) = (fetch.topic.clone(), fetch.from);
     let isolation = query.isolation.unwrap_or_default();
     let (replicas, rack) = (state.broker.replicas(), query.rack.as_deref());
@@ -217,8 +236,11 @@ pub(super) async fn fetch(
         return options.start(state).await;
     }
     let topic_metadata = state.broker.cluster().lookup(&topic)?;
-    let PartitionRead { fetched, last_stable_offset, .. } =
-        fetch_until_shutdown(&state, source, fetch, isolation).await?;
+    let PartitionRead { fetched, last_stable_offset, .. } = if has_markers {
+        Box::pin(replicas.read_with_markers(fetch)).await?
+    } else {
+        fetch_until_shutdown(&state, source, fetch, isolation).await?
+    };
     let records = PartitionRecords { topic: &topic, partition, fetched: &fetched };
     let bounds = query.page_bounds(&state);
     let decoded = page_decoder.decode([&fetched], bounds, u64::MAX, &budget).await?;
@@ -234,7 +256,7 @@ pub(super) async fn fetch(
     // state of the schema registry.
     let can_change =
         topic_metadata.settings.cleaning().is_some() || query.decode == Some(Decode::Schema);
-    if end.records == 0 || can_change {
+    if end.records == 0 || can_change || has_markers {
         response_headers.insert(header::CACHE_CONTROL, NO_STORE);
         return Ok(response);
     }
@@ -355,7 +377,7 @@ fn render_batches(fetched: &Fetched, budget: &Budget) -> Result<(PageEnd, Respon
             }
             break;
         }
-        end.records += u64::from(batch.record_count());
+        end.records += if batch.is_control() { 0 } else { u64::from(batch.record_count()) };
         end.next = u64::try_from(batch.next_offset()).unwrap_or(end.next);
         buffers.push(with_reservation(batch.bytes().clone(), reservation));
     }

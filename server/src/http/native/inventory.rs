@@ -3,12 +3,40 @@
 use crate::broker::LoginPolicy;
 use crate::error::Error;
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::{PartitionPath, TopicPath};
+use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::state::HttpState;
 use crate::security::{Operation, ResourceKind};
+use crate::transaction::TransactionalId;
 use axum::Json;
 use axum::extract::State;
-use protocol::api::{Inventory, PartitionHistory};
+use futures::{StreamExt, stream};
+use protocol::api::{
+    COPIED_TRANSACTIONS_LEVEL, Inventory, PartitionHistory, TransactionHistory, TransactionState,
+};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+/// The maximum number of open transactions whose coordinators are asked concurrently.
+const CHECKS_IN_FLIGHT_MAX: usize = 16;
+
+/// The query parameters of a history.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct HistoryParams {
+    /// Asks the coordinators of the open transactions, so that `commits_end` also covers commits whose marker is not written
+    /// yet.
+    decided: Option<bool>,
+}
+
+/// The history of a partition, with its transactions.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct HistoryWithTransactions {
+    /// The offsets, the leader epochs and the compaction.
+    #[serde(flatten)]
+    history: PartitionHistory,
+    /// The transactions. Null below feature level 4.
+    transactions: Option<TransactionHistory>,
+}
 
 /// Describes all topics in one response.
 ///
@@ -43,7 +71,7 @@ pub(super) async fn inventory(
     Ok(Json(inventory))
 }
 
-/// Returns the leader epochs and the compaction of a partition.
+/// Returns the leader epochs, the compaction and the transactions of a partition.
 ///
 /// Within one topic id, an offset and its leader epoch identify a record. A reader that has stored both can tell whether the
 /// log still has the records that it has read. Requires feature level 2.
@@ -52,12 +80,39 @@ pub(super) async fn inventory(
     params(
         TopicPath,
         ("partition" = u32, Path, description = "The partition"),
+        HistoryParams
     ),
-    responses((status = 200, description = "The history", body = PartitionHistory))
+    responses((status = 200, description = "The history", body = HistoryWithTransactions))
 )]
 pub(super) async fn history(
     State(state): State<HttpState>,
     PartitionPath(topic, partition): PartitionPath,
-) -> Result<Json<PartitionHistory>, Error> {
-    state.broker.replicas().history(&topic, partition).await.map(Json)
+    QueryParams(query): QueryParams<HistoryParams>,
+) -> Result<Json<HistoryWithTransactions>, Error> {
+    let replicas = state.broker.replicas();
+    if !state.broker.cluster().metadata().has_level(COPIED_TRANSACTIONS_LEVEL) {
+        let history = replicas.history(&topic, partition).await?;
+        return Ok(Json(HistoryWithTransactions { history, transactions: None }));
+    }
+    let mut found =
+        replicas.transaction_history(&topic, partition, query.decided.unwrap_or(false)).await?;
+    if !found.open.is_empty() {
+        let is_committing = may_be_committing(&state, found.open).await;
+        // A commit that the coordinator has completed in the meantime has its marker in the log now.
+        found = replicas.transaction_history(&topic, partition, false).await?;
+        if is_committing {
+            found.transactions.commits_end = found.history.ends.high_watermark;
+        }
+    }
+    let transactions = Some(found.transactions);
+    Ok(Json(HistoryWithTransactions { history: found.history, transactions }))
+}
+
+/// Returns whether any of the transactions is committing, or cannot be described.
+async fn may_be_committing(state: &HttpState, ids: Vec<TransactionalId>) -> bool {
+    let checks = stream::iter(ids).map(|id| async move {
+        let view = Box::pin(state.broker.transactions().describe(&id)).await;
+        view.map_or(true, |view| view.summary.state == TransactionState::Committing)
+    });
+    checks.buffer_unordered(CHECKS_IN_FLIGHT_MAX).any(std::future::ready).await
 }

@@ -17,6 +17,7 @@ mod fetch_topic;
 mod follow;
 mod framing;
 mod groups;
+mod held_back;
 mod inventory;
 mod moves;
 mod produce;
@@ -72,6 +73,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(counts::counts))
         .routes(routes!(trim::trim))
         .routes(routes!(copy::copy))
+        .routes(routes!(copy::end_transactions))
         .routes(routes!(inventory::inventory))
         .routes(routes!(inventory::history))
         .routes(routes!(claims::claim, claims::record_epochs))
@@ -89,6 +91,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(atomic_write::write, transactions::list))
         .routes(routes!(transactions::describe))
         .routes(routes!(transactions::abort))
+        .routes(routes!(held_back::list))
         .merge(groups::routes())
         .merge(queues::routes())
 }

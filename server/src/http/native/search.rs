@@ -5,12 +5,14 @@
 
 use super::fetch_topic::start_positions;
 use super::framing::Framing;
+use super::held_back::HeldBack;
 use super::stream_retry::StreamRetry;
 use crate::broker::{
     DecodedText, Fetched, PageMatcher, RecordFilter, SearchConditions, SearchStep, TopicSearch,
 };
 use crate::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
+use crate::http::auth::RequestPrincipal;
 use crate::http::codec::record::native;
 use crate::http::decoding::Decode;
 use crate::http::extract::{QueryParams, TopicPath};
@@ -25,7 +27,7 @@ use protocol::api::Isolation;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::io::Write;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
 /// The default number of matches after which a search ends.
 const DEFAULT_MATCHES: u64 = 500;
@@ -70,8 +72,8 @@ pub(super) struct SearchParams {
 }
 
 /// The progress of a search.
-#[derive(Debug, Serialize, ToSchema)]
-struct Progress {
+#[derive(Debug, Serialize)]
+struct Progress<'a> {
     /// The number of records scanned.
     scanned_records: u64,
     /// The stored size of the scanned batches, in bytes.
@@ -89,12 +91,16 @@ struct Progress {
     /// `max_found` was reached, and `shutting_down` that the node is shutting down.
     #[serde(skip_serializing_if = "Option::is_none")]
     end: Option<&'static str>,
+    /// The partitions in which the search stops at an open transaction; present only in the last line.
+    #[serde(flatten)]
+    held_back: Option<&'a HeldBack>,
 }
 
 /// The response stream of a search.
 struct SearchStream {
     state: HttpState,
     search: TopicSearch,
+    held_back: HeldBack,
     retry: StreamRetry,
     page_decoder: PageDecoder,
     budget: Budget,
@@ -105,7 +111,8 @@ struct SearchStream {
 ///
 /// The response has one line per matching record, in the same format as a fetch. After each scanned page, a line
 /// reports the progress: `{"scanned_records", "scanned_bytes", "found", "left_records", "offsets"}`. The last line also
-/// has an `end` field. Records appended during the search are not scanned.
+/// has an `end` field, and `held_back` lists the partitions in which an open transaction kept records from the search.
+/// Records appended during the search are not scanned.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/search", tag = "records",
     params(
@@ -116,6 +123,7 @@ struct SearchStream {
 )]
 pub(super) async fn search(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     TopicPath(topic): TopicPath,
     QueryParams(params): QueryParams<SearchParams>,
     ResponseBudget(budget): ResponseBudget,
@@ -148,9 +156,11 @@ pub(super) async fn search(
         TopicSearch::open(state.broker.replicas(), &topic, starts, filter, isolation, found_max)
             .await?;
     let page_decoder = PageDecoder::new(decode, &state);
+    let held_back = HeldBack::with_causes(&state, &principal, search.held_back()).await;
     let response = SearchStream {
         state,
         search,
+        held_back,
         retry: StreamRetry::Healthy,
         page_decoder,
         budget,
@@ -230,6 +240,7 @@ impl SearchStream {
             left_records: self.search.remaining_records(),
             offsets: offsets.join(","),
             end,
+            held_back: end.map(|_| &self.held_back),
         };
         serde_json::to_writer(&mut to, &progress).expect("writing to a buffer cannot fail");
         to.write_all(b"\n").expect("writing to a buffer cannot fail");

@@ -12,6 +12,7 @@ use crate::http::codec::record::{JsonRecordFormat, native_with_topic, v2};
 use crate::http::decoding::Decode;
 use crate::http::state::HttpState;
 use bytes::BufMut;
+use protocol::TopicPartition;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -49,6 +50,8 @@ pub(in crate::http) struct GroupPage {
     pub(in crate::http) records: u64,
     /// The generation of the group.
     pub(in crate::http) generation: u32,
+    /// The member's partitions if the page has no records, and otherwise none.
+    pub(in crate::http) idle: Vec<TopicPartition>,
 }
 
 impl GroupPage {
@@ -61,7 +64,8 @@ impl GroupPage {
     ) -> Result<(Self, Vec<u64>), Error> {
         let generation = polled.assignment.generation;
         let buf = ResponseBuffer::new(&limits.budget);
-        let mut page = Self { buf, positions: Vec::new(), records: 0, generation };
+        let mut page =
+            Self { buf, positions: Vec::new(), records: 0, generation, idle: Vec::new() };
         let mut next_offsets = Vec::with_capacity(polled.partitions.len());
         for (index, partition) in polled.partitions.iter().enumerate() {
             let mut bounds = limits.bounds;
@@ -71,6 +75,9 @@ impl GroupPage {
             }
             bounds.page_bytes_max = bounds.page_bytes_max.saturating_sub(page.buf.len());
             next_offsets.push(page.add(limits.media, partition, decoded.page(index), bounds)?);
+        }
+        if page.records == 0 {
+            page.idle = polled.assignment.assigned.iter().cloned().collect();
         }
         Ok((page, next_offsets))
     }

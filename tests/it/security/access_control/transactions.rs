@@ -63,7 +63,15 @@ async fn transactions_reach_only_what_the_caller_is_allowed() {
     assert_eq!(get("/v1/transactions").await, json!({ "transactions": [], "next": null }));
     let blocked = get("/v1/cluster/health/topics?transaction_age_ms=0").await["topics"][0].take();
     assert_eq!(blocked["blocked"][0].get("transactional_id"), Some(&Value::Null), "{blocked}");
+    let held_back = async || -> Vec<Value> {
+        let partitions = get("/v1/held-back").await["partitions"].take();
+        let mut rows = partitions.as_array().unwrap().clone();
+        rows.retain(|it| it["topic"] != "out");
+        rows.iter().map(|it| json!([it["topic"], it["transactional_id"]])).collect()
+    };
+    assert_eq!(held_back().await, [json!(["t", null])]);
     allow(&node, "DESCRIBE", "TRANSACTIONAL_ID", "b").await;
+    assert_eq!(held_back().await, [json!(["t", "b"])]);
     allow(&node, "DESCRIBE", "TRANSACTIONAL_ID", "d").await;
     // Not even the cursor names a hidden id.
     for (query, id, next) in [("limit=1", "b", json!("b")), ("limit=2&after=b", "d", Value::Null)] {

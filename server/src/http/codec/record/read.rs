@@ -371,7 +371,8 @@ impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
 
 /// Returns the top-level fields of a produce request that are ignored.
 fn ignored_fields(format: JsonRecordFormat) -> &'static [&'static str] {
-    const PAGE_FIELDS: [&str; 8] = [
+    const PAGE_FIELDS: [&str; 9] = [
+        "held_back",
         "next_offset",
         "high_watermark",
         "log_start_offset",

@@ -3,6 +3,7 @@
 use crate::error::Error;
 use crate::http::auth::RequestPrincipal;
 use crate::http::extract::{GroupPath, QueryParams};
+use crate::http::native::held_back::HeldBack;
 use crate::http::native::topic::TimeParams;
 use crate::http::state::HttpState;
 use crate::security::ResourceKind;
@@ -30,6 +31,29 @@ pub(super) struct Lag {
     lag: u64,
     /// The lag of each partition that the group reads or has read.
     partitions: Vec<LagView>,
+    /// The open transactions that keep the group from reading on.
+    #[serde(flatten)]
+    held_back: HeldBack,
+}
+
+/// A consumer group, with the open transactions that keep it from reading on.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct GroupDescription {
+    /// The members, the offsets and the lag.
+    #[serde(flatten)]
+    view: GroupView,
+    /// The open transactions in the group's partitions.
+    #[serde(flatten)]
+    held_back: HeldBack,
+}
+
+async fn find_held_back(
+    state: &HttpState,
+    principal: &RequestPrincipal,
+    rows: &[LagView],
+) -> HeldBack {
+    let partitions = rows.iter().map(|row| (row.topic.as_str(), row.partition)).collect();
+    HeldBack::of_partitions(state, principal, partitions).await
 }
 
 /// The recent lag history of a consumer group.
@@ -57,14 +81,16 @@ pub(super) async fn list(
 #[utoipa::path(
     get, path = "/v1/groups/{group}", tag = "groups",
     params(("group" = String, Path, description = "The group")),
-    responses((status = 200, description = "The group", body = GroupView))
+    responses((status = 200, description = "The group", body = GroupDescription))
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     GroupPath(group): GroupPath,
-) -> Result<Json<GroupView>, Error> {
-    principal.describe_group(&state, &group).await.map(Json)
+) -> Result<Json<GroupDescription>, Error> {
+    let view = principal.describe_group(&state, &group).await?;
+    let held_back = find_held_back(&state, &principal, &view.offsets).await;
+    Ok(Json(GroupDescription { view, held_back }))
 }
 
 /// Deletes a group that has no members, and its offsets.
@@ -94,7 +120,8 @@ pub(super) async fn lag(
     GroupPath(group): GroupPath,
 ) -> Result<Json<Lag>, Error> {
     let GroupView { group, lag, offsets, .. } = principal.describe_group(&state, &group).await?;
-    Ok(Json(Lag { group, lag, partitions: offsets }))
+    let held_back = find_held_back(&state, &principal, &offsets).await;
+    Ok(Json(Lag { group, lag, partitions: offsets, held_back }))
 }
 
 /// Returns a group's lag over the last ten minutes.

@@ -10,6 +10,7 @@ use crate::http::codec::media::MediaType;
 use crate::http::codec::record::shape::{TopicRecord, V2Fetched};
 use crate::http::decoding::Decode;
 use crate::http::extract::{MemberPath, QueryParams};
+use crate::http::native::held_back::HeldBack;
 use crate::http::records::{GroupPage, PageBounds, PageLimits, PartitionPosition, poll_page};
 use crate::http::response::with_content_type;
 use crate::http::state::{HttpState, ResponseBudget};
@@ -72,6 +73,9 @@ pub(super) struct DeliveredBody {
     delivery: u64,
     /// The offsets of the partitions that were read.
     partitions: Vec<PartitionPosition>,
+    /// In a delivery without records, the open transactions in the member's partitions.
+    #[serde(flatten)]
+    held_back: HeldBack,
 }
 
 impl PollParams {
@@ -139,7 +143,11 @@ pub(super) async fn poll(
         poll_page(&state, &principal, poll, source, limits, query.decode).await?;
     let generation = page.generation;
     state.metrics.record_fetch(page.records, page.buf.len());
-    let mut response = with_content_type(media.name(), finish_body(media, page, delivery));
+    let idle = page.idle.iter().filter(|_| media == MediaType::Json);
+    let idle = idle.map(|it| (it.topic.as_str(), it.partition.0)).collect();
+    let held_back = HeldBack::of_partitions(&state, &principal, idle).await;
+    let body = finish_body(media, page, delivery, &held_back);
+    let mut response = with_content_type(media.name(), body);
     if let Some(receipt) = receipt {
         response.extensions_mut().insert(receipt);
     }
@@ -152,13 +160,19 @@ pub(super) async fn poll(
 }
 
 /// Wraps the rendered records in the envelope of the media type.
-fn finish_body(media: MediaType, page: GroupPage, delivery: u64) -> bytes::Bytes {
+fn finish_body(
+    media: MediaType,
+    page: GroupPage,
+    delivery: u64,
+    held_back: &HeldBack,
+) -> bytes::Bytes {
     let GroupPage { buf: records, positions, generation, .. } = page;
     if matches!(media, MediaType::Ndjson | MediaType::EventStream) {
         return records.finish();
     }
-    records
-        .finish_with(|records| wrap_in_envelope(media, &records, &positions, generation, delivery))
+    records.finish_with(|records| {
+        wrap_in_envelope(media, &records, &positions, generation, delivery, held_back)
+    })
 }
 
 fn wrap_in_envelope(
@@ -167,6 +181,7 @@ fn wrap_in_envelope(
     positions: &[PartitionPosition],
     generation: u32,
     delivery: u64,
+    held_back: &HeldBack,
 ) -> bytes::Bytes {
     let mut buf = bytes::BytesMut::with_capacity(records.len() + 128);
     match media {
@@ -180,9 +195,10 @@ fn wrap_in_envelope(
             buf.put_slice(b"{\"records\":[");
             buf.put_slice(records);
             let positions = serde_json::to_string(&positions).expect("positions serialize to JSON");
+            let held_back = held_back.to_json_field();
             write!(
                 (&mut buf).writer(),
-                "],\"generation\":{generation},\"delivery\":{delivery},\"partitions\":{positions}}}"
+                "],\"generation\":{generation},\"delivery\":{delivery},\"partitions\":{positions}{held_back}}}"
             )
             .expect("writing to a buffer cannot fail");
         }

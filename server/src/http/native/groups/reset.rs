@@ -6,6 +6,7 @@ use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
 use crate::http::extract::document::JsonBody;
 use crate::http::extract::{GroupPath, QueryParams};
+use crate::http::native::held_back::HeldBack;
 use crate::http::native::topic::TimeParams;
 use crate::http::records::{check_selection_size, topic_partitions};
 use crate::http::state::HttpState;
@@ -73,6 +74,9 @@ pub(super) struct ResetDone {
     dry_run: bool,
     /// The old and new offsets, ordered by topic and partition.
     offsets: Vec<ResetRow>,
+    /// The open transactions in these partitions. A reset to the end or to a time stops at them.
+    #[serde(flatten)]
+    held_back: HeldBack,
 }
 
 impl Target {
@@ -129,7 +133,11 @@ pub(super) async fn reset(
         partitions = visible_partitions(&state, &principal, &group).await?;
         // The broker would treat an empty selection as all partitions, including the hidden ones.
         if partitions.is_empty() {
-            return Ok(Json(ResetDone { dry_run, offsets: Vec::new() }));
+            return Ok(Json(ResetDone {
+                dry_run,
+                offsets: Vec::new(),
+                held_back: HeldBack::default(),
+            }));
         }
     }
     principal.check_topics(Operation::Read, &topics)?;
@@ -137,7 +145,9 @@ pub(super) async fn reset(
     let reset = ResetOffsets { group, topics, partitions, to, dry_run };
     let offsets =
         state.broker.groups().reset_offsets(reset, state.deadline(query.timeout_ms)?).await?;
-    Ok(Json(ResetDone { dry_run, offsets }))
+    let partitions = offsets.iter().map(|row| (row.topic.as_str(), row.partition)).collect();
+    let held_back = HeldBack::of_partitions(&state, &principal, partitions).await;
+    Ok(Json(ResetDone { dry_run, offsets, held_back }))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use crate::http::codec::decompress::{self, RecordDecodeError};
 use crate::http::codec::record::{Decodings, native_with_topic};
 use crate::http::decoding::Decode;
 use crate::http::limits::Limits;
+use crate::http::native::held_back::HeldBack;
 use crate::http::records::{DecodedPage, PageBounds, PageDecoder, record_bytes, write_separator};
 use crate::http::state::HttpState;
 use crate::queue::DeliveryReceipt;
@@ -157,10 +158,11 @@ impl QueuePage {
     }
 
     /// Completes the response with the results of the request's acknowledgements.
-    pub(super) fn finish(mut self, acks: &[ReceiptStatus]) -> Bytes {
+    pub(super) fn finish(mut self, acks: &[ReceiptStatus], held_back: &HeldBack) -> Bytes {
         self.buf.put_slice(b"],\"acks\":");
         serde_json::to_writer((&mut *self.buf).writer(), acks)
             .expect("writing to a buffer cannot fail");
+        self.buf.put_slice(held_back.to_json_field().as_bytes());
         self.buf.put_u8(b'}');
         self.buf.finish()
     }

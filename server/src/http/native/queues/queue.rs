@@ -3,8 +3,10 @@
 use crate::error::Error;
 use crate::http::auth::RequestPrincipal;
 use crate::http::extract::{QueryParams, QueuePath};
+use crate::http::native::held_back::HeldBack;
 use crate::http::native::topic::TimeParams;
 use crate::http::state::HttpState;
+use crate::metadata::Queue;
 use crate::security::ResourceKind;
 use axum::Json;
 use axum::extract::State;
@@ -18,6 +20,28 @@ use utoipa::ToSchema;
 pub(super) struct QueueList {
     /// The queues, sorted by name.
     queues: Vec<QueueSummary>,
+    /// The open transactions in the topics of the queues.
+    #[serde(flatten)]
+    held_back: HeldBack,
+}
+
+/// A queue, with the open transactions whose records it neither counts nor delivers yet.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct QueueDescription {
+    /// The settings, the totals and the partitions.
+    #[serde(flatten)]
+    view: QueueView,
+    /// The open transactions in the queue's topics.
+    #[serde(flatten)]
+    held_back: HeldBack,
+}
+
+impl QueueDescription {
+    pub(super) async fn of(state: &HttpState, principal: &RequestPrincipal, queue: &Queue) -> Self {
+        let view = principal.describe_queue(state, queue).await;
+        let held_back = HeldBack::of_topics(state, principal, &view.summary.topics).await;
+        Self { view, held_back }
+    }
 }
 
 /// Lists the queues that the caller may describe.
@@ -30,28 +54,30 @@ pub(super) async fn list(
     principal: RequestPrincipal,
 ) -> Result<Json<QueueList>, Error> {
     if !principal.sees_any(ResourceKind::Group) {
-        return Ok(Json(QueueList { queues: Vec::new() }));
+        return Ok(Json(QueueList { queues: Vec::new(), held_back: HeldBack::default() }));
     }
     let mut queues = state.broker.queues().list().await?;
     queues.retain(|queue| principal.sees(ResourceKind::Group, &queue.name));
     for queue in &mut queues {
         queue.topics.retain(|topic| principal.sees(ResourceKind::Topic, topic));
     }
-    Ok(Json(QueueList { queues }))
+    let topics: Vec<String> = queues.iter().flat_map(|queue| queue.topics.clone()).collect();
+    let held_back = HeldBack::of_topics(&state, &principal, &topics).await;
+    Ok(Json(QueueList { queues, held_back }))
 }
 
 /// Describes a queue and its partitions.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath),
-    responses((status = 200, description = "The queue", body = QueueView))
+    responses((status = 200, description = "The queue", body = QueueDescription))
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     QueuePath(name): QueuePath,
-) -> Result<Json<QueueView>, Error> {
+) -> Result<Json<QueueDescription>, Error> {
     let queue = state.broker.queues().get(name.as_str())?;
-    Ok(Json(principal.describe_queue(&state, &queue).await))
+    Ok(Json(QueueDescription::of(&state, &principal, &queue).await))
 }
 
 /// Deletes a queue and its progress.

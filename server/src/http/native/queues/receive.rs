@@ -9,6 +9,7 @@ use crate::http::codec::record::shape::TopicRecord;
 use crate::http::decoding::Decode;
 use crate::http::extract::document::JsonBody;
 use crate::http::extract::{QueryParams, QueuePath};
+use crate::http::native::held_back::HeldBack;
 use crate::http::response::json;
 use crate::http::state::{HttpState, ResponseBudget};
 use crate::metadata::Queue;
@@ -69,6 +70,9 @@ pub(super) struct QueueReceived {
     records: Vec<QueueRecord>,
     /// The result for each receipt in `ack`.
     acks: Vec<ReceiptStatus>,
+    /// In a response without records, the open transactions in the queue's topics.
+    #[serde(flatten)]
+    held_back: HeldBack,
 }
 
 /// One delivery of a record.
@@ -140,9 +144,25 @@ pub(super) async fn receive(
         result?;
     }
     let records = page.records;
-    let body = page.finish(&acks?);
+    let held_back = if records == 0 {
+        find_held_back(&state, &principal, &queue).await
+    } else {
+        HeldBack::default()
+    };
+    let body = page.finish(&acks?, &held_back);
     state.metrics.record_fetch(records, body.len());
     Ok(json(body))
+}
+
+async fn find_held_back(
+    state: &HttpState,
+    principal: &RequestPrincipal,
+    queue: &Queue,
+) -> HeldBack {
+    let image = state.broker.cluster().metadata();
+    let topics = queue.topics.keys().filter_map(|id| Some(image.topic_of(*id)?.0.to_string()));
+    let topics: Vec<String> = topics.collect();
+    HeldBack::of_topics(state, principal, &topics).await
 }
 
 /// Frees the records that were locked but are not in the response. If that fails, their locks expire.

@@ -1,5 +1,6 @@
 //! `POST /v1/queues/{queue}/redrive` and `POST /v1/queues/{queue}/reset`: delivering finished records again.
 
+use super::queue::QueueDescription;
 use crate::broker::{FetchFrom, QueueEdit};
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
@@ -12,7 +13,6 @@ use crate::metadata::{Image, Queue};
 use crate::security::Operation;
 use axum::Json;
 use axum::extract::State;
-use protocol::api::QueueView;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -171,7 +171,7 @@ pub(super) async fn redrive(
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/reset", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueReset,
-    responses((status = 200, description = "The queue after the reset", body = QueueView))
+    responses((status = 200, description = "The queue after the reset", body = QueueDescription))
 )]
 pub(super) async fn reset(
     State(state): State<HttpState>,
@@ -179,13 +179,13 @@ pub(super) async fn reset(
     QueuePath(name): QueuePath,
     QueryParams(query): QueryParams<TimeParams>,
     JsonBody(request): JsonBody<QueueReset>,
-) -> Result<Json<QueueView>, Error> {
+) -> Result<Json<QueueDescription>, Error> {
     let queue = principal.readable_queue(&state, name.as_str())?;
     let reset = request.positions(&state.broker.cluster().metadata(), &queue)?;
     principal.check_partitions(Operation::Read, reset.keys())?;
     let edit = QueueEdit { reset, ..QueueEdit::default() };
     let queue = state.broker.queues().edit(&name, edit, state.deadline(query.timeout_ms)?).await?;
-    Ok(Json(principal.describe_queue(&state, &queue).await))
+    Ok(Json(QueueDescription::of(&state, &principal, &queue).await))
 }
 
 fn invalid(message: &str) -> Error {

@@ -11,6 +11,7 @@ import { Action, Empty, Failure, Field, Pill } from '../parts.js';
 import { Denied, usePermissions } from '../permissions.js';
 import { go, href } from '../route.js';
 import { Table } from '../table.js';
+import { HeldBack } from './held-back.js';
 
 const TARGETS = {
     earliest: 'Earliest offset',
@@ -24,7 +25,7 @@ function Reset({ name, offsets, close, changed }) {
     const [kind, setKind] = useState('earliest');
     const [value, setValue] = useState('');
     const [place, setPlace] = useState('');
-    const [preview, setPreview] = useState(/** @type {{ rows: any[], error: Error | null }} */ ({ rows: [], error: null }));
+    const [preview, setPreview] = useState(/** @type {{ rows: any[], held?: any[], error: Error | null }} */ ({ rows: [], error: null }));
     const places = Object.fromEntries(
         offsets.map((/** @type {any} */ it) => [`${it.topic}/${it.partition}`, `${it.topic}, partition ${it.partition}`]),
     );
@@ -46,7 +47,7 @@ function Reset({ name, offsets, close, changed }) {
         if (needs && value === '') return setPreview({ rows: [], error: null });
         let isLast = true;
         ask(true).then(
-            (answer) => isLast && setPreview({ rows: answer.offsets, error: null }),
+            (answer) => isLast && setPreview({ rows: answer.offsets, held: answer.held_back, error: null }),
             (error) => isLast && setPreview({ rows: [], error }),
         );
         return () => {
@@ -65,7 +66,7 @@ function Reset({ name, offsets, close, changed }) {
         <${Field} label="Reset to" value=${kind} set=${setKind} options=${TARGETS} />
         ${needs && html`<${Field} label=${kind === 'timestamp' ? 'Time (RFC 3339)' : 'Number'} value=${value} set=${setValue} placeholder=${kind === 'timestamp' ? new Date().toISOString() : '0'} />`}
         <${Field} label="Partitions" value=${place} set=${setPlace} options=${{ '': 'All that the group has consumed', ...topics, ...places }} />
-        <${Failure} error=${preview.error} />
+        <${Failure} error=${preview.error} /><${HeldBack} partitions=${preview.held} />
         ${
             rows.length > 0 &&
             html`<div class="table" tabindex="0" role="region" aria-label="What changes" style=${{ maxHeight: '260px' }}><table><thead><tr><th scope="col">Partition</th>
@@ -156,7 +157,7 @@ export default function Group({ name }) {
             data === null
                 ? html`<${Empty} live=${group} />`
                 : html`
-            <${Failure} error=${group.error} />
+            <${Failure} error=${group.error} /><${HeldBack} partitions=${data.held_back} />
             <${History} group=${data} isStale=${group.error !== null} /><${Members} group=${data} />
             ${
                 data.offsets.length === 0

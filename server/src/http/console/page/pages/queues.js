@@ -9,6 +9,7 @@ import { Action, Empty, Failure, Filter, Pill } from '../parts.js';
 import { usePermissions } from '../permissions.js';
 import { change, href } from '../route.js';
 import { Table } from '../table.js';
+import { HeldBack } from './held-back.js';
 
 /** @typedef {{ counts: Record<string, number>, unavailable_partitions?: number }} Counted
  * @typedef {{ lock_ms: number, deliveries_max: number, locks_max: number, backoff_ms: number, backoff_max_ms: number,
@@ -80,7 +81,7 @@ function List({ filter }) {
         ${
             rows.length === 0
                 ? html`<${Empty} live=${live}>${queues.length === 0 ? none : 'No queue matches the filter.'}</${Empty}>`
-                : html`<${Failure} error=${live.error} />
+                : html`<${Failure} error=${live.error} /><${HeldBack} partitions=${live.data.held_back} />
                     <${Table} label="Queues" columns=${COLUMNS} rows=${rows} keyOf=${(/** @type {Summary} */ it) => it.name} />`
         }`;
 }
@@ -144,7 +145,7 @@ function Detail({ name }) {
                 may.group('read') &&
                 html`<div class="end"><button disabled=${!hasDead} onClick=${() => setConfirming(true)}>Redrive …</button></div>`
             }</div>
-        ${queue ? html`<${Failure} error=${live.error} /><${Problems} of=${queue} /><${Facts} of=${queue} />` : html`<${Empty} live=${live} />`}
+        ${queue ? html`<${Failure} error=${live.error} /><${Problems} of=${queue} /><${HeldBack} partitions=${live.data.held_back} /><${Facts} of=${queue} />` : html`<${Empty} live=${live} />`}
         ${
             isConfirming &&
             html`<${Action} title="Redrive the dead records?" action="Redrive" run=${redrive} disabled=${!hasDead}

@@ -7,6 +7,7 @@ import { html, useEffect, useState } from '../html.js';
 import { Empty, Failure, Field } from '../parts.js';
 import { change, href } from '../route.js';
 import { stableEnd } from './gaps.js';
+import { LiveHeldBack } from './held-back.js';
 import { ExportButtons, RecordList } from './record-list.js';
 import Search, { conditionsOf, NO_CONDITIONS, SearchForm } from './search.js';
 import Tail from './tail.js';
@@ -54,12 +55,10 @@ function Page({ topic, query, round, mayProduce }) {
         answer.partitions.find((/** @type {any} */ it) => it.partition === partition);
     const isStart = [...starts].every(([partition, offset]) => offset <= at(partition).log_start_offset);
     const isEnd = [...ends].every(([partition, offset]) => offset >= stableEnd(at(partition)));
-    const withheld = [...ends.keys()].reduce((sum, partition) => sum + at(partition).high_watermark - stableEnd(at(partition)), 0);
     const isMoved = wanted.before !== '' || wanted.after !== '';
     const failed = answer.partitions.filter((/** @type {any} */ it) => it.message);
     return html`
         ${failed.map((/** @type {any} */ it) => html`<p class="notice bad">Partition ${it.partition}: ${it.message}</p>`)}
-        ${withheld > 0 && html`<p class="notice">The newest records (${plural(withheld, 'offset')}) are withheld until an <a href=${href(['transactions'], { state: 'open,committing,aborting' })}>active transaction</a> ends.</p>`}
         <div class="tools">
             <button disabled=${isStart} onClick=${() => change({ before: written(starts), after: null })}>Earlier</button>
             <button disabled=${isEnd} onClick=${() => change({ after: written(ends), before: null })}>Later</button>
@@ -111,6 +110,7 @@ export default function Records({ topic, route, round, mayProduce }) {
             }
         </${SearchForm}>
         ${leaderless > 0 && html`<p class="notice bad">The records of <a href=${href(['topics', topic.name, 'partitions'])}>${plural(leaderless, 'partition')} without a leader</a> are unavailable.</p>`}
+        ${kind !== 'search' && html`<${LiveHeldBack} topic=${topic.name} partition=${partition} />`}
         ${kind === 'live' && html`<${Tail} topic=${topic} partition=${partition} mayProduce=${mayProduce} />`}
         ${kind === 'search' && html`<${Search} key=${JSON.stringify([conditionsOf(query), partition, searches])} topic=${topic} query=${query} mayProduce=${mayProduce} />`}
         ${isPaged && html`<${Page} topic=${topic} query=${query} round=${round} mayProduce=${mayProduce} />`}`;

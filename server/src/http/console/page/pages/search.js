@@ -7,6 +7,7 @@ import { html, useEffect, useLayoutEffect, useRef, useState } from '../html.js';
 import { parse } from '../json.js';
 import { Empty, Failure, Field, Filter, Meter } from '../parts.js';
 import { change } from '../route.js';
+import { HeldBack } from './held-back.js';
 import { ExportButtons, RecordList, keyOf } from './record-list.js';
 
 /** Records that are shown at most; the search ends with them. */
@@ -22,10 +23,11 @@ const FIELDS = {
 };
 
 /** @typedef {{ scanned_records: number, scanned_bytes: number, found: number, left_records: number, offsets: string,
- *     undecoded_records?: number, end?: string }} Progress */
+ *     undecoded_records?: number, end?: string, held_back?: import('./held-back.js').HeldPartition[] }} Progress */
 
 const ENDS = {
     all: 'search complete',
+    withheld: 'the withheld records were not searched',
     found: `the first ${FOUND_MAX} are shown`,
     shutting_down: 'the node is shutting down',
 };
@@ -122,12 +124,15 @@ export default function Search({ topic, query, mayProduce }) {
         return () => running.current.abort();
     }, []);
     const total = progress ? progress.scanned_records + progress.left_records : 0;
-    const end = progress?.end && (ENDS[/** @type {keyof typeof ENDS} */ (progress.end)] ?? progress.end);
+    const isWithheld = progress?.end === 'all' && progress.held_back !== undefined;
+    const reason = isWithheld ? 'withheld' : progress?.end;
+    const end = reason && (ENDS[/** @type {keyof typeof ENDS} */ (reason)] ?? reason);
     const summary = progress
         ? `${count(progress.found)} found in ${count(progress.scanned_records)} of ${count(total)} records, ${size(progress.scanned_bytes)}${end ? `; ${end}` : ''}`
         : state.busy && 'Searching …';
     return html`
         <${Failure} error=${state.error} />
+        <${HeldBack} partitions=${progress?.held_back} />
         <div class="tools">
             ${state.busy && html`<button onClick=${() => running.current.abort()}>Stop</button>`}
             ${!state.busy && progress?.end !== 'all' && (progress || !state.error) && html`<button onClick=${() => begin(progress?.offsets ?? '')}>Continue</button>`}
@@ -137,5 +142,5 @@ export default function Search({ topic, query, mayProduce }) {
             <${ExportButtons} topic=${topic.name} records=${records} />
         </div>
         ${records.length > 0 && html`<${RecordList} topic=${topic.name} records=${records} mayProduce=${mayProduce} />`}
-        ${records.length === 0 && progress?.end === 'all' && html`<${Empty}>No record matches. The search is case-sensitive.</${Empty}>`}`;
+        ${records.length === 0 && progress?.end === 'all' && html`<${Empty}>No ${isWithheld && 'readable '}record matches. The search is case-sensitive.</${Empty}>`}`;
 }

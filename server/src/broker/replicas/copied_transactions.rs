@@ -1,0 +1,344 @@
+//! Reads committed transactions with their markers, appends them to a copy, and ends those that a copy leaves unfinished.
+//! All of this requires feature level 4.
+//!
+//! A copy that lacks the rest of a transaction hides its records. They are aborted when the topic stops being a copy: by
+//! the promotion, by the first write of another client, or else by a sweep.
+
+use super::copy::CopyBatches;
+use super::{Fetch, FetchBatches, READ_TIMEOUT, Replicas};
+use crate::broker::routing::{
+    Call, Message, NotServed, RetrySafety, Serve, Target, plain_messages,
+};
+use crate::error::{Error, ErrorKind};
+use crate::metadata::Origin;
+use crate::partition::{
+    COPIED_SEQUENCE, Freshness, LogEnds, OPEN_TRANSACTIONS_MAX, Partition, PartitionRead, ReadView,
+};
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use protocol::api::{COPIED_TRANSACTIONS_LEVEL, TransactionSpans};
+use protocol::batch::{BatchError, Decision, RecordBatch};
+use protocol::{PartitionId, TopicName};
+use raft::{NotAppended, Offset, Outcome};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+/// The interval at which a node looks for unfinished transactions in topics that are no longer copies.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+/// The maximum number of partitions in which one promotion or sweep aborts transactions concurrently.
+const ABORTS_IN_FLIGHT_MAX: usize = 16;
+
+/// Reads committed batches together with their commit markers.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(in crate::broker) struct ReadWithMarkers(FetchBatches);
+
+/// Appends batches like [`CopyBatches`], but keeps their transactions.
+#[derive(Debug, Clone)]
+pub(in crate::broker) struct CopyTransactions(pub(in crate::broker) CopyBatches);
+
+/// Ends the unfinished transactions of a copy.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum EndCopied {
+    /// Shows the records of those that began below this offset.
+    CommitBelow(u64),
+    /// Hides their records, after which the copy cannot continue.
+    Abort,
+}
+
+plain_messages!(ReadWithMarkers, EndCopied);
+
+impl Call for ReadWithMarkers {
+    type Reply = PartitionRead;
+    const KIND: u8 = 120;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+impl Call for CopyTransactions {
+    type Reply = LogEnds;
+    const KIND: u8 = 121;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Idempotent
+    }
+}
+
+impl Call for EndCopied {
+    type Reply = ();
+    const KIND: u8 = 122;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Idempotent
+    }
+}
+
+impl Message for CopyTransactions {
+    type Control = ();
+
+    fn into_parts(self) -> ((), Vec<RecordBatch>) {
+        self.0.into_parts()
+    }
+
+    fn from_parts((): (), batches: Bytes) -> io::Result<Self> {
+        CopyBatches::from_parts((), batches).map(Self)
+    }
+}
+
+impl Replicas {
+    /// Reads committed batches with their commit markers, without waiting for any.
+    pub(crate) async fn read_with_markers(&self, fetch: Fetch) -> Result<PartitionRead, Error> {
+        self.require_copied_transactions()?;
+        let Fetch { topic, partition, from, bytes_max, freshness, .. } = fetch;
+        let target = self.router.partition(&topic, partition)?;
+        let transfer_time = self.router.image().topic(&topic)?.settings.transfer_time();
+        let bytes_max = bytes_max.min(super::FETCH_BYTES_MAX).try_into().unwrap_or(u64::MAX);
+        let call = FetchBatches { from, bytes_max, bytes_min: 1, wait: Duration::ZERO, freshness };
+        let _permit = self.admission.fetch()?;
+        let deadline = Instant::now() + READ_TIMEOUT + transfer_time;
+        self.router.route(self, &target, ReadWithMarkers(call), deadline).await
+    }
+
+    /// Appends batches and commit markers of another log at their original offsets, for the session that claimed the topic.
+    pub(crate) async fn copy_transactions(
+        &self,
+        session: Uuid,
+        topic: &TopicName,
+        partition: PartitionId,
+        batches: Vec<RecordBatch>,
+        deadline: Instant,
+    ) -> Result<LogEnds, Error> {
+        self.require_copied_transactions()?;
+        let target = self.claimed_partition(session, topic, partition)?;
+        self.copy_to(&target, batches, CopyTransactions, deadline).await
+    }
+
+    /// Ends the unfinished transactions of a copy, for the session that claimed the topic.
+    pub(crate) async fn end_copied(
+        &self,
+        session: Uuid,
+        topic: &TopicName,
+        partition: PartitionId,
+        end: EndCopied,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        self.require_copied_transactions()?;
+        let target = self.claimed_partition(session, topic, partition)?;
+        self.router.route(self, &target, end, deadline).await
+    }
+
+    /// Aborts the unfinished transactions of topics that were just promoted. The sweep covers the partitions that fail.
+    pub(crate) async fn abort_promoted(&self, topics: &[TopicName], deadline: Instant) {
+        let held = self.held_back(Some(topics)).await;
+        let targets = held.into_iter().filter(|it| it.is_unfinished_copy).filter_map(|it| {
+            self.router.partition(&TopicName::new(&it.topic).ok()?, PartitionId(it.partition)).ok()
+        });
+        self.abort_all(targets.collect(), deadline).await;
+    }
+
+    /// Aborts the unfinished transactions of topics that are no longer copies, for the lifetime of the broker.
+    pub(in crate::broker) async fn sweep_copies(self: Arc<Self>) {
+        loop {
+            sleep(SWEEP_INTERVAL).await;
+            let image = self.router.image();
+            let ended = image.origins().iter().filter(|(_, origin)| !origin.is_guarded());
+            let topics = ended.filter_map(|(id, _)| image.topic_of(id));
+            let placements = topics.flat_map(|(_, topic)| topic.partitions.iter());
+            let unfinished = placements.filter(|placement| {
+                let replica = self.local_replica(placement.group);
+                replica.is_some_and(|it| it.is_leader() && it.has_unfinished_copy())
+            });
+            let targets = unfinished.map(|it| Target::from_placement(image.name_of(it.group), it));
+            let targets = targets.collect();
+            self.abort_all(targets, Instant::now() + READ_TIMEOUT).await;
+        }
+    }
+
+    async fn abort_all(&self, targets: Vec<Target>, deadline: Instant) {
+        let aborts = stream::iter(targets).map(|target| async move {
+            let abort = self.router.route(self, &target, EndCopied::Abort, deadline);
+            if let Err(error) = Box::pin(abort).await {
+                tracing::debug!(partition = target.name, %error, "cannot abort copied transactions");
+            }
+        });
+        aborts.buffer_unordered(ABORTS_IN_FLIGHT_MAX).collect::<()>().await;
+    }
+
+    /// Aborts the unfinished copied transactions of a partition that this node leads.
+    pub(super) async fn abort_copied(
+        &self,
+        target: &Target,
+        partition: &Partition,
+        deadline: Instant,
+    ) -> Result<(), NotServed> {
+        loop {
+            let ends = partition.log_ends(Freshness::Linearizable, deadline).await;
+            let end = ends.map_err(|error| self.router.read_error(target, error))?.high_watermark;
+            let markers = partition.copy_abort_markers(self.now_ms());
+            if markers.is_empty() {
+                return Ok(());
+            }
+            let transactions = markers.len();
+            let outcome = partition.append_copied(markers, Offset::new(end), deadline).await;
+            if matches!(outcome, Outcome::NotAppended(NotAppended::Conflict { .. })) {
+                continue;
+            }
+            match self.router.check_appended(target, outcome) {
+                // A write that waits for the abort has not been appended, whatever became of the markers.
+                Err(NotServed::Failed(error)) => {
+                    return Err(Error::new(ErrorKind::NotReady, error.message).into());
+                }
+                appended => appended?,
+            };
+            tracing::info!(
+                partition = target.name,
+                transactions,
+                "aborted transactions that were copied only in part"
+            );
+        }
+    }
+
+    fn require_copied_transactions(&self) -> Result<(), Error> {
+        let result = self.router.image().require_level(COPIED_TRANSACTIONS_LEVEL, "this request");
+        result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
+    }
+}
+
+impl Serve<ReadWithMarkers> for Replicas {
+    async fn serve(
+        &self,
+        target: &Target,
+        ReadWithMarkers(fetch): ReadWithMarkers,
+        deadline: Instant,
+    ) -> Result<PartitionRead, NotServed> {
+        self.read_log(target, fetch, ReadView::COPIED, deadline).await
+    }
+}
+
+impl Serve<CopyTransactions> for Replicas {
+    async fn serve(
+        &self,
+        target: &Target,
+        CopyTransactions(call): CopyTransactions,
+        deadline: Instant,
+    ) -> Result<LogEnds, NotServed> {
+        // The sweep goes by this node's metadata, and would abort the transactions of a claim that it does not have yet.
+        let (_, topic) = self.partition(target)?;
+        if !self.router.image().origins().get(topic.id).is_some_and(Origin::is_guarded) {
+            let message = format!("the leader of {} does not know of a claim", target.name);
+            return Err(Error::new(ErrorKind::NotReady, message).into());
+        }
+        self.append_copy(target, call, true, deadline).await
+    }
+}
+
+impl Serve<EndCopied> for Replicas {
+    async fn serve(
+        &self,
+        target: &Target,
+        call: EndCopied,
+        deadline: Instant,
+    ) -> Result<(), NotServed> {
+        let (partition, _) = self.partition(target)?;
+        match call {
+            EndCopied::Abort => self.abort_copied(target, &partition, deadline).await,
+            EndCopied::CommitBelow(offset) => {
+                let ends = partition.log_ends(Freshness::Linearizable, deadline).await;
+                let ends = ends.map_err(|error| self.router.read_error(target, error))?;
+                let outcome =
+                    partition.commit_copied(offset.min(ends.high_watermark), deadline).await;
+                self.router.check_appended(target, outcome).map(drop)
+            }
+        }
+    }
+}
+
+/// Validates a batch or a commit marker of another log, and returns it as a copy stores it.
+pub(super) fn check_with_transaction(
+    batch: RecordBatch,
+    decompressed_bytes_max: usize,
+) -> Result<RecordBatch, BatchError> {
+    if !batch.is_transactional() {
+        return batch.check_copied(decompressed_bytes_max);
+    }
+    let producer_id = batch.producer_id();
+    let epoch = batch.producer_epoch();
+    if producer_id < 0 || epoch < 0 {
+        return Err(BatchError::Invalid("a batch of a transaction needs a producer".to_owned()));
+    }
+    match batch.decision()? {
+        None => {
+            let plain = batch.check_copied(decompressed_bytes_max)?;
+            Ok(plain.with_producer(producer_id, epoch, COPIED_SEQUENCE).into_transactional())
+        }
+        Some(Decision::Commit) if batch.span() == 1 && batch.base_offset() >= 0 => {
+            let marker =
+                RecordBatch::marker(producer_id, epoch, Decision::Commit, batch.max_timestamp());
+            Ok(marker.with_base_offset(batch.base_offset()))
+        }
+        Some(Decision::Commit | Decision::Abort) => {
+            Err(BatchError::Invalid("a copy takes only commit markers of one offset".to_owned()))
+        }
+    }
+}
+
+/// Prepares batches that continue a copy with the unfinished transactions `spans`. A marker that ends none of them becomes
+/// a hole, so that it cannot end the transaction of a producer.
+pub(super) fn match_markers(
+    name: &str,
+    mut spans: TransactionSpans,
+    batches: &mut [RecordBatch],
+) -> Result<(), Error> {
+    for batch in batches {
+        if batch.is_control() && !spans.open().contains_key(&batch.producer_id()) {
+            *batch = batch.to_hole();
+        }
+        spans.follow(batch);
+        if spans.open().len() > OPEN_TRANSACTIONS_MAX {
+            let message = format!(
+                "{name}: the copy exceeds the limit of {OPEN_TRANSACTIONS_MAX} open transactions"
+            );
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::batch::{Compression, Record};
+
+    fn write(producer_id: i64) -> RecordBatch {
+        let batch = RecordBatch::build(&[Record::default()], Compression::None);
+        batch.with_producer(producer_id, 3, 7).into_transactional()
+    }
+
+    #[test]
+    fn a_copied_batch_keeps_its_transaction_but_not_its_sequence() {
+        let copied = check_with_transaction(write(5), 0).unwrap();
+        assert_eq!(copied, write(5).with_producer(5, 3, COPIED_SEQUENCE));
+        assert!(check_with_transaction(write(-1), 0).is_err());
+        assert!(check_with_transaction(RecordBatch::marker(5, 3, Decision::Abort, 0), 0).is_err());
+    }
+
+    #[test]
+    fn a_marker_ends_only_a_copied_transaction() {
+        let commit = |producer_id| RecordBatch::marker(producer_id, 3, Decision::Commit, 0);
+        let mut batches = [write(5), commit(6), commit(5), commit(5)];
+        match_markers("t-0", TransactionSpans::default(), &mut batches).unwrap();
+        assert_eq!(batches.map(|it| it.is_control()), [false, false, true, false]);
+    }
+
+    #[test]
+    fn the_unfinished_transactions_of_a_copy_are_limited() {
+        let mut batches: Vec<_> = (0..).take(OPEN_TRANSACTIONS_MAX + 1).map(write).collect();
+        let error = match_markers("t-0", TransactionSpans::default(), &mut batches).unwrap_err();
+        assert!(error.message.contains("limit of 1024"), "{error}");
+    }
+}

@@ -1,0 +1,90 @@
+//! The transactions that a mirror or a restore copies into a partition. All of this requires feature level 4.
+//!
+//! The source has committed them, and they keep the offsets of their batches and markers. They have no coordinator and no
+//! `Open` command: a transactional batch without a sequence number begins one. Until its marker arrives, it holds back the
+//! last stable offset. If the copy ends before that, abort markers hide its records.
+
+use super::Partition;
+use super::machine::Entry;
+use protocol::api::{CopyCut, TransactionSpan, TransactionSpans};
+use protocol::batch::{Decision, RecordBatch};
+use raft::{Outcome, Proposal};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+/// The sequence number of a copied batch. The batches of producers have none that is negative.
+pub(crate) const COPIED_SEQUENCE: i32 = -1;
+
+/// The replicated state of the copied transactions, which is also its checkpoint format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct CopiedTransactions {
+    pub(super) spans: TransactionSpans,
+    /// The offset after the last copied commit.
+    pub(super) commits_end: u64,
+    /// The end of the log when transactions were last committed without markers.
+    pub(super) unmarked_below: u64,
+    pub(super) cut: Option<CopyCut>,
+}
+
+impl CopiedTransactions {
+    /// Applies a marker, and returns the copied transaction that it ends, if any.
+    pub(super) fn apply_marker(
+        &mut self,
+        producer_id: i64,
+        offset: u64,
+        decision: Decision,
+    ) -> Option<TransactionSpan> {
+        let ended = self.spans.end(producer_id)?;
+        match decision {
+            Decision::Commit => self.commits_end = offset + 1,
+            Decision::Abort => {
+                let mut cut = CopyCut::default();
+                cut.start = self.cut.filter(|it| it.end == offset).map_or(offset, |it| it.start);
+                cut.end = offset + 1;
+                self.cut = Some(cut);
+            }
+        }
+        Some(ended)
+    }
+
+    /// Commits the transactions that began below `offset`. A delayed duplicate of the command finds none.
+    pub(super) fn commit_below(&mut self, offset: u64) {
+        let open = self.spans.open().clone();
+        for (producer_id, _) in open.into_iter().filter(|(_, span)| span.first_offset < offset) {
+            self.spans.end(producer_id);
+            self.commits_end = self.commits_end.max(offset);
+            self.unmarked_below = self.unmarked_below.max(offset);
+        }
+    }
+}
+
+impl Partition {
+    /// Returns whether a copied transaction is unfinished.
+    pub(crate) fn has_unfinished_copy(&self) -> bool {
+        self.transactions.with_copied(|copied| !copied.spans.is_empty())
+    }
+
+    /// Returns the unfinished copied transactions.
+    pub(crate) fn copied_spans(&self) -> TransactionSpans {
+        self.transactions.with_copied(|copied| copied.spans.clone())
+    }
+
+    /// Returns whether a log that ends at `end` ends with the abort of copied transactions.
+    pub(crate) fn is_cut_at(&self, end: u64) -> bool {
+        self.transactions.with_copied(|copied| copied.cut.is_some_and(|cut| cut.end == end))
+    }
+
+    /// Returns the markers that abort the unfinished copied transactions.
+    pub(crate) fn copy_abort_markers(&self, now_ms: i64) -> Vec<RecordBatch> {
+        let marker = |(producer_id, span): (&i64, &TransactionSpan)| {
+            RecordBatch::marker(*producer_id, span.epoch, Decision::Abort, now_ms)
+        };
+        self.copied_spans().open().iter().map(marker).collect()
+    }
+
+    /// Commits the copied transactions that began below `offset`, because the source no longer has their markers.
+    pub(crate) async fn commit_copied(&self, offset: u64, deadline: Instant) -> Outcome {
+        let command = storage::codec::encode(&Entry::CommitCopied { below: offset });
+        self.group.propose(Proposal::command(command), deadline).await
+    }
+}
