@@ -17,6 +17,7 @@ pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod generate;
 pub(crate) mod group;
+pub(crate) mod held_back;
 pub(crate) mod inspect;
 pub(crate) mod kernel;
 pub(crate) mod log;

@@ -5,7 +5,7 @@
 use super::consume::decode::explain_rejection;
 use super::consume::printer::{PrintArgs, RecordPrinter};
 use super::consume::selection::{Selection, Topics};
-use super::topic;
+use super::{held_back, topic};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -14,7 +14,8 @@ use crate::cli::size::{Count, pluralize};
 use clap::Args;
 use client::{Client, Error, Isolation, SearchEvent, SearchFilter};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::{PartitionId, TopicName};
+use protocol::api::HeldPartition;
+use protocol::{PartitionId, TopicName, TopicPartition};
 use std::ops::Range;
 
 /// The maximum number of partitions whose offsets are looked up concurrently.
@@ -92,7 +93,9 @@ pub(crate) async fn run(
     let client = &client.with_isolation(args.isolation);
     let mut printer = RecordPrinter::new(&args.print, client, output)?;
     client.discover().await?;
-    let ranges = offset_ranges(&args, client).await?;
+    let (ranges, held): (Vec<_>, Vec<_>) = offset_ranges(&args, client).await?.into_iter().unzip();
+    let mut held: Vec<HeldPartition> = held.into_iter().flatten().collect();
+    held_back::add_causes(client, &mut held).await;
     let total: u64 = ranges.iter().map(|(_, range)| range.end.saturating_sub(range.start)).sum();
     let SearchArgs { topic, text, key, header, field, num, print, .. } = args;
     let filter = SearchFilter { contains: text, key, header, json: field, decode: print.decode };
@@ -115,6 +118,9 @@ pub(crate) async fn run(
     }
     bar.finish_and_clear();
     output.flush()?;
+    if num != Some(matches) {
+        held_back::warn(&held, output);
+    }
     if search.undecoded_records() > 0 {
         let count = pluralize(search.undecoded_records(), "record");
         let problem = format!("{count} could not be decoded, so matches may be missing");
@@ -127,7 +133,12 @@ pub(crate) async fn run(
     if matches > 0 {
         return Ok(Exit::Done);
     }
-    output.note(format!("no match in {} of topic {topic}", pluralize(total, "offset")));
+    let rest = if held.is_empty() {
+        ""
+    } else {
+        "; the records that cannot be read yet were not searched"
+    };
+    output.note(format!("no match in {} of topic {topic}{rest}", pluralize(total, "offset")));
     Ok(Exit::Failed)
 }
 
@@ -137,19 +148,25 @@ pub(crate) fn distinguish_from_no_match(failure: Failure) -> Failure {
     Failure { exit, ..failure }
 }
 
-/// Resolves `--offset` and `--until` in each selected partition, within the offsets that exist now.
+/// Resolves `--offset` and `--until` in each selected partition, within the offsets that exist now. Each range comes
+/// with the offsets that an open transaction keeps out of it.
 async fn offset_ranges(
     args: &SearchArgs,
     client: &Client,
-) -> Result<Vec<(PartitionId, Range<u64>)>, Failure> {
+) -> Result<Vec<((PartitionId, Range<u64>), Option<HeldPartition>)>, Failure> {
     let selection = Selection::new(Topics::Named([args.topic.clone()].into()), &args.partitions);
     let topics = selection.resolve(client).await?;
     let partitions: Vec<PartitionId> = topics.into_iter().flat_map(|it| it.partitions).collect();
     let look_up = |partition| async move {
-        let log = client.log_offsets(&args.topic, partition).await?.readable(args.isolation);
+        let offsets = client.log_offsets(&args.topic, partition).await?;
+        let log = offsets.readable(args.isolation);
         let start = args.offset.resolve(client, &args.topic, partition, log.clone()).await?;
         let end = args.until.resolve(client, &args.topic, partition, log.clone()).await?;
-        Ok::<_, Error>((partition, start.max(log.start)..end.min(log.end)))
+        let is_limited = args.isolation == Isolation::Committed
+            && (end > log.end || (end == log.end && args.until != Position::Offset(end)));
+        let at = TopicPartition::new(args.topic.clone(), partition);
+        let held = held_back::from_offsets(&at, offsets).filter(|_| is_limited);
+        Ok::<_, Error>(((partition, start.max(log.start)..end.min(log.end)), held))
     };
     Ok(stream::iter(partitions).map(look_up).buffer_unordered(LOOKUPS_MAX).try_collect().await?)
 }

@@ -3,8 +3,10 @@
 //! The member reads each partition up to the end that it had when it was assigned. Other members read their own
 //! partitions. The group must also be stable, because a rebalance could still assign more partitions to this member.
 
-use client::{Consumer, Error};
+use crate::commands::held_back;
+use client::{Consumer, Error, Isolation};
 use protocol::TopicPartition;
+use protocol::api::HeldPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -12,6 +14,8 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(super) struct DrainEndOffsets {
     ends: BTreeMap<Arc<TopicPartition>, u64>,
+    /// The partitions whose end is an open transaction.
+    pub(super) held: Vec<HeldPartition>,
 }
 
 impl DrainEndOffsets {
@@ -27,6 +31,9 @@ impl DrainEndOffsets {
                 let client = consumer.client();
                 let log = client.log_offsets(&partition.topic, partition.partition).await?;
                 self.ends.insert(Arc::clone(partition), log.readable(client.isolation()).end);
+                if client.isolation() == Isolation::Committed {
+                    self.held.extend(held_back::from_offsets(partition, log));
+                }
             }
         }
         let is_read = |partition: &Arc<TopicPartition>| {

@@ -10,9 +10,10 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position::Position;
+use crate::commands::held_back::{self, Watch};
 use crate::commands::topic;
 use client::consumer::{AutoOffsetReset, Delay, Record, StartPosition};
-use client::{Client, Consumer};
+use client::{Client, Consumer, Isolation};
 use protocol::{TopicName, TopicPartition};
 use server::coordinator::GroupName;
 use std::collections::BTreeMap;
@@ -50,6 +51,7 @@ pub(super) async fn run(
     // When following, wait for the group indefinitely. With `--no-follow`, the timeout applies.
     let stall_timeout = args.no_follow.then(|| client.timeout());
     let mut is_stalled = false;
+    let mut watch = Watch::new();
     let result = loop {
         if remaining == 0 {
             break Ok(Exit::Done);
@@ -74,10 +76,16 @@ pub(super) async fn run(
         report_delay(&mut is_stalled, delay.as_ref(), output);
         if let Some(drained) = &mut drained {
             match drained.is_drained(&consumer, group.as_str()).await {
-                Ok(true) => break Ok(Exit::Done),
+                Ok(true) => {
+                    held_back::add_causes(client, &mut drained.held).await;
+                    held_back::warn(&drained.held, output);
+                    break Ok(Exit::Done);
+                }
                 Ok(false) => {}
                 Err(error) => break Err(error.into()),
             }
+        } else if records.is_empty() && watch.is_due() {
+            report_held_back(&consumer, &mut watch, output).await;
         }
     };
     let closed = consumer.close().await.map_err(Failure::from);
@@ -85,6 +93,16 @@ pub(super) async fn run(
         (Ok(_), Err(closed)) => Err(closed),
         (result, _) => result,
     }
+}
+
+/// Warns about the transactions that stay open in the member's partitions.
+async fn report_held_back(consumer: &Consumer, watch: &mut Watch, output: &Output) {
+    if consumer.client().isolation() == Isolation::Uncommitted {
+        return;
+    }
+    let assigned = consumer.partitions();
+    let partitions = assigned.iter().map(|at| (at.topic.as_str(), at.partition.0)).collect();
+    watch.report(held_back::in_partitions(consumer.client(), partitions).await, output);
 }
 
 /// Returns whether a delay has lasted for the whole timeout, if there is one.

@@ -15,11 +15,12 @@ use crate::cli::output::Output;
 use crate::cli::position::Position;
 use crate::cli::record::BorrowedRecord;
 use crate::cli::size::{Count, pluralize};
+use crate::commands::held_back::{self, Watch};
 use client::consumer::{AutoOffsetReset, PartitionEvent, StartPosition};
-use client::{Client, Consumer, Error, LogOffsets};
+use client::{Client, Consumer, Error, Isolation, LogOffsets};
 use futures::{Stream, StreamExt as _, stream};
 use indicatif::ProgressBar;
-use protocol::api::TopicSummary;
+use protocol::api::{HeldPartition, TopicSummary};
 use protocol::batch::RecordBatch;
 use protocol::{TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,11 +83,18 @@ pub(super) async fn run(
         limit: args.num.unwrap_or(u64::MAX),
         printed: 0,
         is_stalled: false,
+        held: Vec::new(),
+        watch: Watch::new(),
         bar: output.spinner_if_redirected("reading"),
     };
     reader.add_partitions(topics, args.start())?;
     reader.read(output).await?;
     reader.bar.finish_and_clear();
+    if reader.printed < reader.limit {
+        output.flush()?;
+        held_back::add_causes(client, &mut reader.held).await;
+        held_back::warn(&reader.held, output);
+    }
     Ok(Exit::Done)
 }
 
@@ -149,6 +157,9 @@ struct TopicReader {
     printed: u64,
     /// Whether the fetches of any partition were failing at the last check.
     is_stalled: bool,
+    /// The partitions in which reading ends at an open transaction, without `follows`.
+    held: Vec<HeldPartition>,
+    watch: Watch,
     bar: ProgressBar,
 }
 
@@ -168,6 +179,8 @@ impl TopicReader {
                     if let Some((at, event)) = polled? {
                         self.handle(&at, event, output).await?;
                         needs_flush = true;
+                    } else if self.follows && self.watch.is_due() {
+                        self.report_held_back(output).await;
                     }
                     self.report_stall(output);
                 }
@@ -280,10 +293,7 @@ impl TopicReader {
         }
         let end = ends.readable(self.consumer.client().isolation()).end.max(first);
         if end < ends.high_watermark {
-            let label = self.label(&at);
-            output.note(format!(
-                "{label}: reading ends at offset {end}, because a transaction is open"
-            ));
+            self.held.extend(held_back::from_offsets(&at, ends));
         }
         Ok(self.consumer.assign_range(at, first..end)?)
     }
@@ -381,6 +391,19 @@ impl TopicReader {
             1 => format!("partition {partition}"),
             _ => format!("{topic} partition {partition}"),
         }
+    }
+
+    /// Warns about the transactions that stay open in the partitions that are read.
+    async fn report_held_back(&mut self, output: &Output) {
+        let client = self.consumer.client();
+        if client.isolation() == Isolation::Uncommitted {
+            return;
+        }
+        let partitions = self.topics.values().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| (topic.name.as_str(), partition.0))
+        });
+        let held = held_back::in_partitions(client, partitions.collect()).await;
+        self.watch.report(held, output);
     }
 
     /// Prints a note when the first partition stalls and when the last one resumes.

@@ -6,6 +6,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::Count;
 use crate::cli::table::Table;
+use crate::commands::held_back;
 use client::Client;
 use protocol::api::{GroupView, PlaceView};
 use server::coordinator::GroupName;
@@ -30,6 +31,9 @@ pub(super) async fn run(
         Err(error) => return Err(super::group_failure(client, &args.name, error).await),
     };
     output.result(&group, format_group)?;
+    output.flush()?;
+    let partitions = group.offsets.iter().map(|row| (row.topic.as_str(), row.partition)).collect();
+    held_back::warn(&held_back::in_partitions(client, partitions).await, output);
     Ok(Exit::Done)
 }
 

@@ -5,7 +5,9 @@ mod describe;
 mod list;
 mod reset;
 
-pub(crate) use reset::format_rows as format_reset_rows;
+pub(crate) use reset::{
+    format_rows as format_reset_rows, warn_if_held_back as warn_if_reset_is_held_back,
+};
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;

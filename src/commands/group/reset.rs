@@ -7,7 +7,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use crate::cli::position::Position;
 use crate::cli::table::Table;
-use crate::commands::topic;
+use crate::commands::{held_back, topic};
 use client::{Client, Reset, ResetTo};
 use protocol::TopicName;
 use protocol::api::ResetRow;
@@ -67,6 +67,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let ResetArgs { name, to, by, topics, execute, dry_run } = args;
     let execute = execute && !dry_run;
+    let position = to;
     let to = match (to, by) {
         (Some(to), _) => to.into(),
         (None, Some(by)) => ResetTo::Shift(by),
@@ -91,6 +92,9 @@ pub(super) async fn run(
         Format::Text => output.line(format_rows(&offsets))?,
     }
     output.flush()?;
+    if let Some(position) = position {
+        warn_if_held_back(client, position, &offsets, output).await;
+    }
     for row in &offsets {
         if let Some(requested) = out_of_range_offset(to, row) {
             let ResetRow { topic, partition, to, .. } = row;
@@ -103,6 +107,26 @@ pub(super) async fn run(
         output.note("nothing was changed; pass --execute to apply the reset");
     }
     Ok(Exit::Done)
+}
+
+/// Names the open transactions that have kept a reset from going further.
+pub(crate) async fn warn_if_held_back(
+    client: &Client,
+    to: Position,
+    rows: &[ResetRow],
+    output: &Output,
+) {
+    if to == Position::Earliest {
+        return;
+    }
+    let mut held = held_back::in_topics(client, rows.iter().map(|row| row.topic.as_str())).await;
+    held.retain(|held| {
+        let row = rows.iter().find(|it| it.topic == held.topic && it.partition == held.partition);
+        row.is_some_and(|row| {
+            row.to >= held.last_stable_offset || matches!(to, Position::BeforeEnd(_))
+        })
+    });
+    held_back::warn(&held, output);
 }
 
 /// Formats the old and new offset of each partition as a table.

@@ -5,6 +5,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::{Count, pluralize};
 use crate::cli::table::Table;
+use crate::commands::held_back;
 use client::Client;
 use jiff::Timestamp;
 use protocol::api::{QueuePartitionView, QueueSummary, QueueView};
@@ -29,6 +30,8 @@ pub(super) async fn run(
     output.result(&view, format_queue)?;
     output.flush()?;
     warn_if_incomplete(&view.summary, output);
+    let topics = view.summary.topics.iter().map(String::as_str);
+    held_back::warn(&held_back::in_topics(client, topics).await, output);
     let limited = view.partitions.iter().filter(|partition| partition.at_limit).count();
     if limited > 0 {
         let partitions = pluralize(limited, "partition");

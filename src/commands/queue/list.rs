@@ -5,6 +5,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use crate::cli::table::Table;
+use crate::commands::held_back;
 use client::Client;
 
 /// Lists all queues by name.
@@ -33,5 +34,7 @@ pub(super) async fn run(client: &Client, output: &mut Output) -> Result<Exit, Fa
     for queue in &queues {
         warn_if_incomplete(queue, output);
     }
+    let topics = queues.iter().flat_map(|queue| &queue.topics).map(String::as_str);
+    held_back::warn(&held_back::in_topics(client, topics).await, output);
     Ok(Exit::Done)
 }

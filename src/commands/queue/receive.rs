@@ -6,6 +6,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use crate::cli::record::RecordAsJson;
+use crate::commands::held_back;
 use client::Client;
 use client::consumer::Record;
 use client::queue::{Job, Receive};
@@ -80,6 +81,13 @@ pub(super) async fn run(
     }
     // A record that could not be written must not be acknowledged.
     output.flush()?;
+    // A worker that lacks the permission to describe the queue still gets its answer.
+    if jobs.is_empty()
+        && let Ok(view) = queue.describe().await
+    {
+        let topics = view.summary.topics.iter().map(String::as_str);
+        held_back::warn(&held_back::in_topics(client, topics).await, output);
+    }
     if args.ack {
         let receipts: Vec<String> = jobs.into_iter().map(|job| job.receipt).collect();
         check_statuses(&receipts, &queue.ack(&receipts).await?)?;

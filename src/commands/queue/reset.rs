@@ -7,7 +7,7 @@ use crate::cli::position::{Position, parse_partition};
 use crate::cli::size::pluralize;
 use crate::commands::copy::remote::CONCURRENT_REQUESTS_MAX;
 use crate::commands::copy::source::parse_topic_name;
-use crate::commands::group::format_reset_rows;
+use crate::commands::group::{format_reset_rows, warn_if_reset_is_held_back};
 use crate::commands::topic;
 use client::queue::QueueOffset;
 use client::{Client, Isolation, PartitionId, TopicName};
@@ -51,6 +51,7 @@ pub(super) async fn run(
     let queue = client.queue(&args.name);
     let view = queue.describe().await?;
     let rows = output.with_spinner("querying the partitions", plan(&args, &view, client)).await?;
+    warn_if_reset_is_held_back(client, args.to, &rows, output).await;
     let result = serde_json::json!({ "dry_run": !args.execute, "offsets": rows });
     if args.execute {
         let offset = |row: &ResetRow| QueueOffset {

@@ -5,6 +5,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::{Count, Size, pluralize};
 use crate::cli::table::Table;
+use crate::commands::held_back;
 use client::Client;
 use protocol::TopicName;
 use protocol::api::{PartitionView, TopicView};
@@ -32,6 +33,8 @@ pub(super) async fn run(
     };
     let records: Vec<Option<u64>> = topic.partitions.iter().map(records_of).collect();
     output.result(&topic, |topic| format_topic(topic, &records))?;
+    output.flush()?;
+    held_back::warn(&held_back::in_topics(client, [args.name.as_str()]).await, output);
     Ok(Exit::Done)
 }
 

@@ -4,6 +4,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position::{self, Position};
+use crate::commands::held_back;
 use client::Client;
 use protocol::{PartitionId, TopicName};
 
@@ -49,8 +50,16 @@ pub(super) async fn run(
     }
     let partition = PartitionId(partition);
     let ends = client.offset_range(&name, partition).await?;
+    let is_lookup = matches!(before, Position::Since(_) | Position::Ago(_));
     let before =
         before.resolve(client, &name, partition, ends.log_start..ends.high_watermark).await?;
+    if is_lookup {
+        // A lookup by time stops at an open transaction.
+        let mut held =
+            held_back::in_partitions(client, [(name.as_str(), partition.0)].into()).await;
+        held.retain(|held| held.last_stable_offset <= before);
+        held_back::warn(&held, output);
+    }
     let question =
         format!("Remove the records of {name} partition {partition} before offset {before}?");
     output.confirm(yes, &question).await?;

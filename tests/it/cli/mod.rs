@@ -8,6 +8,7 @@ pub mod delivery;
 pub mod dev;
 pub mod files;
 pub mod groups;
+mod held_back;
 pub mod log;
 pub mod queues;
 pub mod records;
