@@ -116,6 +116,8 @@ bugs! {
     AbortedSupersedes   = "aborted-supersedes"    "compaction lets an aborted record replace a committed one";
     PendingOffsetsStable = "pending-offsets-stable" "a consumer gets the old offset while a transaction is committing a new one";
     CopyTakesAborted    = "copy-takes-aborted"    "backups and mirrors copy the records of aborted transactions";
+    CutSplitsTransaction = "cut-splits-transaction" "backups, restores and mirrors end in the middle of a transaction";
+    OffsetsAheadOfOutput = "offsets-ahead-of-output" "a copy has group offsets without the output that was committed with them";
     AckWholeWindow      = "ack-whole-window"      "a follower's response counts for all entries that are in flight to it";
     SettleBeforeCommit  = "settle-before-commit"  "a worker's acknowledgement is confirmed before it is replicated";
     UnfinishedNotCheckpointed = "unfinished-not-checkpointed" "checkpoints of a partition leave out the unfinished records of its queues";

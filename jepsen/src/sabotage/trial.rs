@@ -502,7 +502,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`, they are detected
     /// by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 21] = [
+    const DETECTED_ELSEWHERE: [Bug; 23] = [
         Bug::JournalReusedEarly,
         Bug::JournalOldLap,
         Bug::MemberIdReused,
@@ -524,6 +524,8 @@ mod tests {
         Bug::PendingOffsetsStable,
         Bug::OpenProducerEvicted,
         Bug::CopyTakesAborted,
+        Bug::CutSplitsTransaction,
+        Bug::OffsetsAheadOfOutput,
     ];
 
     #[test]

@@ -1,6 +1,7 @@
 //! `ottla backup create`: backs up a cluster, and reports everything that it had to omit.
 
 use super::prune::prune;
+use super::safe_offsets::Fallback;
 use super::snapshot::{self, RECORDS_DIR, SavedPartition, SavedTopic, Snapshot};
 use super::storage::{Listing, Location, Storage};
 use super::writer::{BackupWriter, PartitionSaveError, PartitionSaveJob};
@@ -9,6 +10,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::{Size, pluralize};
 use crate::commands::copy::cluster_state::{ClusterStateKind, ClusterWideState};
+use crate::commands::copy::cut::{self, PartitionCut};
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::offsets::{self, Offsets};
 use crate::commands::copy::queues::ClusterQueues;
@@ -102,7 +104,10 @@ pub(super) async fn run(
     backup.snapshot.reserve_name(&storage, names.last().map(String::as_str)).await?;
 
     let writer = BackupWriter::new(&storage, &existing);
-    let result = backup.save(&writer, output).await;
+    let mut result = backup.save(&writer, output).await;
+    if result.is_ok() {
+        result = Box::pin(backup.check_transactions(&cluster, output)).await;
+    }
     let mut snapshot = backup.current_snapshot();
     if let Err(failure) = result {
         // Save the progress for the next backup to resume from. If this write fails too, report the original failure.
@@ -164,7 +169,7 @@ async fn previous_topics(
             );
         }
         // Version 1 records no leader epochs, so its files cannot be checked against the log and are not reused.
-        if snapshot.version < snapshot::VERSION {
+        if snapshot.version < snapshot::VERSION_WITH_EPOCHS {
             break;
         }
         let is_full_backup = snapshot.is_complete && snapshot.selection.is_none();
@@ -279,6 +284,39 @@ impl<'a> Backup<'a> {
             (name.clone(), SavedTopic { id: *id, partitions })
         };
         Snapshot { topics: self.topics.iter().map(topic).collect(), ..self.snapshot.clone() }
+            .with_required_version()
+    }
+
+    /// Reports what open transactions keep out of the backup, and replaces the group offsets that may be ahead of it.
+    async fn check_transactions(
+        &mut self,
+        cluster: &RemoteCluster,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        let jobs = self.topics.values().flat_map(|(_, jobs)| jobs);
+        let cuts = jobs.filter(|job| job.saved.lock().is_complete).map(|job| PartitionCut {
+            source: job.log.clone(),
+            stable_end: job.saved.lock().stable_end(),
+            source_end: job.target_end.unwrap_or(u64::MAX),
+        });
+        let mut report = match cut::check(cluster, &cuts.collect::<Vec<_>>()).await {
+            Ok(report) => report,
+            Err(failure) => {
+                self.omit(failure.exit, format!("the check of transactions: {}", failure.message));
+                return Ok(());
+            }
+        };
+        let mut fallback = Fallback::default();
+        if !report.lacking_output.is_empty() {
+            fallback = Fallback::find(self.storage, &self.current_snapshot(), |_| true).await?;
+            report.caveats.extend(fallback.warning(&report.lacking_output));
+        }
+        report.left_out.iter().chain(&report.caveats).for_each(|warning| output.warn(warning));
+        self.snapshot.caveats = report.caveats;
+        // The offsets cannot be vouched for if a partition is missing.
+        let is_checked = self.exit.is_none() || !fallback.offsets.is_empty();
+        self.snapshot.replaced_offsets = is_checked.then_some(fallback.offsets);
+        Ok(())
     }
 
     /// Saves all partitions. A topic that cannot be read is recorded as an omission, and one that was deleted is dropped.

@@ -1,28 +1,32 @@
 //! `ottla backup`: stores the records of a cluster in a directory or a bucket, and restores them with their offsets.
 //!
 //! ```text
-//!   storage   the directory or bucket
-//!   s3        configures the S3 client
-//!   profile   AWS profiles
-//!   snapshot  the manifest of one backup
-//!   create    plans and runs a backup
-//!   writer    writes the files of one partition
-//!   prune     removes old backups
-//!   reader    reads the files of one partition
-//!   verify    lists and checks backups
-//!   restore   plans and runs a restore
+//!   storage       the directory or bucket
+//!   s3            configures the S3 client
+//!   profile       AWS profiles
+//!   snapshot      the manifest of one backup
+//!   create        plans and runs a backup
+//!   writer        writes the files of one partition
+//!   prune         removes old backups
+//!   reader        reads the files of one partition
+//!   verify        lists and checks backups
+//!   ends          where a restore ends each partition
+//!   safe_offsets  the group offsets that are not ahead of the restored output
+//!   restore       plans and runs a restore
 //! ```
 //!
 //! Record files are immutable, and their names include a checksum of their content. A snapshot is marked complete only
 //! after all its files are written, so an interrupted command leaves the earlier backups intact.
 
 mod create;
+mod ends;
 mod profile;
 mod prune;
 mod reader;
 mod restore;
 mod s3;
 mod s3_wait;
+mod safe_offsets;
 mod snapshot;
 mod storage;
 mod verify;

@@ -5,11 +5,11 @@ use super::storage::{Listing, Storage};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::commands::copy::batch::{self, span};
-use crate::commands::copy::log::{Log, Page};
+use crate::commands::copy::log::{History, Log, Page};
 use crate::commands::copy::remote::UNKNOWN_COMPACTION;
 use crate::commands::copy::source::{SourceTopic, parse_topic_name};
 use parking_lot::Mutex;
-use protocol::api::{PartitionEnds, PartitionHistory};
+use protocol::api::{PartitionEnds, PartitionHistory, TransactionHistory};
 use protocol::batch::{BatchError, Compression, RecordBatch};
 use server::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server::metadata::settings;
@@ -36,11 +36,24 @@ pub(super) struct SavedLog<'a> {
 }
 
 /// The result of verifying one file.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct FileCheckResult {
     pub(super) records: u64,
     /// The offset of the first record whose timestamp is at or after `--until`.
     pub(super) cutoff: Option<u64>,
+    /// With `--until`, the batches and markers of transactions.
+    pub(super) transactions: Vec<TransactionBatch>,
+}
+
+/// A batch or the commit marker of a transaction, without its records.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TransactionBatch {
+    pub(super) offset: u64,
+    pub(super) producer_id: i64,
+    pub(super) epoch: i16,
+    /// Whether it is known to be the first batch of its producer's epoch in the partition.
+    pub(super) is_first: bool,
+    pub(super) is_marker: bool,
 }
 
 /// Opens a topic of a backup and its partitions. Fails if the snapshot is inconsistent, or a file is missing or has the
@@ -131,6 +144,22 @@ impl<'a> SavedLog<'a> {
         self.saved
     }
 
+    /// Returns the offset below which compaction may have removed records and markers.
+    pub(super) fn compacted_below(&self) -> u64 {
+        match self.saved.compaction {
+            Some(mark) => mark.compacted_below,
+            None if !self.is_compacted => 0,
+            None => {
+                self.saved.transactions.as_ref().map_or(self.saved.next, |it| it.unmarked_below)
+            }
+        }
+    }
+
+    /// Returns the offset below which the batches of transactions count as plain ones.
+    fn unmarked_below(&self) -> u64 {
+        self.saved.transactions.as_ref().map_or(u64::MAX, |it| it.unmarked_below)
+    }
+
     /// Lowers the end offset of the log to `offset`. Does nothing if the log ends earlier.
     pub(super) fn truncate(&mut self, offset: u64) {
         self.end = self.end.min(offset);
@@ -153,12 +182,22 @@ impl<'a> SavedLog<'a> {
         until: Option<i64>,
     ) -> Result<FileCheckResult, Failure> {
         let (batches, log_start) = (self.load(file).await?, self.saved.log_start);
+        let batches = batch::flatten_below(batches, self.unmarked_below());
         let result = blocking(move || {
             batches.into_iter().try_fold(FileCheckResult::default(), |mut result, batch| {
-                result.records += u64::from(batch.record_count());
+                result.records += batch::record_count(&batch);
                 batch.validate_records(DECOMPRESSED_BATCH_BYTES_MAX)?;
                 if let (None, Some(until)) = (result.cutoff, until) {
                     result.cutoff = first_at_or_after(&batch, log_start, until)?;
+                }
+                if until.is_some() && batch.is_transactional() && span(&batch).end > log_start {
+                    result.transactions.push(TransactionBatch {
+                        offset: span(&batch).start,
+                        producer_id: batch.producer_id(),
+                        epoch: batch.producer_epoch(),
+                        is_first: batch.base_sequence() == 0,
+                        is_marker: batch.is_control(),
+                    });
                 }
                 Ok(result)
             })
@@ -212,32 +251,35 @@ impl Log for SavedLog<'_> {
         self.name.clone()
     }
 
-    async fn history(&self) -> Result<PartitionHistory, Failure> {
+    async fn history(&self) -> Result<History, Failure> {
         let unknown = self.is_compacted.then_some(UNKNOWN_COMPACTION);
         let compaction = self.saved.compaction.or(unknown).unwrap_or_default();
-        Ok(PartitionHistory {
+        let mut transactions = TransactionHistory::default();
+        transactions.unmarked_below = self.unmarked_below();
+        let partition = PartitionHistory {
             topic_id: self.topic_id,
             ends: self.ends(),
             last_stable_offset: self.end,
             epochs: self.saved.epochs.clone(),
             compaction_decided: compaction,
             compaction_applied: compaction,
-        })
+        };
+        Ok(History { partition, transactions: Some(transactions) })
     }
 
     /// Returns the rest of the file that contains `from`, regardless of `_bytes_max`.
     async fn read(&self, from: u64, _bytes_max: u64) -> Result<Page, Failure> {
         let log_start = self.ends().log_start_offset;
         if from < log_start {
-            return Ok(Page { batches: Vec::new(), log_start, next: log_start });
+            return Ok(Page { log_start, next: log_start, ..Page::default() });
         }
         let Some(file) = self.files_from(from).first() else {
-            return Ok(Page { batches: Vec::new(), log_start, next: self.end.max(from) });
+            return Ok(Page { log_start, next: self.end.max(from), ..Page::default() });
         };
         let next = file.next.min(self.end);
         let batches = batch::clip_to_range(self.load_cached(file).await?, &(from..next));
         let batches = batches.map_err(|error| self.corruption_failure(file, &error.to_string()))?;
-        Ok(Page { batches, log_start, next })
+        Ok(Page { batches, log_start, next, ..Page::default() })
     }
 
     async fn prefetch(&self, from: u64) {

@@ -1,7 +1,9 @@
 //! `ottla backup restore`: checks a backup and the target, prints a plan, and only then changes anything.
 
+use super::ends::{self, LackingPartition};
 use super::reader::{SavedLog, open_topic};
-use super::snapshot::{RECORDS_DIR, SavedFile, Snapshot};
+use super::safe_offsets::{self, Fallback};
+use super::snapshot::{GroupOffsets, RECORDS_DIR, SavedFile, Snapshot};
 use super::storage::{Location, Storage};
 use super::verify::{check_files, select_snapshot, topic_names};
 use crate::cli::exit::Exit;
@@ -22,7 +24,7 @@ use crate::commands::copy::session::{Session, SessionArgs};
 use crate::commands::copy::source::{SourceTopic, with_topic_name};
 use crate::commands::topic;
 use clap::Args;
-use client::{Client, TopicName};
+use client::{Client, Commit, TopicName};
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{CopyKind, ImportMode, Inventory, InventoryTopic};
 use protocol::timestamp;
@@ -51,7 +53,8 @@ pub(crate) struct RestoreArgs {
     /// Restore only this topic, with its queues and consumer group offsets; repeatable
     #[arg(long, value_name = "NAME", value_parser = topic::parse_name)]
     topic: Vec<TopicName>,
-    /// Restore each partition up to its first record at or after this time (RFC 3339, or milliseconds since 1970)
+    /// Restore each partition up to its first record at or after this time (RFC 3339, or milliseconds since 1970), without
+    /// the transactions that are unfinished there
     #[arg(long, value_name = "TIME", value_parser = timestamp::parse)]
     until: Option<i64>,
     /// Cluster-wide state to restore as well; a new cluster without topics gets everything except users by default
@@ -60,6 +63,9 @@ pub(crate) struct RestoreArgs {
     /// Reset consumer groups and queues to the offsets in the backup, even if they have later ones
     #[arg(long)]
     rewind_groups: bool,
+    /// Restore this group's latest offsets even if transactions are left out, because it uses none; repeatable
+    #[arg(long, value_name = "GROUP")]
+    latest_offsets: Vec<String>,
     /// Restore from an incomplete backup
     #[arg(long)]
     allow_incomplete: bool,
@@ -171,9 +177,8 @@ impl<'a> Restore<'a> {
         for name in self.selected_topics()? {
             sources.push(open_topic(storage, &listing, self.snapshot, name)?);
         }
-        if let Some(until) = self.args.until {
-            truncate_at_timestamp(&mut sources, until, output).await?;
-        }
+        let can_abort = self.session.target().supports_copied_transactions();
+        let ends = ends::choose(&mut sources, self.args.until, can_abort, output).await?;
         let (cluster_state, mut lines) = self.plan_cluster_state().await?;
         lines.extend(self.session.warning());
         let mut plan = Plan {
@@ -185,13 +190,19 @@ impl<'a> Restore<'a> {
             lines,
         };
         let offset_topics = self.plan_topics(sources, &mut plan).await?;
-        self.plan_offsets(&offset_topics, &mut plan).await?;
+        let fallback = Box::pin(self.find_fallback(storage, &ends.lacking)).await?;
+        if !offset_topics.is_empty() {
+            let lacking: Vec<String> = ends.lacking.iter().map(LackingPartition::name).collect();
+            let warnings = self.snapshot.caveats.iter().cloned().chain(fallback.warning(&lacking));
+            plan.lines.extend(ends.lines.into_iter().chain(warnings.map(|it| format!("! {it}"))));
+        }
+        self.plan_offsets(&offset_topics, &fallback.offsets, &mut plan).await?;
         let queues = self.plan_queues(&offset_topics).await?;
         plan.lines.extend(queues.lines());
         combine_failures(queues.conflicts)?;
         plan.offset_topics = offset_topics;
         if self.args.until.is_none() && !self.args.skip_verify {
-            check_files(&plan.missing_files().collect::<Vec<_>>(), None, output).await?;
+            check_files(&plan.missing_files().collect::<Vec<_>>(), None, output, drop).await?;
         }
         Ok(plan)
     }
@@ -350,8 +361,11 @@ impl<'a> Restore<'a> {
         for (original, log) in RemoteLog::all(target, source).iter().zip(logs) {
             let saved = log.saved();
             is_intact = is_intact && {
-                let lineage =
-                    lineage::compare(&saved.epochs, &original.history().await?, saved.next);
+                let lineage = lineage::compare(
+                    &saved.epochs,
+                    &original.history().await?.partition,
+                    saved.next,
+                );
                 !matches!(lineage, Lineage::Shorter | Lineage::Diverged)
             };
         }
@@ -366,12 +380,54 @@ impl<'a> Restore<'a> {
         Ok(Some(plan))
     }
 
+    /// Returns the offsets that groups fall back to, because the restore leaves committed transactions out of `lacking`.
+    async fn find_fallback(
+        &self,
+        storage: &Storage,
+        lacking: &[LackingPartition],
+    ) -> Result<Fallback, Failure> {
+        if lacking.is_empty() {
+            return Ok(Fallback::default());
+        }
+        let is_covered =
+            |earlier: &Snapshot| lacking.iter().all(|it| it.covers(earlier, self.snapshot));
+        let mut fallback = Fallback::find(storage, self.snapshot, is_covered).await?;
+        fallback.offsets.retain(|group, _| !self.args.latest_offsets.contains(group));
+        Ok(fallback)
+    }
+
+    /// Returns the commits of each group, lowered to those of `fallback` and those that the backup has replaced.
+    fn safe_commits(
+        &self,
+        fallback: &GroupOffsets,
+    ) -> Result<BTreeMap<&'a str, Vec<Commit>>, Failure> {
+        let mut commits = self.snapshot.cluster.commits()?;
+        let exempt = &self.args.latest_offsets;
+        if let Some(unknown) = exempt.iter().find(|group| !commits.contains_key(group.as_str())) {
+            let message =
+                format!("backup {} has no offsets of group {unknown:?}", self.snapshot.name());
+            return Err(Failure::new(Exit::NotFound, message));
+        }
+        for (group, commits) in
+            commits.iter_mut().filter(|(group, _)| !exempt.iter().any(|it| it == **group))
+        {
+            for replaced in self.snapshot.replaced_offsets.iter().chain([fallback]) {
+                for commit in commits.iter_mut() {
+                    safe_offsets::lower(commit, group, replaced);
+                }
+            }
+        }
+        Ok(commits)
+    }
+
     async fn plan_offsets(
         &self,
         topics: &[SourceTopic],
+        fallback: &GroupOffsets,
         plan: &mut Plan<'_>,
     ) -> Result<(), Failure> {
-        let (target, commits) = (self.session.target(), self.snapshot.cluster.commits()?);
+        let target = self.session.target();
+        let commits = self.safe_commits(fallback)?;
         if commits.is_empty() {
             return Ok(());
         }
@@ -473,6 +529,7 @@ impl<'a> Restore<'a> {
                     let written = bytes.fetch_add(step.bytes, Ordering::Relaxed) + step.bytes;
                     bar.set_message(format!("{} written", Size(written)));
                 }
+                copy.abort_unfinished().await?;
                 copy.source().release();
                 Ok::<_, Failure>(())
             }
@@ -518,25 +575,4 @@ impl<'a> Plan<'a> {
             log.files_from(planned.end).iter().map(move |file| (log, file))
         })
     }
-}
-
-/// Verifies all files, and ends each partition before its first record whose timestamp is at or after `until`.
-async fn truncate_at_timestamp(
-    sources: &mut [(SourceTopic, Vec<SavedLog<'_>>)],
-    until: i64,
-    output: &Output,
-) -> Result<(), Failure> {
-    let logs = sources.iter().flat_map(|(_, logs)| logs);
-    let files: Vec<_> =
-        logs.flat_map(|log| log.saved().files.iter().map(move |file| (log, file))).collect();
-    let mut checked = check_files(&files, Some(until), output).await?.into_iter();
-    for (topic, logs) in sources {
-        for log in logs.iter_mut() {
-            let cutoffs =
-                checked.by_ref().take(log.saved().files.len()).filter_map(|file| file.cutoff);
-            log.truncate(cutoffs.min().unwrap_or(u64::MAX));
-        }
-        topic.partitions = logs.iter().map(|log| Some(log.ends())).collect();
-    }
-    Ok(())
 }

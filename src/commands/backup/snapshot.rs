@@ -2,6 +2,9 @@
 //!
 //! Format version 2 adds each partition's leader epochs and compaction state, the list of omissions, and a checksum in
 //! each file name. Its files cover a partition without gaps.
+//!
+//! Format version 3 has the batches and commit markers of transactions in its files, or group offsets that must not be
+//! restored. A backup without either stays at version 2, which earlier releases can read.
 
 use super::storage::{Listing, Storage};
 use crate::cli::exit::Exit;
@@ -9,20 +12,25 @@ use crate::cli::failure::Failure;
 use crate::commands::declaration::Declaration;
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
-use protocol::api::{CompactionMark, EpochStart, UserCredentials};
+use protocol::api::{CompactionMark, EpochStart, TransactionSpans, UserCredentials};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tokio::time::sleep;
 use uuid::Uuid;
 
 /// The current format version. Snapshots with a higher version are rejected.
-pub(super) const VERSION: u32 = 2;
+const VERSION: u32 = 3;
+/// The first version that records leader epochs.
+pub(super) const VERSION_WITH_EPOCHS: u32 = 2;
 /// The directory of the snapshots.
 const SNAPSHOTS_DIR: &str = "snapshots";
 /// The directory of the records.
 pub(super) const RECORDS_DIR: &str = "records";
 /// The resolution of snapshot names.
 const NAME_RESOLUTION: SignedDuration = SignedDuration::from_secs(1);
+
+/// Offsets by group, topic and partition.
+pub(super) type GroupOffsets = BTreeMap<String, BTreeMap<String, BTreeMap<u32, u64>>>;
 
 /// The manifest of one backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +49,12 @@ pub(super) struct Snapshot {
     pub(super) omitted: Vec<String>,
     /// The configuration of the cluster and the committed offsets of its consumer groups.
     pub(super) cluster: Declaration,
+    /// The offsets that replace those in `cluster` which may be ahead of the saved output. `None` if that was not checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) replaced_offsets: Option<GroupOffsets>,
+    /// The warnings about transactions, which a restore repeats.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) caveats: Vec<String>,
     /// The password verifiers and token hashes by user. Present only with `--include users`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) credentials: Option<BTreeMap<String, UserCredentials>>,
@@ -79,8 +93,32 @@ pub(super) struct SavedPartition {
     /// detect a diverged log.
     #[serde(default)]
     pub(super) last_batch: Option<Fingerprint>,
+    /// `None` if the files may have records of transactions without their boundaries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) transactions: Option<SavedTransactions>,
     /// The files, by offset.
     pub(super) files: Vec<SavedFile>,
+}
+
+impl SavedPartition {
+    /// Returns the offset below which a restore shows all records.
+    pub(super) fn stable_end(&self) -> u64 {
+        let unfinished = self.transactions.as_ref().and_then(|it| it.unfinished.stable_offset());
+        unfinished.unwrap_or(self.next)
+    }
+}
+
+/// The transactions in the files of a partition. The source has committed all of them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SavedTransactions {
+    /// Whether any file has batches or markers of transactions.
+    pub(super) has_batches: bool,
+    /// Below this offset markers may be missing, so all batches count as plain ones.
+    pub(super) unmarked_below: u64,
+    /// No committed transaction had a record at or after this offset when the partition was last read.
+    pub(super) commits_end: u64,
+    /// The transactions whose markers lie beyond the files.
+    pub(super) unfinished: TransactionSpans,
 }
 
 /// Identifies a batch.
@@ -110,16 +148,38 @@ impl Snapshot {
     /// Returns an empty, incomplete snapshot. [`Snapshot::reserve_name`] sets its start time.
     pub(super) fn new(cluster_id: Uuid, selection: Option<String>) -> Self {
         Self {
-            version: VERSION,
+            version: VERSION_WITH_EPOCHS,
             cluster_id,
             begun: String::new(),
             is_complete: false,
             selection,
             omitted: Vec::new(),
             cluster: Declaration::default(),
+            replaced_offsets: None,
+            caveats: Vec::new(),
             credentials: None,
             topics: BTreeMap::new(),
         }
+    }
+
+    /// Sets the lowest format version that can hold the content.
+    pub(super) fn with_required_version(self) -> Self {
+        let mut partitions = self.topics.values().flat_map(|topic| &topic.partitions);
+        let has_batches =
+            partitions.any(|it| it.transactions.as_ref().is_some_and(|it| it.has_batches));
+        let has_replaced = self.replaced_offsets.as_ref().is_some_and(|it| !it.is_empty());
+        let version = if has_batches || has_replaced { VERSION } else { VERSION_WITH_EPOCHS };
+        Self { version, ..self }
+    }
+
+    /// Returns the id of a topic, if the backup has it.
+    pub(super) fn topic_id(&self, name: &str) -> Option<Uuid> {
+        self.topics.get(name).map(|topic| topic.id)
+    }
+
+    /// Returns a partition of a topic, if the backup has it.
+    pub(super) fn partition(&self, topic: &str, number: u32) -> Option<&SavedPartition> {
+        self.topics.get(topic)?.partitions.get(usize::try_from(number).ok()?)
     }
 
     /// Returns the name: the start time without colons, which some file systems reject.

@@ -115,7 +115,8 @@ pub(super) async fn run(args: &VerifyArgs, output: &mut Output) -> Result<Exit, 
     snapshot.cluster.commits()?;
     let files: Vec<_> =
         logs.iter().flat_map(|log| log.saved().files.iter().map(move |it| (log, it))).collect();
-    let records = check_files(&files, None, output).await?.iter().map(|it| it.records).sum();
+    let mut records = 0;
+    check_files(&files, None, output, |file| records += file.records).await?;
     let summary = VerifySummary {
         snapshot: snapshot.name(),
         files: files.len(),
@@ -140,12 +141,13 @@ pub(super) fn topic_names(snapshot: &Snapshot) -> Vec<&str> {
     names
 }
 
-/// Reads and verifies files, and returns one result per file, in order.
+/// Reads and verifies files, and passes the result of each to `visit`, in order.
 pub(super) async fn check_files(
     files: &[(&SavedLog<'_>, &SavedFile)],
     until: Option<i64>,
     output: &Output,
-) -> Result<Vec<FileCheckResult>, Failure> {
+    mut visit: impl FnMut(FileCheckResult),
+) -> Result<(), Failure> {
     let (total_bytes, mut checked_bytes) = (files.iter().map(|(_, file)| file.bytes).sum(), 0);
     let bar = output.spinner("checking");
     let checks = stream::iter(files).map(|(log, file)| async move {
@@ -154,7 +156,7 @@ pub(super) async fn check_files(
     let checked = checks.buffered(CONCURRENT_FILES_MAX).map_ok(|(checked, bytes)| {
         checked_bytes += bytes;
         bar.set_message(format!("checked {} of {}", Size(checked_bytes), Size(total_bytes)));
-        checked
+        visit(checked);
     });
     let checked = checked.try_collect().await;
     bar.finish_and_clear();

@@ -4,15 +4,16 @@
 //! has replaced the end of the log, or the partition has been compacted since, the partition is read again from its
 //! start, and only the files whose content changed are written.
 
-use super::snapshot::{Fingerprint, SavedFile, SavedPartition};
+use super::snapshot::{Fingerprint, SavedFile, SavedPartition, SavedTransactions};
 use super::storage::{Listing, Storage};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::Wait;
 use crate::commands::copy::batch::{self, is_dense, span};
+use crate::commands::copy::cut::describe_old_source;
 use crate::commands::copy::lineage::{self, Lineage};
 use crate::commands::copy::log::{
-    Log, RemoteLog, TombstoneHorizon, await_stable, describe_held_back, read_with_history,
+    History, Log, Page, RemoteLog, TombstoneHorizon, await_stable, read_with_history,
 };
 use crate::commands::copy::partition::{
     COMPACTION_POLL_INTERVAL, COMPACTION_WAIT_MAX, compaction_stuck,
@@ -21,7 +22,7 @@ use crate::commands::copy::remote::UNKNOWN_COMPACTION;
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
 use parking_lot::Mutex;
-use protocol::api::PartitionHistory;
+use protocol::api::{PartitionHistory, TransactionSpans};
 use protocol::batch::RecordBatch;
 use server::tasks::blocking;
 use sha2::{Digest, Sha256};
@@ -83,6 +84,10 @@ struct Reader<'a> {
     /// The partition's state after the last file that was read, with an empty file list.
     state: SavedPartition,
     end: u64,
+    /// The offset up to which a restore should show all records. The reader continues past it to reach their markers.
+    target_end: u64,
+    /// The last stable offset that the source has reported.
+    source_stable: u64,
     /// The next offset to fetch.
     fetch_offset: u64,
     /// The fetched batches that have not been added to a file yet.
@@ -128,7 +133,7 @@ impl<'a> BackupWriter<'a> {
             let wait = Wait::begin(job.log.name());
             wait.set_cause("a compaction is in progress");
             while TombstoneHorizon::of(
-                &job.log.history().await.map_err(PartitionSaveError::Source)?,
+                &job.log.history().await.map_err(PartitionSaveError::Source)?.partition,
             )
             .is_none()
             {
@@ -155,8 +160,16 @@ impl<'a> BackupWriter<'a> {
         state.files.clear();
         let end = history.last_stable_offset.min(target_end);
         let (fetch_offset, horizon) = (state.next, TombstoneHorizon::of(&history));
-        let mut reader =
-            Reader { job, state, end, fetch_offset, batches: VecDeque::new(), horizon };
+        let mut reader = Reader {
+            job,
+            state,
+            end,
+            target_end: target_end.min(history.ends.high_watermark),
+            source_stable: history.last_stable_offset,
+            fetch_offset,
+            batches: VecDeque::new(),
+            horizon,
+        };
         reader.extend_past_compaction(&history);
         let files = stream::try_unfold(reader, |mut reader| async {
             Ok(reader.next_file(&self.file_permits).await?.map(|file| (file, reader)))
@@ -171,9 +184,11 @@ impl<'a> BackupWriter<'a> {
             *saved = SavedPartition { files, ..state };
         }
         job.saved.lock().is_complete = true;
-        let held_back = job.saved.lock().next.max(end)..history.ends.high_watermark.min(target_end);
-        if !held_back.is_empty() {
-            self.warnings.lock().push(describe_held_back(&job.log.name(), held_back));
+        let is_unbounded = job.saved.lock().transactions.is_none();
+        let warning = describe_old_source();
+        let mut warnings = self.warnings.lock();
+        if is_unbounded && job.log.cluster().supports_copies() && !warnings.contains(&warning) {
+            warnings.push(warning);
         }
         Ok(())
     }
@@ -183,7 +198,7 @@ impl<'a> BackupWriter<'a> {
         &self,
         job: &PartitionSaveJob<'_>,
         mut saved: SavedPartition,
-        history: &PartitionHistory,
+        history: &History,
     ) -> Result<SavedPartition, Failure> {
         let (name, log_start, compaction) =
             (job.log.name(), history.ends.log_start_offset, history.compaction_decided);
@@ -219,6 +234,19 @@ impl<'a> BackupWriter<'a> {
         if saved.files.first().is_some_and(|file| file.first > log_start) {
             saved.files.clear();
         }
+        let can_continue = match &saved.transactions {
+            // The state of the transactions is known only at the end of the last file.
+            Some(it) => {
+                !it.has_batches || saved.files.last().is_some_and(|it| it.next == saved.next)
+            }
+            None => !job.log.cluster().supports_copied_transactions(),
+        };
+        if !can_continue {
+            saved.files.clear();
+        }
+        if saved.files.is_empty() {
+            saved.transactions = Some(SavedTransactions::default());
+        }
         let next = saved.files.last().map_or(log_start, |file| file.next);
         let is_settled = compaction == history.compaction_applied || !saved.files.is_empty();
         Ok(SavedPartition {
@@ -229,6 +257,7 @@ impl<'a> BackupWriter<'a> {
             epochs: history.epochs.clone(),
             compaction: (is_settled && compaction != UNKNOWN_COMPACTION).then_some(compaction),
             last_batch: saved.last_batch.filter(|_| next == saved.next && !saved.files.is_empty()),
+            transactions: saved.transactions,
             files: saved.files,
         })
     }
@@ -269,19 +298,44 @@ impl Reader<'_> {
         }
     }
 
+    /// Returns whether there is more to read. A transaction that began below the target is followed up to its marker, as
+    /// far as the source can be read.
+    async fn has_more(&mut self) -> Result<bool, PartitionSaveError> {
+        let next = self.state.next;
+        if next < self.end {
+            return Ok(true);
+        }
+        if self.state.stable_end() >= self.target_end {
+            return Ok(false);
+        }
+        if next >= self.source_stable {
+            let history = await_stable(&self.job.log, next + 1, self.job.created_at).await;
+            self.source_stable = history.map_err(PartitionSaveError::Source)?.last_stable_offset;
+        }
+        self.end = self.source_stable.min(next + 1);
+        Ok(next < self.end)
+    }
+
     async fn next_file<'s>(
         &mut self,
         permits: &'s Semaphore,
     ) -> Result<Option<PendingBackupFile<'s>>, PartitionSaveError> {
-        if self.state.next >= self.end {
+        if !self.has_more().await? {
             return Ok(None);
         }
         let permit = permits.acquire().await.expect("the semaphore is never closed");
         let (first, mut batches, mut bytes) = (self.state.next, Vec::new(), 0);
-        while self.state.next < self.end && bytes < FILE_BYTES {
+        while bytes < FILE_BYTES && self.has_more().await? {
             match self.batches.pop_front() {
-                Some(batch) if span(&batch).start >= self.end => self.state.next = self.end,
+                Some(batch) if span(&batch).start >= self.end => {
+                    self.state.next = self.end;
+                    self.batches.push_front(batch);
+                }
                 Some(batch) => {
+                    if let Some(transactions) = &mut self.state.transactions {
+                        transactions.has_batches |= batch.is_transactional();
+                        transactions.unfinished.follow(&batch);
+                    }
                     self.state.next = span(&batch).end;
                     bytes += batch::total_bytes(std::slice::from_ref(&batch));
                     batches.push(batch);
@@ -293,7 +347,7 @@ impl Reader<'_> {
             }
         }
         self.state.next = self.state.next.max(self.state.log_start);
-        let last_uncompacted = batches.iter().rfind(|batch| is_dense(batch));
+        let last_uncompacted = batches.iter().rfind(|batch| is_dense(batch) && !batch.is_control());
         self.state.last_batch = last_uncompacted.map(fingerprint).or(self.state.last_batch);
         if batches.is_empty() {
             batches.push(batch::hole_before(self.state.next));
@@ -321,15 +375,37 @@ impl Reader<'_> {
             self.state.log_start = self.state.log_start.max(page.log_start);
         }
         self.extend_past_compaction(&history);
-        (self.state.epochs, self.state.leader_epoch) = (history.epochs, history.ends.leader_epoch);
+        self.note_boundaries(from, &page, &history);
+        self.state.leader_epoch = history.ends.leader_epoch;
+        self.state.epochs = history.partition.epochs;
         self.fetch_offset = page.next;
         self.batches = page.batches.into();
         self.batches.retain(|batch| batch.record_count() > 0);
         Ok(())
     }
+
+    /// Records how far the transactions of a page that was read at `from` lack their markers.
+    fn note_boundaries(&mut self, from: u64, page: &Page, history: &History) {
+        if page.lacks_boundaries {
+            self.state.transactions = None;
+        }
+        let Some(transactions) = &mut self.state.transactions else { return };
+        if page.may_lack_markers(from) {
+            transactions.unfinished = TransactionSpans::default();
+        }
+        if from < page.unmarked_below {
+            transactions.unmarked_below = page.unmarked_below.min(page.next);
+        }
+        if let Some(current) = &history.transactions {
+            transactions.commits_end = current.commits_end;
+        }
+    }
 }
 
 fn fingerprint(batch: &RecordBatch) -> Fingerprint {
+    // Compaction can take a batch out of its transaction.
+    let batch =
+        &if batch.is_transactional() { batch.clone().without_producer() } else { batch.clone() };
     let checksum = crc32c::crc32c(batch.bytes().get(UNCHECKED_BYTES..).unwrap_or_default());
     Fingerprint { base_offset: span(batch).start, checksum }
 }

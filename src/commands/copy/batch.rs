@@ -23,9 +23,20 @@ pub(crate) fn corruption_failure(log_name: &str, error: &BatchError) -> Failure 
     Failure::new(Exit::DiskFailed, format!("{log_name}: {error}"))
 }
 
-/// Turns a batch of a committed transaction into a plain batch, because a copy has no marker that would end it.
-pub(crate) fn without_transaction(batch: RecordBatch) -> RecordBatch {
-    if batch.is_transactional() { batch.without_producer() } else { batch }
+/// Turns the batches of committed transactions that begin below `offset` into plain ones, and drops their markers.
+pub(crate) fn flatten_below(batches: Vec<RecordBatch>, offset: u64) -> Vec<RecordBatch> {
+    let flatten = |batch: RecordBatch| {
+        if !batch.is_transactional() || span(&batch).start >= offset {
+            return Some(batch);
+        }
+        (!batch.is_control()).then(|| batch.without_producer())
+    };
+    batches.into_iter().filter_map(flatten).collect()
+}
+
+/// Returns the number of records in a batch. A marker has none.
+pub(crate) fn record_count(batch: &RecordBatch) -> u64 {
+    if batch.is_control() { 0 } else { batch.record_count().into() }
 }
 
 /// Returns the offsets that a batch spans.
@@ -50,8 +61,11 @@ pub(crate) fn hole_before(end: u64) -> RecordBatch {
     RecordBatch::hole(to_signed(end) - 1, 1)
 }
 
-/// Decodes the records of a batch.
+/// Decodes the records of a batch. A marker has none.
 pub(crate) fn records(batch: &RecordBatch) -> Result<Vec<RecordWithOffset>, BatchError> {
+    if batch.is_control() {
+        return Ok(Vec::new());
+    }
     let decoded = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?;
     let with_offsets = decoded.iter().map(|record| {
         record.map(|record| (u64::try_from(record.offset).unwrap_or(0), record.to_record()))
@@ -72,7 +86,7 @@ pub(crate) fn clip_to_range(
         } else if start < range.end && range.start < end {
             let mut inside = records(&batch)?;
             inside.retain(|(offset, _)| range.contains(offset));
-            clipped.extend(rebuild(inside, batch.compression()));
+            clipped.extend(rebuild_from(&batch, inside));
         }
     }
     Ok(clipped)
@@ -89,7 +103,7 @@ pub(crate) fn insert_tombstones(
         let runs = if pending.is_empty() || is_dense(&batch) {
             vec![batch]
         } else {
-            rebuild(records(&batch)?, batch.compression())
+            rebuild_from(&batch, records(&batch)?)
         };
         for run in runs {
             filled.extend(tombstone_batches(next..span(&run).start, pending));
@@ -115,6 +129,19 @@ fn tombstone_batches(mut free: Range<u64>, pending: &mut Vec<Record>) -> Vec<Rec
         batches.extend(rebuild(with_offsets, Compression::None));
     }
     batches
+}
+
+/// Builds batches of some records of `original`, which stay in its transaction.
+fn rebuild_from(original: &RecordBatch, records: Vec<RecordWithOffset>) -> Vec<RecordBatch> {
+    let runs = rebuild(records, original.compression());
+    if !original.is_transactional() {
+        return runs;
+    }
+    let enlist = |run: RecordBatch| {
+        run.with_producer(original.producer_id(), original.producer_epoch(), -1)
+            .into_transactional()
+    };
+    runs.into_iter().map(enlist).collect()
 }
 
 /// Builds one batch for each run of consecutive offsets.
@@ -167,6 +194,13 @@ mod tests {
         assert_eq!(span(&clipped[0]), 12..13);
         assert_eq!(clip_to_range(vec![compacted()], &(0..99)).unwrap(), [compacted()]);
         assert_eq!(clip_to_range(vec![compacted(), hole_before(20)], &(14..20)).unwrap(), []);
+    }
+
+    #[test]
+    fn the_part_of_a_batch_stays_in_its_transaction() {
+        let batch = compacted().with_producer(7, 1, 0).into_transactional();
+        let clipped = clip_to_range(vec![batch], &(12..13)).unwrap();
+        assert!(clipped[0].is_transactional() && clipped[0].producer_id() == 7);
     }
 
     #[test]

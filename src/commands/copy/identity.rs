@@ -13,11 +13,14 @@
 
 use super::compare::{self, LogTailComparison};
 use super::lineage::{self, Lineage};
-use super::log::Log;
+use super::log::{History, Log};
 use super::source::SourceTopic;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use protocol::api::{CopyState, EpochStart, InventoryTopic, OriginView, PartitionHistory};
+use protocol::api::{
+    CopyKind, CopyState, EpochStart, InventoryTopic, OriginView, PartitionHistory,
+    TransactionHistory,
+};
 use std::ops::Range;
 use storage::planted;
 
@@ -156,6 +159,36 @@ impl<S: Log, C: Log> PartitionPair<'_, S, C> {
             }
             TopicMatchRequirement::AnyRecord => Ok(PartitionCheckResult::Unconfirmed),
         }
+    }
+}
+
+/// Fails if transactions were aborted in one log, because it had only a part of them, and the other log has the rest.
+/// `end` is the end offset of the copy. Returns the offset at which its copied records end.
+pub(super) fn check_cuts(
+    name: &str,
+    end: u64,
+    copy: &TransactionHistory,
+    source: &History,
+    requirement: TopicMatchRequirement,
+    kind: CopyKind,
+) -> Result<u64, Failure> {
+    let source_cut = source.transactions.as_ref().and_then(|it| it.cut);
+    if requirement == TopicMatchRequirement::AnyRecord
+        && source_cut.is_some_and(|it| it.start < end)
+    {
+        let reason = "the source has aborted transactions that it had copied only in part";
+        return Err(mismatch_failure(name, reason));
+    }
+    match copy.cut.filter(|cut| cut.end == end) {
+        None => Ok(end),
+        // A restore that is run again finds its own result.
+        Some(cut) if kind == CopyKind::Restore && cut.start == source.ends.high_watermark => {
+            Ok(cut.start)
+        }
+        Some(_) => Err(mismatch_failure(
+            name,
+            "it ends with transactions that were copied in part and then aborted",
+        )),
     }
 }
 

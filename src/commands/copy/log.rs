@@ -2,6 +2,7 @@
 
 use super::batch::{self, RecordWithOffset, is_dense, span};
 use super::lineage::epoch_at;
+pub(crate) use super::remote::History;
 use super::remote::RemoteCluster;
 use super::source::SourceTopic;
 use crate::cli::exit::Exit;
@@ -13,6 +14,7 @@ use protocol::batch::RecordBatch;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
+use storage::planted;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -32,6 +34,12 @@ pub(crate) struct Page {
     pub(crate) log_start: u64,
     /// The offset to read next.
     pub(crate) next: u64,
+    /// Whether the page reaches the last stable offset of a log that can grow.
+    pub(crate) is_at_head: bool,
+    /// The offset below which the batches of transactions are plain, and have no markers.
+    pub(crate) unmarked_below: u64,
+    /// Whether the page has records of transactions, although its cluster does not report where they end.
+    pub(crate) lacks_boundaries: bool,
 }
 
 /// A partition that can be read.
@@ -39,8 +47,8 @@ pub(crate) trait Log {
     /// Returns `TOPIC-PARTITION`, for messages.
     fn name(&self) -> String;
 
-    /// Returns the partition's current offsets, leader epochs and compaction state.
-    async fn history(&self) -> Result<PartitionHistory, Failure>;
+    /// Returns the partition's current offsets, leader epochs, compaction state and transactions.
+    async fn history(&self) -> Result<History, Failure>;
 
     /// Reads about `bytes_max` bytes from an offset. Returns an empty page if the offset is out of range.
     async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Failure>;
@@ -90,15 +98,18 @@ impl<'a> RemoteLog<'a> {
     pub(crate) fn topic_partition(&self) -> (&TopicName, PartitionId) {
         (&self.topic, self.partition)
     }
-}
 
-impl Log for RemoteLog<'_> {
-    fn name(&self) -> String {
-        format!("{}-{}", self.topic, self.partition)
+    /// Returns the cluster of the partition.
+    pub(crate) fn cluster(&self) -> &'a RemoteCluster {
+        self.remote
     }
 
-    async fn history(&self) -> Result<PartitionHistory, Failure> {
-        let history = self.remote.history(&self.topic, self.partition).await?;
+    /// Returns the history, in which commits count even if their marker is not written yet.
+    pub(super) async fn history_with_decisions(&self) -> Result<History, Failure> {
+        self.check_topic_id(self.remote.history(&self.topic, self.partition, true).await?)
+    }
+
+    fn check_topic_id(&self, history: History) -> Result<History, Failure> {
         if history.topic_id == self.topic_id {
             return Ok(history);
         }
@@ -106,22 +117,43 @@ impl Log for RemoteLog<'_> {
         let error_code = Some(ErrorKind::UnknownTopic.row().code);
         Err(Failure { error_code, ..Failure::new(Exit::NotFound, message) })
     }
+}
+
+impl Log for RemoteLog<'_> {
+    fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.partition)
+    }
+
+    async fn history(&self) -> Result<History, Failure> {
+        self.check_topic_id(self.remote.history(&self.topic, self.partition, false).await?)
+    }
 
     async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Failure> {
         let (topic, partition) = self.topic_partition();
         match self.remote.fetch(topic, partition, from, bytes_max, self.batch_bytes_max).await {
             Ok(fetched) => {
-                let batches = batch::split(&self.name(), fetched.batches)?;
-                let batches: Vec<_> = batches.into_iter().map(batch::without_transaction).collect();
+                let mut batches = batch::split(&self.name(), fetched.batches)?;
                 // The reported log start offset may reflect a trim after the read, which must not exclude the fetched
                 // batches.
                 let limit = if batches.is_empty() { u64::MAX } else { from };
                 let log_start = fetched.log_start.min(limit);
-                Ok(Page { batches, log_start, next: fetched.next.max(log_start).max(from) })
+                if planted!(CutSplitsTransaction) {
+                    batches = batch::flatten_below(batches, u64::MAX);
+                }
+                let unmarked_below = if fetched.has_markers { 0 } else { u64::MAX };
+                Ok(Page {
+                    lacks_boundaries: !fetched.has_markers
+                        && batches.iter().any(RecordBatch::is_transactional),
+                    batches: batch::flatten_below(batches, unmarked_below),
+                    log_start,
+                    next: fetched.next.max(log_start).max(from),
+                    is_at_head: fetched.next >= fetched.last_stable_offset,
+                    unmarked_below,
+                })
             }
             Err(error) => match error.range().filter(|_| error.is_out_of_range()) {
                 Some(Range { start, .. }) => {
-                    Ok(Page { batches: Vec::new(), log_start: start, next: start.max(from) })
+                    Ok(Page { log_start: start, next: start.max(from), ..Page::default() })
                 }
                 None => Err(error.into()),
             },
@@ -130,12 +162,12 @@ impl Log for RemoteLog<'_> {
 }
 
 /// Reads a page, then the partition's history. In this order, the history proves that the page belongs to the same
-/// topic id and that no recovery has replaced its records.
+/// topic id and that no recovery has replaced its records, and tells which markers compaction may have removed.
 pub(crate) async fn read_with_history(
     log: &impl Log,
     from: u64,
-) -> Result<(Page, PartitionHistory), Failure> {
-    let page = log.read(from, u64::MAX).await?;
+) -> Result<(Page, History), Failure> {
+    let mut page = log.read(from, u64::MAX).await?;
     let history = log.history().await?;
     let is_replaced = |batch: &RecordBatch| {
         let current = epoch_at(&history.epochs, span(batch).start);
@@ -147,6 +179,9 @@ pub(crate) async fn read_with_history(
         let message = format!("{} was truncated while it was read", log.name());
         return Err(Failure::new(Exit::Unavailable, message));
     }
+    let unmarked_below = history.transactions.as_ref().map_or(0, |it| it.unmarked_below);
+    page.unmarked_below = page.unmarked_below.max(unmarked_below);
+    page.batches = batch::flatten_below(page.batches, unmarked_below);
     Ok((page, history))
 }
 
@@ -155,7 +190,7 @@ pub(crate) async fn await_stable(
     log: &impl Log,
     end: u64,
     start: Instant,
-) -> Result<PartitionHistory, Failure> {
+) -> Result<History, Failure> {
     loop {
         let history = log.history().await?;
         let is_stable = history.last_stable_offset >= end.min(history.ends.high_watermark);
@@ -164,14 +199,6 @@ pub(crate) async fn await_stable(
         }
         sleep(TRANSACTION_POLL_INTERVAL).await;
     }
-}
-
-/// Returns the warning for the offsets of a log that an open transaction keeps out of a backup or a copy.
-pub(crate) fn describe_held_back(name: &str, offsets: Range<u64>) -> String {
-    let (first, last) = (offsets.start, offsets.end.saturating_sub(1));
-    format!(
-        "{name}: offsets {first} to {last} are left out, because a transaction is open at offset {first}"
-    )
 }
 
 /// How far a leader has removed tombstones. As long as the horizon is unchanged, no further tombstones have been
@@ -194,6 +221,11 @@ impl TombstoneHorizon {
 }
 
 impl Page {
+    /// Returns whether the markers of the transactions that are unfinished at `from` may be gone.
+    pub(crate) fn may_lack_markers(&self, from: u64) -> bool {
+        from < self.unmarked_below.max(self.log_start)
+    }
+
     /// Returns whether compaction may have removed a tombstone from this page since the reader saw the horizon `known`.
     /// `from` is the offset that the page was read from.
     pub(crate) fn may_lack_tombstones(

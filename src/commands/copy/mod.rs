@@ -11,6 +11,7 @@
 //!   plan           computes the changes that a topic needs, without applying them
 //!   session        claims topics and applies their plans
 //!   partition      copies the records of one partition
+//!   cut            checks what the ends of a copy mean for transactions
 //!   offsets        reads and commits the offsets of many groups
 //!   queues         reads the settings, topics and start offsets of queues
 //!   queue_plan     plans and applies them
@@ -23,6 +24,7 @@
 pub(crate) mod batch;
 pub(crate) mod cluster_state;
 mod compare;
+pub(crate) mod cut;
 mod identity;
 pub(crate) mod lineage;
 pub(crate) mod log;

@@ -3,9 +3,13 @@
 //! Compaction removes a tombstone some time after it has removed the values of its key. A copy that misses the
 //! tombstone would keep the key forever. Whenever the source may have removed a tombstone that was not copied, this
 //! module searches the copy for such keys, and writes new tombstones for them at offsets that compaction has emptied.
+//!
+//! Transactions are copied with their markers, and the target hides each until it is complete. A page ends between
+//! transactions where it can, so that a copy which stops there can be continued even after a promotion.
 
 use super::batch::{self, span};
 use super::compare;
+use super::cut;
 use super::identity::{self, PartitionPair};
 use super::lineage::{self, Lineage};
 use super::log::{Log, Page, RemoteLog, TombstoneHorizon, read_with_history};
@@ -13,7 +17,7 @@ use super::plan::{PartitionPlan, TopicPlan};
 use super::session::Session;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use protocol::api::PartitionHistory;
+use protocol::api::{PartitionHistory, TransactionSpans};
 use protocol::batch::{Record, RecordBatch};
 use std::ops::Range;
 use std::time::Duration;
@@ -39,6 +43,8 @@ pub(crate) struct PartitionCopy<'a, L> {
     tombstones: Vec<Record>,
     /// When the copy started waiting for the source's compaction.
     waiting_since: Option<Instant>,
+    /// The source's last stable offset, while the copy waits for the end of a transaction that lies beyond it.
+    held_at: Option<u64>,
 }
 
 /// The result of copying one page.
@@ -57,6 +63,10 @@ pub(crate) struct CopyStepOutcome {
     pub(crate) source_end: u64,
     /// Whether the source is removing tombstones, so that the caller should pause.
     pub(crate) must_wait: bool,
+    /// Whether nothing more can be copied until the source's last stable offset advances.
+    pub(crate) is_at_head: bool,
+    /// Why the copy may show part of a transaction.
+    pub(crate) caveat: Option<String>,
 }
 
 impl<'a, L: Log> PartitionCopy<'a, L> {
@@ -77,6 +87,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             horizon: None,
             tombstones: Vec::new(),
             waiting_since: None,
+            held_at: None,
         };
         partitions.map(copy).collect()
     }
@@ -89,6 +100,31 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
     /// Returns the offset at which the copy ends.
     pub(crate) fn end(&self) -> u64 {
         self.state.end
+    }
+
+    /// Returns the offset below which the copy shows all records.
+    pub(crate) fn stable_end(&self) -> u64 {
+        self.state.stable_end()
+    }
+
+    /// Aborts the transactions of which the copy has only a part. It cannot be continued afterwards.
+    pub(crate) async fn abort_unfinished(&mut self) -> Result<(), Failure> {
+        self.end_unfinished(None).await
+    }
+
+    async fn end_unfinished(&mut self, commit_below: Option<u64>) -> Result<(), Failure> {
+        let (topic, partition) = self.copy.topic_partition();
+        if let Some(session) = self.session.id().filter(|_| self.keeps_transactions())
+            && !self.state.unfinished.is_empty()
+        {
+            self.session.target().end_transactions(topic, partition, session, commit_below).await?;
+        }
+        self.state.unfinished = TransactionSpans::default();
+        Ok(())
+    }
+
+    fn keeps_transactions(&self) -> bool {
+        self.session.id().is_some() && self.session.target().supports_copied_transactions()
     }
 
     /// Returns whether there are records to copy or to trim, given the source's offset range.
@@ -106,24 +142,46 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
     pub(crate) async fn step(&mut self) -> Result<CopyStepOutcome, Failure> {
         let from = self.state.end;
         if from == 0 && self.horizon.is_none() {
-            self.horizon = TombstoneHorizon::of(&self.source.history().await?);
+            self.horizon = TombstoneHorizon::of(&self.source.history().await?.partition);
+        }
+        if let Some(source_end) = self.held_at {
+            let history = self.source.history().await?;
+            self.check_source(&history).await?;
+            if history.last_stable_offset == source_end {
+                return Ok(CopyStepOutcome { source_end, is_at_head: true, ..Default::default() });
+            }
+            self.held_at = None;
         }
         let (page, history) = read_with_history(self.source, from).await?;
         self.check_source(&history).await?;
         let mut outcome = CopyStepOutcome {
             source_end: history.last_stable_offset,
+            caveat: page.lacks_boundaries.then(cut::describe_old_source),
             ..CopyStepOutcome::default()
         };
         let compacted = history.compaction_decided.compacted_below;
         outcome.compacted_below =
             if compacted <= history.ends.high_watermark { compacted } else { 0 };
+        if page.may_lack_markers(from) && !self.state.unfinished.is_empty() {
+            // The source has committed these transactions, and no marker may ever follow to say so.
+            self.end_unfinished(Some(from)).await?;
+            outcome.caveat = Some(format!(
+                "{} may show part of a transaction, because the source compacted or removed its end before it was copied",
+                self.copy.name()
+            ));
+        }
         if page.may_lack_tombstones(from, self.horizon, &history) && !planted!(CopyKeepsDeleted) {
             // The next step reads the page again, and thereby checks that the horizon did not move during the search.
             outcome.must_wait = !self.find_missed_tombstones(&history).await?;
             return Ok(outcome);
         }
         let log_start = page.log_start;
-        let range = from..page.next.min(lineage::epoch_window(&history.epochs, from).1);
+        let limit = page.next.min(lineage::epoch_window(&history.epochs, from).1);
+        outcome.is_at_head = page.next >= history.last_stable_offset && limit == page.next;
+        let range = from..self.end_between_transactions(&page, limit);
+        if range.end < limit && outcome.is_at_head && page.is_at_head {
+            self.held_at = Some(history.last_stable_offset);
+        }
         if !range.is_empty() {
             self.append(page, range, &history, &mut outcome).await?;
         }
@@ -139,6 +197,18 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             self.state.start = start;
         }
         Ok(outcome)
+    }
+
+    /// Returns the offset up to which a page is copied, at most `limit`. Transactions that are unfinished there wait for
+    /// the next page, unless they already fill this one or are part of a long chain.
+    fn end_between_transactions(&self, page: &Page, limit: u64) -> u64 {
+        let mut spans = self.state.unfinished.clone();
+        page.batches.iter().take_while(|it| span(it).start < limit).for_each(|it| spans.follow(it));
+        let Some(start) = spans.chain_start().filter(|_| !spans.is_long_chain()) else {
+            return limit;
+        };
+        let can_wait = page.is_at_head && limit == page.next && self.state.unfinished.is_empty();
+        if start > self.state.end || can_wait { start.max(self.state.end) } else { limit }
     }
 
     /// Checks from the leader epochs that the copy is still a prefix of the source. After a leader change in the
@@ -196,10 +266,20 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         }
         let to_failure = |error| batch::corruption_failure(&self.source.name(), &error);
         let readable = range.start.max(page.log_start)..range.end;
-        let batches = batch::clip_to_range(page.batches, &readable).map_err(to_failure)?;
-        outcome.records = batches.iter().map(|batch| u64::from(batch.record_count())).sum();
+        let mut batches = batch::clip_to_range(page.batches, &readable).map_err(to_failure)?;
+        outcome.records = batches.iter().map(batch::record_count).sum();
         outcome.bytes = batch::total_bytes(&batches);
-        outcome.timestamp = batches.iter().map(RecordBatch::max_timestamp).max();
+        let data = batches.iter().filter(|batch| !batch.is_control());
+        outcome.timestamp = data.map(RecordBatch::max_timestamp).max();
+        let mut unfinished = self.state.unfinished.clone();
+        for batch in &batches {
+            unfinished.follow(batch);
+        }
+        let keeps_transactions = self.keeps_transactions();
+        if !keeps_transactions && batches.iter().any(RecordBatch::is_transactional) {
+            outcome.caveat = Some(cut::describe_old_target());
+            batches = batch::flatten_below(batches, u64::MAX);
+        }
         // Work on a clone, so that a failed append is retried with the same tombstones.
         let mut tombstones = self.tombstones.clone();
         let mut batches =
@@ -207,9 +287,16 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         if batches.last().is_none_or(|last| span(last).end < range.end) {
             batches.push(batch::hole_before(range.end));
         }
-        let append = self.session.target().append(topic, partition, self.session.id(), &batches);
+        let append = self.session.target().append(
+            topic,
+            partition,
+            self.session.id(),
+            &batches,
+            keeps_transactions,
+        );
         tokio::join!(append, self.source.prefetch(range.end)).0?;
         (self.state.end, self.tombstones) = (range.end, tombstones);
+        self.state.unfinished = unfinished;
         Ok(())
     }
 }

@@ -13,7 +13,9 @@ use crate::cli::output::Output;
 use crate::cli::size::pluralize;
 use client::TopicName;
 use futures::{StreamExt, TryStreamExt, stream};
-use protocol::api::{CopyKind, CopyShape, CopyState, EpochStart, InventoryTopic, PartitionEnds};
+use protocol::api::{
+    CopyKind, CopyShape, CopyState, EpochStart, InventoryTopic, PartitionEnds, TransactionSpans,
+};
 use serde::Serialize;
 use server::metadata::settings::{self, is_satisfied};
 use std::collections::BTreeMap;
@@ -84,6 +86,15 @@ pub(crate) struct PartitionPlan {
     pub(crate) epochs: Vec<EpochStart>,
     /// The source's leader epoch when the records were compared.
     pub(crate) checked_epoch: Option<u64>,
+    /// The transactions of which the copy has only a part.
+    pub(crate) unfinished: TransactionSpans,
+}
+
+impl PartitionPlan {
+    /// Returns the offset below which the copy shows all records.
+    pub(crate) fn stable_end(&self) -> u64 {
+        self.unfinished.stable_offset().unwrap_or(self.end)
+    }
 }
 
 impl Planner<'_> {
@@ -244,14 +255,25 @@ impl Planner<'_> {
         }
         let copy = RemoteLog::new(self.target, source, existing.id, number);
         let history = log.history().await?;
+        let own = copy.history().await?;
+        let transactions = own.transactions.clone().unwrap_or_default();
+        let copied_end = identity::check_cuts(
+            &copy.name(),
+            plan.end,
+            &transactions,
+            &history,
+            requirement,
+            self.kind,
+        )?;
+        plan.unfinished = transactions.copied;
         let recorded = match &existing.origin {
             Some(origin) if origin.source_topic_id == source.id => {
                 origin.epochs.get(&number).cloned()
             }
-            None if existing.id == source.id => Some(copy.history().await?.epochs),
+            None if existing.id == source.id => Some(own.partition.epochs),
             Some(_) | None => None,
         };
-        let (recorded, copied) = (recorded.unwrap_or_default(), plan.start..plan.end);
+        let (recorded, copied) = (recorded.unwrap_or_default(), plan.start..copied_end);
         let pair = PartitionPair {
             source: log,
             history: &history,
@@ -268,6 +290,8 @@ impl Planner<'_> {
         {
             // A killed command may have left empty offsets at the start of the copy. Trimming them loses no records.
             let first = compare::first_offset(&copy, plan.start..plan.end).await?;
+            // The records of an unfinished transaction cannot be read yet.
+            let first = first.or(plan.unfinished.stable_offset());
             plan.trim_limit =
                 if first.is_none_or(|it| it >= source_start) { source_start } else { 0 };
         }

@@ -6,19 +6,19 @@
 use super::batch::{span, total_bytes};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use client::{
-    Backoff, Call, Client, Error, FetchRequest, Fetched, Isolation, OffsetRange, PartitionId,
-    TopicName,
-};
+use bytes::Bytes;
+use client::{Backoff, Call, Client, Error, OffsetRange, PartitionId, TopicName};
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::ErrorKind;
 use protocol::api::{
-    CompactionMark, Inventory, InventoryTopic, PartitionEnds, PartitionHistory, PartitionView,
-    TopicView,
+    COPIED_TRANSACTIONS_LEVEL, CompactionMark, Inventory, InventoryTopic, PartitionEnds,
+    PartitionHistory, PartitionView, TopicView, TransactionHistory,
 };
 use protocol::batch::RecordBatch;
 use reqwest::Method;
+use serde::Deserialize;
 use server::queue::QUEUES_LEVEL;
+use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 use storage::planted;
@@ -45,6 +45,35 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The media type of record batches.
 const BATCH_MEDIA_TYPE: &str = "application/vnd.kafka.recordbatch.v2";
 
+/// The history of a partition, with its transactions.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct History {
+    #[serde(flatten)]
+    pub(crate) partition: PartitionHistory,
+    /// `None` below feature level 4.
+    #[serde(default)]
+    pub(crate) transactions: Option<TransactionHistory>,
+}
+
+impl Deref for History {
+    type Target = PartitionHistory;
+
+    fn deref(&self) -> &PartitionHistory {
+        &self.partition
+    }
+}
+
+/// The response to a fetch.
+#[derive(Debug)]
+pub(super) struct Fetched {
+    pub(super) batches: Bytes,
+    pub(super) log_start: u64,
+    pub(super) next: u64,
+    pub(super) last_stable_offset: u64,
+    /// Whether the batches include the commit markers.
+    pub(super) has_markers: bool,
+}
+
 /// A connection to one cluster.
 #[derive(Debug)]
 pub(crate) struct RemoteCluster {
@@ -62,10 +91,8 @@ impl RemoteCluster {
     pub(crate) async fn connect(client: &Client) -> Result<Self, Failure> {
         let cluster = client.cluster().await?;
         client.add_brokers(cluster.brokers.into_iter().map(|broker| broker.http));
-        let is_uncommitted = planted!(CopyTakesAborted) && cluster.feature_level >= 2;
-        let isolation = if is_uncommitted { Isolation::Uncommitted } else { Isolation::Committed };
         Ok(Self {
-            client: client.with_probe_timeout(PROBE_TIMEOUT).with_isolation(isolation),
+            client: client.with_probe_timeout(PROBE_TIMEOUT),
             cluster_id: cluster.cluster_id,
             feature_level: cluster.feature_level.into(),
             page_bytes: (4 * PAGE_BYTES_RANGE.0).into(),
@@ -97,6 +124,11 @@ impl RemoteCluster {
     /// Returns whether the cluster's feature level includes queues.
     pub(crate) fn supports_queues(&self) -> bool {
         self.feature_level.load(Ordering::Relaxed) >= QUEUES_LEVEL
+    }
+
+    /// Returns whether the cluster reports where transactions end, and hides copied ones until they are complete.
+    pub(crate) fn supports_copied_transactions(&self) -> bool {
+        self.feature_level.load(Ordering::Relaxed) >= COPIED_TRANSACTIONS_LEVEL
     }
 
     /// Retries an idempotent request after transient errors, until the retry timeout expires.
@@ -159,15 +191,20 @@ impl RemoteCluster {
         })
     }
 
-    /// Returns the history of a partition. Below feature level 2 it has no epochs and no transactions.
+    /// Returns the history of a partition. Below feature level 2 it has no epochs and no transactions. With
+    /// `with_decisions`, commits count even if their marker is not written yet.
     pub(crate) async fn history(
         &self,
         topic: &TopicName,
         partition: PartitionId,
-    ) -> Result<PartitionHistory, Error> {
+        with_decisions: bool,
+    ) -> Result<History, Error> {
         let client = self.client.with_timeout(self.client.timeout().min(LEADER_TIMEOUT));
         if self.supports_copies() {
-            return self.retry(|| client.history(topic, partition)).await;
+            let query = if with_decisions { "?decided=true" } else { "" };
+            let call =
+                Call::get(format!("/v1/topics/{topic}/partitions/{partition}/history{query}"));
+            return self.retry(|| client.call(&call)).await?.json();
         }
         let view = self.retry(|| client.describe(topic)).await?;
         let OffsetRange { log_start, high_watermark } =
@@ -178,19 +215,20 @@ impl RemoteCluster {
         let is_compacted =
             settings.any(|it| it.name == "cleanup.policy" && it.value.contains("compact"));
         let compaction = if is_compacted { UNKNOWN_COMPACTION } else { CompactionMark::default() };
-        Ok(PartitionHistory {
+        let partition = PartitionHistory {
             topic_id: view.id,
             ends: PartitionEnds { log_start_offset: log_start, high_watermark, leader_epoch },
             last_stable_offset: high_watermark,
             epochs: Vec::new(),
             compaction_decided: compaction,
             compaction_applied: compaction,
-        })
+        };
+        Ok(History { partition, transactions: None })
     }
 
     /// Fetches up to `bytes_max` bytes of committed records from an offset. `batch_bytes_max` is the topic's maximum
     /// batch size, which the timeout allows for.
-    pub(crate) async fn fetch(
+    pub(super) async fn fetch(
         &self,
         topic: &TopicName,
         partition: PartitionId,
@@ -200,28 +238,48 @@ impl RemoteCluster {
     ) -> Result<Fetched, Error> {
         self.retry(|| async {
             let bytes_max = bytes_max.min(self.page_bytes.load(Ordering::Relaxed));
-            let wait = Duration::ZERO;
-            let request = FetchRequest { topic, partition, offset, bytes_max, wait, leader: None };
+            let mut has_markers = self.supports_copied_transactions();
+            let mut view = if has_markers { "&markers=true" } else { "" };
+            if planted!(CopyTakesAborted) && self.supports_copies() {
+                has_markers = false;
+                view = "&isolation=uncommitted";
+            }
+            let call = Call::get(format!(
+                "/v1/topics/{topic}/partitions/{partition}/records?offset={offset}&max_bytes={bytes_max}{view}"
+            ));
+            let call = call.accept(BATCH_MEDIA_TYPE);
             let start = Instant::now();
-            let fetched =
-                self.client.fetch(request, self.deadline(bytes_max + batch_bytes_max)).await;
-            let bytes = fetched.as_ref().map_or(0, |fetched| fetched.batches.len());
+            let response = self.client.send(&call, self.deadline(bytes_max + batch_bytes_max)).await;
+            let bytes = response.as_ref().map_or(0, |response| response.body().len());
             self.adapt_page_size(u64::try_from(bytes).unwrap_or(0), start);
-            fetched
+            let response = response?;
+            Ok(Fetched {
+                batches: response.body().clone(),
+                log_start: response.header_u64("log-start-offset")?,
+                next: response.header_u64("next-offset")?,
+                // A broker that omits the header has no transactions.
+                last_stable_offset: response
+                    .header_u64("last-stable-offset")
+                    .or_else(|_omitted| response.header_u64("high-watermark"))?,
+                has_markers,
+            })
         })
         .await
     }
 
-    /// Appends batches at their offsets, and checks that the partition then ends with them.
+    /// Appends batches at their offsets, and checks that the partition then ends with them. Without
+    /// `keeps_transactions`, they must be plain batches.
     pub(crate) async fn append(
         &self,
         topic: &TopicName,
         partition: PartitionId,
         session: Option<Uuid>,
         mut batches: &[RecordBatch],
+        keeps_transactions: bool,
     ) -> Result<(), Failure> {
         let timeout_ms = LEADER_TIMEOUT.as_millis();
-        let query = session.map(|session| format!("?session={session}&timeout_ms={timeout_ms}"));
+        let mode = if keeps_transactions { "&transactions=true" } else { "" };
+        let query = session.map(|it| format!("?session={it}&timeout_ms={timeout_ms}{mode}"));
         let target =
             format!("/v1/topics/{topic}/partitions/{partition}/copy{}", query.unwrap_or_default());
         while !batches.is_empty() {
@@ -245,6 +303,20 @@ impl RemoteCluster {
             }
         }
         Ok(())
+    }
+
+    /// Ends the transactions that a copy has only in part: commits those that began below `commit_below`, or aborts all.
+    pub(super) async fn end_transactions(
+        &self,
+        topic: &TopicName,
+        partition: PartitionId,
+        session: Uuid,
+        commit_below: Option<u64>,
+    ) -> Result<(), Error> {
+        let target = format!("/v1/topics/{topic}/partitions/{partition}/copy/end");
+        let body = serde_json::json!({ "session": session, "commit_below": commit_below });
+        let call = Call::new(Method::POST, target).json(&body).repeatable();
+        self.retry(|| self.client.call(&call)).await.map(drop)
     }
 
     /// Returns how many of the batches go into the next request.

@@ -10,14 +10,14 @@ use crate::commands::connection::client_for;
 use crate::commands::copy::cluster_state::ClusterStateKind;
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::partition::{CopyStepOutcome, PartitionCopy};
-use crate::commands::copy::plan::{self, Planner, TopicPlan};
+use crate::commands::copy::plan::{self, PartitionPlan, Planner, TopicPlan};
 use crate::commands::copy::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::commands::copy::session::Session;
 use crate::commands::copy::source::SourceTopic;
 use client::TopicName;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::{CopyKind, Inventory, InventoryTopic};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -63,6 +63,8 @@ pub(super) struct Mirror<'a> {
     pub(super) target: watch::Sender<Option<Arc<TargetView>>>,
     output: Mutex<&'a mut Output>,
     progress: Mutex<Progress>,
+    /// The caveats that were printed: at most one per partition and one per cluster.
+    caveats: Mutex<BTreeSet<String>>,
     poll_permits: Semaphore,
     plan_permits: Semaphore,
     copy_permits: Semaphore,
@@ -117,6 +119,7 @@ impl<'a> Mirror<'a> {
             target: watch::Sender::new(None),
             output: Mutex::new(output),
             progress: Mutex::new(Progress::new(Instant::now())),
+            caveats: Mutex::default(),
             poll_permits: Semaphore::new(1),
             plan_permits: Semaphore::new(CONCURRENT_REQUESTS_MAX),
             copy_permits: Semaphore::new(CONCURRENT_PARTITIONS_MAX),
@@ -218,7 +221,7 @@ impl<'a> Mirror<'a> {
     ) -> Result<Vec<PartitionCopy<'l, RemoteLog<'l>>>, Failure> {
         let _permit = self.plan_permits.acquire().await;
         let id = self.session.apply(plan).await?;
-        let ends = plan.partitions.iter().map(|partition| partition.end).collect();
+        let ends = plan.partitions.iter().map(PartitionPlan::stable_end).collect();
         self.progress().topic(plan.source.name.as_str()).start((plan.source.id, id), ends);
         Ok(PartitionCopy::all(self.session, plan, id, logs))
     }
@@ -235,7 +238,12 @@ impl<'a> Mirror<'a> {
         drop(permit);
         let (topic, partition) = copy.source().topic_partition();
         let number = usize::try_from(partition.0).unwrap_or(usize::MAX);
-        self.progress().advance(topic.as_str(), number, copy.end(), &outcome);
+        self.progress().advance(topic.as_str(), number, copy.stable_end(), &outcome);
+        if let Some(caveat) = &outcome.caveat
+            && self.caveats.lock().insert(caveat.clone())
+        {
+            self.output().warn(caveat);
+        }
         if let Some(missed) = &outcome.missed {
             self.output().warn(plan::describe_gap(&copy.source().name(), missed.start, missed.end));
         }

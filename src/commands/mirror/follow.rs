@@ -5,8 +5,9 @@
 //! queues and cluster-wide state have their own tasks. Each task retries indefinitely, and does not stop the others.
 
 use super::engine::{Mirror, TargetView};
+use super::offsets::OffsetFollower;
 use super::queues::QueueFollower;
-use super::sync::{plan_cluster_state, sync_offsets};
+use super::sync::plan_cluster_state;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::size::pluralize;
@@ -299,6 +300,7 @@ async fn follow_partition(
 
 async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
     let (mut target, mut hidden): (Option<(Instant, Offsets)>, u64) = (None, 0);
+    let mut follower = OffsetFollower::default();
     loop {
         let start = Instant::now();
         let round = async {
@@ -314,11 +316,9 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
                     Some(cached) => target.insert(cached),
                     None => target.insert((start, offsets::read(mirror.session.target()).await?)),
                 };
-            sync_offsets(mirror, source, committed).await
+            follower.sync(mirror, source, start, committed).await
         };
-        if report(mirror, "group offsets", round.await).is_some() {
-            mirror.progress().offsets_synced = start;
-        }
+        report(mirror, "group offsets", Box::pin(round).await);
         pace(start, OFFSET_SYNC_INTERVAL).await;
     }
 }

@@ -4,7 +4,8 @@
 //!   engine    the state that all tasks share, and the steps common to both modes
 //!   once      `--once` and `--dry-run`
 //!   follow    the tasks of a running mirror
-//!   sync      group offsets, users, ACLs and quotas
+//!   offsets   when group offsets are safe to copy
+//!   sync      commits them, and copies users, ACLs and quotas
 //!   queues    the settings, topics and start offsets of queues
 //!   progress  the lag of each topic
 //!   status    `ottla mirror status`
@@ -13,6 +14,7 @@
 
 mod engine;
 mod follow;
+mod offsets;
 mod once;
 mod progress;
 mod promote;

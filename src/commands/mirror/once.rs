@@ -2,15 +2,17 @@
 //! starts.
 
 use super::engine::Mirror;
+use super::offsets::{cuts, describe_waiting, start_offsets};
 use super::progress::Totals;
 use super::queues::{CopiedTopics, copy_queues, plan_queues};
-use super::sync::{pending_commits, plan_cluster_state, sync_offsets};
+use super::sync::{copied_ends, pending_commits, plan_cluster_state, sync_offsets};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::size::pluralize;
 use crate::commands::copy::cluster_state::ClusterWideState;
-use crate::commands::copy::log::{Log, RemoteLog, await_stable, describe_held_back};
-use crate::commands::copy::offsets;
+use crate::commands::copy::cut;
+use crate::commands::copy::log::{Log, RemoteLog, await_stable};
+use crate::commands::copy::offsets::{self, Offsets};
 use crate::commands::copy::partition::PartitionCopy;
 use crate::commands::copy::plan::TopicPlan;
 use crate::commands::copy::queues::ClusterQueues;
@@ -69,15 +71,44 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<(), Failure> {
     };
     bar.finish_and_clear();
 
-    if !committed.rows.is_empty() {
-        let mut target_offsets = offsets::read(mirror.session.target()).await?;
-        failures.extend(sync_offsets(mirror, committed, &mut target_offsets).await.err());
-    }
+    failures.extend(Box::pin(copy_offsets(mirror, committed, &topics)).await.err());
     failures.extend(Box::pin(copy_queues(mirror)).await.unwrap_or_else(|failure| vec![failure]));
     mirror.progress().offsets_synced = start;
     combine_failures(failures)?;
     let totals = mirror.progress().totals();
     Ok(mirror.output().done(&totals, Totals::summary)?)
+}
+
+/// Reports what the copies lack, and commits the group offsets that are safe for them.
+async fn copy_offsets(
+    mirror: &Mirror<'_>,
+    mut committed: Offsets,
+    topics: &[InventoryTopic],
+) -> Result<(), Failure> {
+    let copies = copied_ends(mirror);
+    let (healthy, failed): (Vec<_>, Vec<_>) =
+        topics.iter().cloned().partition(|topic| copies.contains_key(&topic.id));
+    let mut report = cut::check(mirror.source, &cuts(mirror, &healthy)).await?;
+    for warning in report.left_out.iter().chain(&report.caveats) {
+        mirror.output().warn(warning);
+    }
+    if committed.rows.is_empty() {
+        return Ok(());
+    }
+    for cut in cuts(mirror, &failed) {
+        // The failure of the topic is reported already. If it cannot be checked either, it may lack output.
+        if cut.lacks_output().await.unwrap_or(true) {
+            report.lacking_output.push(cut.source.name());
+        }
+    }
+    let mut target = offsets::read(mirror.session.target()).await?;
+    if !report.lacking_output.is_empty() {
+        if !pending_commits(committed.clone(), &target, &copies).is_empty() {
+            mirror.output().warn(describe_waiting(&report.lacking_output));
+        }
+        committed = start_offsets(committed, topics, &target, &copies);
+    }
+    sync_offsets(mirror, committed, &mut target).await
 }
 
 fn combine_failures(failures: Vec<Failure>) -> Result<(), Failure> {
@@ -150,18 +181,17 @@ async fn copy_partition(
         Some(ends) => ends,
         None => copy.source().history().await?.ends,
     };
-    let (mut target_end, mut source_end) = (ends.high_watermark, ends.high_watermark);
-    while copy.is_behind(ends.log_start_offset..target_end) {
+    let mut target_end = ends.high_watermark;
+    // A transaction that began below the end is copied up to its marker.
+    while copy.is_behind(ends.log_start_offset..target_end) || copy.stable_end() < target_end {
         let outcome = mirror.step(&mut copy, false).await?;
         target_end = target_end.max(outcome.compacted_below);
-        if outcome.source_end < target_end {
-            let history = await_stable(copy.source(), target_end, since).await?;
-            target_end = target_end.min(history.last_stable_offset);
-            source_end = source_end.min(history.ends.high_watermark);
+        if outcome.is_at_head && copy.stable_end() < target_end {
+            let history = await_stable(copy.source(), outcome.source_end + 1, since).await?;
+            if history.last_stable_offset <= outcome.source_end {
+                break;
+            }
         }
-    }
-    if copy.end() < source_end {
-        mirror.output().warn(describe_held_back(&copy.source().name(), copy.end()..source_end));
     }
     Ok(())
 }

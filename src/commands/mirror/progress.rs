@@ -40,7 +40,9 @@ pub(super) struct Progress {
 pub(super) struct TopicProgress {
     /// The topic's ids in the source and in the target, while it is being copied.
     pub(super) ids: Option<(Uuid, Uuid)>,
-    /// The end offset of each partition of the copy.
+    /// The id of the source topic that `ends` belong to. It outlasts a failure of the copy.
+    pub(super) source_id: Option<Uuid>,
+    /// The offset below which each partition of the copy shows all records.
     pub(super) ends: Vec<u64>,
     /// The current error of each partition. The key `None` holds an error of the whole topic.
     pub(super) errors: BTreeMap<Option<usize>, String>,
@@ -190,6 +192,7 @@ impl TopicProgress {
     /// Records that copying starts or resumes from these end offsets.
     pub(super) fn start(&mut self, ids: (Uuid, Uuid), ends: Vec<u64>) {
         (self.ids, self.ends, self.is_promoted) = (Some(ids), ends, false);
+        self.source_id = Some(ids.0);
         self.errors.clear();
         self.drain_copied_polls();
     }

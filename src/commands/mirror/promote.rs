@@ -5,12 +5,14 @@ use super::engine::{Mirror, Options, connect_source};
 use super::{once, status};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, first_names};
 use crate::cli::size::pluralize;
 use crate::cli::wait::Wait;
+use crate::commands::copy::cut;
 use crate::commands::copy::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::commands::copy::session::{Session, SessionArgs};
 use crate::commands::copy::source::{TopicPattern, parse_topic_name};
+use crate::commands::held_back;
 use clap::Args;
 use client::{Client, PartitionId, TopicName};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -82,6 +84,7 @@ pub(super) async fn run(
             .iter()
             .filter(|view| !has_failed_over(view))
             .for_each(|view| output.warn(describe_loss(view)));
+        warn_about_transactions(&target, &views, output).await;
     }
     views.retain(|view| view.source_cluster_id.is_some() && view.state != "promoted");
     if !args.dry_run {
@@ -97,6 +100,32 @@ pub(super) async fn run(
         format!("promoted {topics}; producers and consumers can now use this cluster")
     })?;
     Ok(Exit::Done)
+}
+
+/// Tells what a promotion without checks does to transactions.
+async fn warn_about_transactions(target: &RemoteCluster, views: &[MirrorView], output: &Output) {
+    let topics = views.iter().filter(|view| !has_failed_over(view)).map(|it| it.topic.as_str());
+    let topics: Vec<&str> = topics.collect();
+    if topics.is_empty() {
+        return;
+    }
+    if !target.supports_copied_transactions() {
+        output.warn(cut::describe_old_target());
+    }
+    let mut held = held_back::in_topics(target.client(), topics).await;
+    held.retain(|partition| partition.is_unfinished_copy);
+    if !held.is_empty() {
+        let names: Vec<String> =
+            held.iter().map(|it| format!("{}-{}", it.topic, it.partition)).collect();
+        output.warn(format!(
+            "the promotion aborts the transactions that were copied only in part to {}",
+            first_names(&names)
+        ));
+    }
+    output.warn(
+        "the cut may not be consistent across partitions: if transactions are used, one may be in only some of its partitions, or \
+         incomplete where the source compacted it before it was copied",
+    );
 }
 
 fn has_failed_over(view: &MirrorView) -> bool {
@@ -237,13 +266,17 @@ async fn check_stable(source: &RemoteCluster, topics: &HighWatermarks) -> Result
         .iter()
         .flat_map(|(name, ends)| (0..).take(ends.len()).map(move |number| (name, number)));
     let checks = stream::iter(partitions).map(|(name, number)| async move {
-        let history = source.history(&parse_topic_name(name)?, PartitionId(number)).await?;
+        let history = source.history(&parse_topic_name(name)?, PartitionId(number), false).await?;
         let offset = history.last_stable_offset;
         if offset >= history.ends.high_watermark {
             return Ok(());
         }
+        let held =
+            held_back::in_partitions(source.client(), [(name.as_str(), number)].into()).await;
+        let id = held.first().and_then(|held| held.transactional_id.as_ref());
+        let id = id.map(|id| format!(" (transactional id {id:?})")).unwrap_or_default();
         let message =
-            format!("{name}-{number} has an open transaction at offset {offset} in the source");
+            format!("{name}-{number} has an open transaction at offset {offset} in the source{id}");
         Err(Failure::new(Exit::Conflict, message)
             .hint("wait until it ends, or end it with `ottla transaction abort` in the source"))
     });

@@ -7,14 +7,21 @@ use crate::commands::copy::offsets::{self, CommittedPosition, GroupPartitionKey,
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-/// Returns the commits that advance the target's groups to their offsets in the source.
-///
-/// `copies` maps the id of each source topic to the id and end offsets of its copy. Offsets are clamped to those end
-/// offsets.
+/// Maps the id of each source topic to the id and the end offsets of its copy.
+pub(super) type CopiedEnds = BTreeMap<Uuid, (Uuid, Vec<u64>)>;
+
+/// Returns the ends of the topics that are being copied.
+pub(super) fn copied_ends(mirror: &Mirror<'_>) -> CopiedEnds {
+    let progress = mirror.progress();
+    let copied = progress.topics.values().filter_map(|it| Some((it.ids?, it.ends.clone())));
+    copied.map(|((source, target), ends)| (source, (target, ends))).collect()
+}
+
+/// Returns the commits that advance the target's groups to their offsets in the source, clamped to the ends of the copies.
 pub(super) fn pending_commits(
     source: Offsets,
     target: &Offsets,
-    copies: &BTreeMap<Uuid, (Uuid, Vec<u64>)>,
+    copies: &CopiedEnds,
 ) -> BTreeMap<GroupPartitionKey, CommittedPosition> {
     let commits =
         source.rows.into_iter().filter_map(|((group, topic, partition), (offset, metadata))| {
@@ -33,12 +40,7 @@ pub(super) async fn sync_offsets(
     source: Offsets,
     target: &mut Offsets,
 ) -> Result<(), Failure> {
-    let copies = {
-        let progress = mirror.progress();
-        let copied = progress.topics.values().filter_map(|it| Some((it.ids?, it.ends.clone())));
-        copied.map(|((source, target), ends)| (source, (target, ends))).collect()
-    };
-    let mut commits = pending_commits(source, target, &copies);
+    let mut commits = pending_commits(source, target, &copied_ends(mirror));
     let rejected =
         offsets::commit(mirror.session.target(), &commits, offsets::import_mode(false)).await?;
     let groups: BTreeSet<&str> = rejected.iter().map(|rejected| rejected.group.as_str()).collect();

@@ -48,7 +48,7 @@ async fn assert_copies_continue(release: &str) {
         2
     );
     source.run_ok(&format!("backup verify {location}")).await;
-    fresh.run_ok(&format!("backup restore {location}")).await;
+    let restored = fresh.run_ok(&format!("backup restore {location}")).await;
     for topic in ["orders", "table"] {
         let (original, copy) =
             (source.topic(topic).await.unwrap(), fresh.topic(topic).await.unwrap());
@@ -56,6 +56,7 @@ async fn assert_copies_continue(release: &str) {
     }
     assert_eq!(fresh.topic("orders").await.unwrap().groups[&("billing".into(), 0)].0, 3);
     let has_transactions = source.topic("ledger").await.is_some();
+    assert_eq!(restored.plan_contains("no transaction boundaries"), has_transactions);
     if has_transactions {
         assert_eq!(fresh.partition("ledger", 0).await.records[0]["value"], "committed");
         assert_eq!(fresh.get("/v1/queues/q").await["partitions"][0]["start_offset"], 1);

@@ -3,6 +3,8 @@
 mod access;
 mod backups;
 pub mod basics;
+mod copiers;
+mod cuts;
 mod failover;
 mod mirrors;
 mod model;

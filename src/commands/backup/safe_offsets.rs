@@ -1,0 +1,125 @@
+//! The group offsets that a restore may commit without skipping input whose output it lacks.
+//!
+//! If a backup or a restore leaves out committed transactions, the groups' latest offsets may belong to them. Each group
+//! then falls back to its offset in an earlier backup whose output is complete, or else to the log start offset.
+
+use super::snapshot::{GroupOffsets, Snapshot};
+use super::storage::Storage;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::first_names;
+use crate::cli::size::pluralize;
+use client::Commit;
+use std::collections::BTreeMap;
+
+/// The maximum number of earlier snapshots that are searched for safe offsets.
+const EARLIER_SNAPSHOTS_MAX: usize = 256;
+
+/// The offsets that replace later ones.
+#[derive(Debug, Default)]
+pub(super) struct Fallback {
+    pub(super) offsets: GroupOffsets,
+    /// The backup that they come from, if any.
+    earlier: Option<String>,
+}
+
+impl Fallback {
+    /// Takes the offsets from the newest backup before `snapshot` for which `is_covered` holds.
+    pub(super) async fn find(
+        storage: &Storage,
+        snapshot: &Snapshot,
+        is_covered: impl Fn(&Snapshot) -> bool,
+    ) -> Result<Self, Failure> {
+        let commits = snapshot.cluster.commits()?;
+        if commits.is_empty() {
+            return Ok(Self::default());
+        }
+        let earlier = find_earlier(storage, snapshot, is_covered).await?;
+        let known = earlier.as_ref().map(|it| safe_by_partition(it, snapshot)).transpose()?;
+        let known = known.unwrap_or_default();
+        let mut offsets = GroupOffsets::new();
+        for (group, commits) in commits {
+            for Commit { at, offset, .. } in commits {
+                let topic = at.topic.to_string();
+                let number = at.partition.0;
+                let log_start = snapshot.partition(&topic, number).map_or(0, |it| it.log_start);
+                let known = known.get(&(group.to_owned(), topic.clone(), number));
+                let safe = log_start.max(known.copied().unwrap_or(0));
+                if safe < offset {
+                    let topics = offsets.entry(group.to_owned()).or_default();
+                    topics.entry(topic).or_default().insert(number, safe);
+                }
+            }
+        }
+        Ok(Self { offsets, earlier: earlier.as_ref().map(Snapshot::name) })
+    }
+
+    /// Returns the warning that explains the fallback, if it changes any offset. `lacking` names the partitions that lack output.
+    pub(super) fn warning(&self, lacking: &[String]) -> Option<String> {
+        let groups: Vec<String> = self.offsets.keys().cloned().collect();
+        let place = match &self.earlier {
+            Some(name) => format!("the offsets of backup {name}"),
+            None => "the log start offsets".to_owned(),
+        };
+        (!groups.is_empty()).then(|| {
+            format!(
+                "committed transactions are left out of {}, and group offsets may have been committed with them, so a \
+                 restore moves {} ({}) back to {place}; restore with --latest-offsets GROUP if a group uses no transactions",
+                first_names(lacking),
+                pluralize(groups.len(), "group"),
+                first_names(&groups)
+            )
+        })
+    }
+}
+
+/// Lowers a commit to the offset that replaces it, if there is one.
+pub(super) fn lower(commit: &mut Commit, group: &str, replaced: &GroupOffsets) {
+    let partitions = replaced.get(group).and_then(|topics| topics.get(commit.at.topic.as_str()));
+    let safe = partitions.and_then(|partitions| partitions.get(&commit.at.partition.0));
+    if let Some(safe) = safe.filter(|safe| **safe < commit.offset) {
+        commit.offset = *safe;
+        // The metadata describes the later offset.
+        commit.metadata.clear();
+    }
+}
+
+async fn find_earlier(
+    storage: &Storage,
+    snapshot: &Snapshot,
+    is_covered: impl Fn(&Snapshot) -> bool,
+) -> Result<Option<Snapshot>, Failure> {
+    let mut names = Snapshot::names(storage).await?;
+    names.retain(|name| *name < snapshot.name());
+    for name in names.iter().rev().take(EARLIER_SNAPSHOTS_MAX) {
+        let earlier = match Snapshot::read(storage, name).await {
+            Err(failure) if matches!(failure.exit, Exit::DiskFailed | Exit::NotFound) => continue,
+            earlier => earlier?,
+        };
+        // The offsets of a backup were checked only against its own topics.
+        let has_topics = earlier.selection.is_none() || earlier.selection == snapshot.selection;
+        if earlier.replaced_offsets.is_some() && has_topics && is_covered(&earlier) {
+            return Ok(Some(earlier));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the safe offsets of `earlier` by group, topic and partition, for the topics that `later` still has.
+fn safe_by_partition(
+    earlier: &Snapshot,
+    later: &Snapshot,
+) -> Result<BTreeMap<(String, String, u32), u64>, Failure> {
+    let replaced = earlier.replaced_offsets.clone().unwrap_or_default();
+    let mut safe = BTreeMap::new();
+    for (group, commits) in earlier.cluster.commits()? {
+        for mut commit in commits {
+            lower(&mut commit, group, &replaced);
+            let topic = commit.at.topic.to_string();
+            if earlier.topic_id(&topic) == later.topic_id(&topic) {
+                safe.insert((group.to_owned(), topic, commit.at.partition.0), commit.offset);
+            }
+        }
+    }
+    Ok(safe)
+}
