@@ -1,7 +1,7 @@
 //! `ottla backup create`: backs up a cluster, and reports everything that it had to omit.
 
 use super::prune::prune;
-use super::safe_offsets::Fallback;
+use super::safe_offsets::{Fallback, LackingPartition};
 use super::snapshot::{self, RECORDS_DIR, SavedPartition, SavedTopic, Snapshot};
 use super::storage::{Listing, Location, Storage};
 use super::writer::{BackupWriter, PartitionSaveError, PartitionSaveJob};
@@ -306,11 +306,17 @@ impl<'a> Backup<'a> {
                 return Ok(());
             }
         };
-        let mut fallback = Fallback::default();
-        if !report.lacking_output.is_empty() {
-            fallback = Fallback::find(self.storage, &self.current_snapshot(), |_| true).await?;
-            report.caveats.extend(fallback.warning(&report.lacking_output));
-        }
+        let lacking = report.lacking_output.iter().map(|cut| {
+            let (topic, partition) = cut.source.topic_partition();
+            LackingPartition {
+                topic: topic.to_string(),
+                number: partition.0,
+                stable_end: cut.stable_end,
+            }
+        });
+        let lacking: Vec<_> = lacking.collect();
+        let fallback = Fallback::find(self.storage, &self.current_snapshot(), &lacking).await?;
+        report.caveats.extend(fallback.warning());
         report.left_out.iter().chain(&report.caveats).for_each(|warning| output.warn(warning));
         self.snapshot.caveats = report.caveats;
         // The offsets cannot be vouched for if a partition is missing.

@@ -9,7 +9,7 @@
 //! | otherwise | before the chain of overlapping transactions |
 
 use super::reader::{FileCheckResult, SavedLog, TransactionBatch};
-use super::snapshot::Snapshot;
+use super::safe_offsets::LackingPartition;
 use super::verify::check_files;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, first_names};
@@ -31,15 +31,6 @@ pub(super) struct Ends {
     pub(super) lines: Vec<String>,
     /// The partitions that lack committed transactions which the offsets of the backup rely on.
     pub(super) lacking: Vec<LackingPartition>,
-}
-
-/// A partition that lacks committed transactions of the backup.
-#[derive(Debug)]
-pub(super) struct LackingPartition {
-    topic: String,
-    number: u32,
-    /// The offset below which it has all records.
-    stable_end: u64,
 }
 
 /// Follows the transactions of one partition through its files.
@@ -98,19 +89,6 @@ impl Scan {
             .dropped
             .keys()
             .any(|id| !self.kept.contains_key(id) && self.began_earlier.get(id) == Some(&true));
-    }
-}
-
-impl LackingPartition {
-    pub(super) fn name(&self) -> String {
-        format!("{}-{}", self.topic, self.number)
-    }
-
-    /// Returns whether the restore has all records that an `earlier` backup than `snapshot` has of this partition.
-    pub(super) fn covers(&self, earlier: &Snapshot, snapshot: &Snapshot) -> bool {
-        let saved = earlier.partition(&self.topic, self.number);
-        earlier.topic_id(&self.topic) != snapshot.topic_id(&self.topic)
-            || saved.is_none_or(|saved| saved.next <= self.stable_end)
     }
 }
 

@@ -1,6 +1,6 @@
 //! `ottla backup restore`: checks a backup and the target, prints a plan, and only then changes anything.
 
-use super::ends::{self, LackingPartition};
+use super::ends;
 use super::reader::{SavedLog, open_topic};
 use super::safe_offsets::{self, Fallback};
 use super::snapshot::{GroupOffsets, RECORDS_DIR, SavedFile, Snapshot};
@@ -190,10 +190,10 @@ impl<'a> Restore<'a> {
             lines,
         };
         let offset_topics = self.plan_topics(sources, &mut plan).await?;
-        let fallback = Box::pin(self.find_fallback(storage, &ends.lacking)).await?;
+        let mut fallback = Box::pin(Fallback::find(storage, self.snapshot, &ends.lacking)).await?;
+        fallback.offsets.retain(|group, _| !self.args.latest_offsets.contains(group));
         if !offset_topics.is_empty() {
-            let lacking: Vec<String> = ends.lacking.iter().map(LackingPartition::name).collect();
-            let warnings = self.snapshot.caveats.iter().cloned().chain(fallback.warning(&lacking));
+            let warnings = self.snapshot.caveats.iter().cloned().chain(fallback.warning());
             plan.lines.extend(ends.lines.into_iter().chain(warnings.map(|it| format!("! {it}"))));
         }
         self.plan_offsets(&offset_topics, &fallback.offsets, &mut plan).await?;
@@ -378,22 +378,6 @@ impl<'a> Restore<'a> {
         let plan = planner.plan(source.clone(), logs, existing).await?;
         self.session.validate(&plan).await?;
         Ok(Some(plan))
-    }
-
-    /// Returns the offsets that groups fall back to, because the restore leaves committed transactions out of `lacking`.
-    async fn find_fallback(
-        &self,
-        storage: &Storage,
-        lacking: &[LackingPartition],
-    ) -> Result<Fallback, Failure> {
-        if lacking.is_empty() {
-            return Ok(Fallback::default());
-        }
-        let is_covered =
-            |earlier: &Snapshot| lacking.iter().all(|it| it.covers(earlier, self.snapshot));
-        let mut fallback = Fallback::find(storage, self.snapshot, is_covered).await?;
-        fallback.offsets.retain(|group, _| !self.args.latest_offsets.contains(group));
-        Ok(fallback)
     }
 
     /// Returns the commits of each group, lowered to those of `fallback` and those that the backup has replaced.

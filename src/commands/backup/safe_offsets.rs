@@ -3,7 +3,7 @@
 //! If a backup or a restore leaves out committed transactions, the groups' latest offsets may belong to them. Each group
 //! then falls back to its offset in an earlier backup whose output is complete, or else to the log start offset.
 
-use super::snapshot::{GroupOffsets, Snapshot};
+use super::snapshot::{GroupOffsets, SavedPartition, Snapshot};
 use super::storage::Storage;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -15,26 +15,40 @@ use std::collections::BTreeMap;
 /// The maximum number of earlier snapshots that are searched for safe offsets.
 const EARLIER_SNAPSHOTS_MAX: usize = 256;
 
+/// A partition that lacks committed transactions.
+#[derive(Debug)]
+pub(super) struct LackingPartition {
+    pub(super) topic: String,
+    pub(super) number: u32,
+    /// The offset below which it has all records.
+    pub(super) stable_end: u64,
+}
+
 /// The offsets that replace later ones.
 #[derive(Debug, Default)]
 pub(super) struct Fallback {
     pub(super) offsets: GroupOffsets,
     /// The backup that they come from, if any.
     earlier: Option<String>,
+    /// The names of the partitions that lack output.
+    lacking: Vec<String>,
 }
 
 impl Fallback {
-    /// Takes the offsets from the newest backup before `snapshot` for which `is_covered` holds.
+    /// Takes the offsets from the newest backup before `snapshot` whose output the `lacking` partitions have.
     pub(super) async fn find(
         storage: &Storage,
         snapshot: &Snapshot,
-        is_covered: impl Fn(&Snapshot) -> bool,
+        lacking: &[LackingPartition],
     ) -> Result<Self, Failure> {
+        if lacking.is_empty() {
+            return Ok(Self::default());
+        }
         let commits = snapshot.cluster.commits()?;
         if commits.is_empty() {
             return Ok(Self::default());
         }
-        let earlier = find_earlier(storage, snapshot, is_covered).await?;
+        let earlier = find_earlier(storage, snapshot, lacking).await?;
         let known = earlier.as_ref().map(|it| safe_by_partition(it, snapshot)).transpose()?;
         let known = known.unwrap_or_default();
         let mut offsets = GroupOffsets::new();
@@ -51,11 +65,12 @@ impl Fallback {
                 }
             }
         }
-        Ok(Self { offsets, earlier: earlier.as_ref().map(Snapshot::name) })
+        let lacking = lacking.iter().map(|it| format!("{}-{}", it.topic, it.number)).collect();
+        Ok(Self { offsets, earlier: earlier.as_ref().map(Snapshot::name), lacking })
     }
 
-    /// Returns the warning that explains the fallback, if it changes any offset. `lacking` names the partitions that lack output.
-    pub(super) fn warning(&self, lacking: &[String]) -> Option<String> {
+    /// Returns the warning that explains the fallback, if it changes any offset.
+    pub(super) fn warning(&self) -> Option<String> {
         let groups: Vec<String> = self.offsets.keys().cloned().collect();
         let place = match &self.earlier {
             Some(name) => format!("the offsets of backup {name}"),
@@ -65,7 +80,7 @@ impl Fallback {
             format!(
                 "committed transactions are left out of {}, and group offsets may have been committed with them, so a \
                  restore moves {} ({}) back to {place}; restore with --latest-offsets GROUP if a group uses no transactions",
-                first_names(lacking),
+                first_names(&self.lacking),
                 pluralize(groups.len(), "group"),
                 first_names(&groups)
             )
@@ -84,10 +99,11 @@ pub(super) fn lower(commit: &mut Commit, group: &str, replaced: &GroupOffsets) {
     }
 }
 
+/// Returns the newest earlier backup with offsets whose output the `lacking` partitions have.
 async fn find_earlier(
     storage: &Storage,
     snapshot: &Snapshot,
-    is_covered: impl Fn(&Snapshot) -> bool,
+    lacking: &[LackingPartition],
 ) -> Result<Option<Snapshot>, Failure> {
     let mut names = Snapshot::names(storage).await?;
     names.retain(|name| *name < snapshot.name());
@@ -98,7 +114,22 @@ async fn find_earlier(
         };
         // The offsets of a backup were checked only against its own topics.
         let has_topics = earlier.selection.is_none() || earlier.selection == snapshot.selection;
-        if earlier.replaced_offsets.is_some() && has_topics && is_covered(&earlier) {
+        if earlier.replaced_offsets.is_none() || !has_topics {
+            continue;
+        }
+        let is_covered = |needed: fn(&SavedPartition) -> u64| {
+            lacking.iter().all(|it| {
+                let saved = earlier.partition(&it.topic, it.number);
+                earlier.topic_id(&it.topic) != snapshot.topic_id(&it.topic)
+                    || saved.is_none_or(|saved| needed(saved) <= it.stable_end)
+            })
+        };
+        // Offsets that were ahead of their own backup are safe once a later one has their output. Otherwise producers that
+        // always have a transaction open would keep the groups at the same offsets forever.
+        if is_covered(|saved| saved.offsets_end.unwrap_or(u64::MAX)) {
+            return Ok(Some(Snapshot { replaced_offsets: None, ..earlier }));
+        }
+        if is_covered(SavedPartition::stable_end) {
             return Ok(Some(earlier));
         }
     }

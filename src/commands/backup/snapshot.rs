@@ -93,6 +93,9 @@ pub(super) struct SavedPartition {
     /// detect a diverged log.
     #[serde(default)]
     pub(super) last_batch: Option<Fingerprint>,
+    /// The high watermark after the group offsets were read. The output that was committed with them lies below it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) offsets_end: Option<u64>,
     /// `None` if the files may have records of transactions without their boundaries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) transactions: Option<SavedTransactions>,

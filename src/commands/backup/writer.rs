@@ -257,6 +257,7 @@ impl<'a> BackupWriter<'a> {
             epochs: history.epochs.clone(),
             compaction: (is_settled && compaction != UNKNOWN_COMPACTION).then_some(compaction),
             last_batch: saved.last_batch.filter(|_| next == saved.next && !saved.files.is_empty()),
+            offsets_end: Some(job.target_end.unwrap_or(history.ends.high_watermark)),
             transactions: saved.transactions,
             files: saved.files,
         })

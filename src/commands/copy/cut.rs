@@ -26,9 +26,9 @@ pub(crate) struct PartitionCut<'a> {
 
 /// What the user must know about the ends of all partitions.
 #[derive(Debug, Default)]
-pub(crate) struct CutReport {
+pub(crate) struct CutReport<'a> {
     /// The partitions that lack output for which groups may have committed offsets.
-    pub(crate) lacking_output: Vec<String>,
+    pub(crate) lacking_output: Vec<PartitionCut<'a>>,
     /// Warnings about the offsets that open transactions keep out.
     pub(crate) left_out: Vec<String>,
     /// Warnings about transactions of which the copy may show a part.
@@ -75,10 +75,10 @@ impl PartitionCut<'_> {
 }
 
 /// Checks the ends of all partitions, after their records were copied.
-pub(crate) async fn check(
+pub(crate) async fn check<'a>(
     source: &RemoteCluster,
-    cuts: &[PartitionCut<'_>],
-) -> Result<CutReport, Failure> {
+    cuts: &[PartitionCut<'a>],
+) -> Result<CutReport<'a>, Failure> {
     let histories = stream::iter(cuts).map(|cut| async move {
         cut.history().await.map(|history| history.map(|history| (cut, history)))
     });
@@ -92,7 +92,7 @@ pub(crate) async fn check(
         let Some((cut, history)) = found else { continue };
         let name = cut.source.name();
         if cut.lacks_output_of(&history) {
-            report.lacking_output.push(name.clone());
+            report.lacking_output.push(cut.clone());
         }
         if let Some(partition) = cut.held_back(&history) {
             held.push(partition);

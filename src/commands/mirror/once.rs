@@ -98,13 +98,14 @@ async fn copy_offsets(
     for cut in cuts(mirror, &failed) {
         // The failure of the topic is reported already. If it cannot be checked either, it may lack output.
         if cut.lacks_output().await.unwrap_or(true) {
-            report.lacking_output.push(cut.source.name());
+            report.lacking_output.push(cut);
         }
     }
     let mut target = offsets::read(mirror.session.target()).await?;
     if !report.lacking_output.is_empty() {
         if !pending_commits(committed.clone(), &target, &copies).is_empty() {
-            mirror.output().warn(describe_waiting(&report.lacking_output));
+            let names: Vec<_> = report.lacking_output.iter().map(|it| it.source.name()).collect();
+            mirror.output().warn(describe_waiting(&names));
         }
         committed = start_offsets(committed, topics, &target, &copies);
     }

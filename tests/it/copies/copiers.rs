@@ -76,6 +76,22 @@ async fn a_backup_whose_output_is_held_back_has_earlier_offsets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn offsets_advance_although_every_backup_meets_an_open_transaction() {
+    let ((source, target), (_dir, path)) = (Site::pair().await, backup_dir());
+    let mut copier = Copier::start(&source).await;
+    let mut unrelated = source.transactional_producer("unrelated").await;
+    for (output, position) in [("", 1), ("1", 2)] {
+        unrelated.produce("t", 0, &["open"]).await;
+        copier.copy(&source).await;
+        source.run_ok(&format!("backup create {path}")).await;
+        target.run_ok(&format!("backup restore {path}")).await;
+        assert_eq!(target.visible("t", 0).await, output);
+        assert_eq!(offset(&target, "copier").await, Some(position));
+        unrelated.abort().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_point_in_time_restore_takes_the_offsets_of_a_backup_whose_output_it_has() {
     let ((source, target), (_dir, path)) = (Site::pair().await, backup_dir());
     let mut copier = Copier::start(&source).await;
