@@ -5,6 +5,7 @@
 //!   transactional_append ── appends the batches and markers of transactions
 //!   counts               ── counts the records in a range of offsets
 //!   copied               ── the transactions that a mirror or a restore has copied only in part
+//!   copied_append        ── ends them
 //!   follower             ── reads from a follower, under a lease from its leader
 //!   isolation            ── hides markers and aborted batches from readers
 //!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records are available
@@ -19,6 +20,7 @@
 mod aborts;
 mod append;
 mod copied;
+mod copied_append;
 mod counts;
 mod follower;
 mod isolation;

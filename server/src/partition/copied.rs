@@ -4,13 +4,9 @@
 //! `Open` command: a transactional batch without a sequence number begins one. Until its marker arrives, it holds back the
 //! last stable offset. If the copy ends before that, abort markers hide its records.
 
-use super::Partition;
-use super::machine::Entry;
 use protocol::api::{CopyCut, TransactionSpan, TransactionSpans};
-use protocol::batch::{Decision, RecordBatch};
-use raft::{Outcome, Proposal};
+use protocol::batch::Decision;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
 /// The sequence number of a copied batch. The batches of producers have none that is negative.
 pub(crate) const COPIED_SEQUENCE: i32 = -1;
@@ -55,36 +51,5 @@ impl CopiedTransactions {
             self.commits_end = self.commits_end.max(offset);
             self.unmarked_below = self.unmarked_below.max(offset);
         }
-    }
-}
-
-impl Partition {
-    /// Returns whether a copied transaction is unfinished.
-    pub(crate) fn has_unfinished_copy(&self) -> bool {
-        self.transactions.with_copied(|copied| !copied.spans.is_empty())
-    }
-
-    /// Returns the unfinished copied transactions.
-    pub(crate) fn copied_spans(&self) -> TransactionSpans {
-        self.transactions.with_copied(|copied| copied.spans.clone())
-    }
-
-    /// Returns whether a log that ends at `end` ends with the abort of copied transactions.
-    pub(crate) fn is_cut_at(&self, end: u64) -> bool {
-        self.transactions.with_copied(|copied| copied.cut.is_some_and(|cut| cut.end == end))
-    }
-
-    /// Returns the markers that abort the unfinished copied transactions.
-    pub(crate) fn copy_abort_markers(&self, now_ms: i64) -> Vec<RecordBatch> {
-        let marker = |(producer_id, span): (&i64, &TransactionSpan)| {
-            RecordBatch::marker(*producer_id, span.epoch, Decision::Abort, now_ms)
-        };
-        self.copied_spans().open().iter().map(marker).collect()
-    }
-
-    /// Commits the copied transactions that began below `offset`, because the source no longer has their markers.
-    pub(crate) async fn commit_copied(&self, offset: u64, deadline: Instant) -> Outcome {
-        let command = storage::codec::encode(&Entry::CommitCopied { below: offset });
-        self.group.propose(Proposal::command(command), deadline).await
     }
 }

@@ -12,7 +12,7 @@
 //! restore first claims the topic, and passes its session ID with each request.
 
 use super::Replicas;
-use super::copied_transactions::{check_with_transaction, match_markers};
+use super::copied_batches::{check_with_transaction, match_markers};
 use super::normalize::validate_copies;
 use super::serve::await_in_sync;
 use crate::broker::routing::{Call, Message, NotServed, RetrySafety, Serve, Target};

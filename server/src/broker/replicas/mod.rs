@@ -7,6 +7,7 @@
 //!     ├── copy ── appends batches of another log at their original offsets
 //!     ├── counts ── the number of records in a range of offsets
 //!     ├── copied_transactions ── copies transactions with their markers, and ends unfinished ones
+//!     ├── copied_batches ── validates their batches and markers
 //!     ├── held_back ── the partitions in which an open transaction hides records
 //!     ├── history ── leader epochs and compaction, by which a copy recognizes its source
 //!     ├── calls, serve ── requests that a leader serves from its own log
@@ -22,6 +23,7 @@
 mod admission;
 mod append;
 mod calls;
+mod copied_batches;
 mod copied_transactions;
 mod copy;
 mod counts;
