@@ -52,6 +52,23 @@ async function recordsWithGaps(page, base, producer) {
     return [...visible, offsets[0].offset];
 }
 
+/** Checks that each view which the open transaction limits names it. The last one stays open. */
+async function limitedViews(page, base) {
+    await api(`${base}/v1/queues/jobs`, 'PUT', { topics: ['orders'] });
+    await api(`${base}/v1/groups/billing/offsets`, 'PUT', { offsets: [{ topic: 'orders', partition: 0, offset: 0 }] });
+    for (const [view, text] of [
+        ['queues/jobs', 'Order by key'],
+        ['groups/billing', 'This group has no active members.'],
+        ['topics/orders/records?from=search&contains=behind', 'the withheld records were not searched'],
+        ['queues', 'jobs'],
+        ['topics/orders/records?from=live', 'Live tail'],
+    ]) {
+        await page.goto(`${base}/#/${view}`);
+        await page.getByText(text).first().waitFor();
+        await page.locator('.notice', { hasText: `until the active transaction of ${ID} ends` }).waitFor();
+    }
+}
+
 async function listAndAbort(page, base, accessible) {
     const ids = page.getByRole('region', { name: 'Transactional ids' }).getByRole('link');
     await page.getByRole('link', { name: 'active transaction' }).click();
@@ -95,6 +112,7 @@ export async function transactions(browser, ottla, accessible) {
             if (transactionalId !== ID) await producer.transaction();
         }
         const afterAbort = await recordsWithGaps(page, base, producers.at(-1));
+        await limitedViews(page, base);
         await listAndAbort(page, base, accessible);
         await page.goto(`${base}/#/topics/orders/records?from=earliest`);
         await expectOffsets(page, afterAbort);
