@@ -218,7 +218,7 @@ pub struct EpochsUpdate {
 pub struct TopicReport {
     /// The name of the topic.
     pub topic: String,
-    /// The offsets that the source has and the copy lacks.
+    /// The records that the source has and the copy lacks.
     pub lag_records: u64,
     /// The time since the copy last had everything that the source had.
     pub lag_ms: u64,
@@ -261,7 +261,7 @@ pub struct MirrorView {
     pub state: String,
     /// The id of the source cluster; null if the topic is not a copy.
     pub source_cluster_id: Option<Uuid>,
-    /// The number of offsets that the copy lacked when the source last responded; null if unknown.
+    /// The number of records that the copy lacked when the source last responded; null if unknown.
     pub lag_records: Option<u64>,
     /// The time since the copy last had everything that the source had; null if unknown.
     pub lag_seconds: Option<f64>,

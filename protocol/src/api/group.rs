@@ -117,7 +117,7 @@ pub struct LagView {
     pub log_start: Option<u64>,
     /// The high watermark: the offset after the last committed record.
     pub log_end: Option<u64>,
-    /// The number of records from `committed` to `log_end`, or from `log_start` if no offset is committed.
+    /// The number of records that a committed read returns from `committed`, or from `log_start` without an offset.
     pub lag: Option<u64>,
     /// The id of the member that consumes the partition.
     pub member_id: Option<String>,

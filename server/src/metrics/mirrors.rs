@@ -18,7 +18,7 @@ const GAUGES: [MirrorGauge; 5] = [
     ("mirror_up", "Whether a mirror is copying the topic without errors", |view| {
         Some(f64::from(u8::from(view.state == "mirroring")))
     }),
-    ("mirror_lag_records", "Offsets that the source has and the copy lacks", |view| {
+    ("mirror_lag_records", "Records that the source has and the copy lacks", |view| {
         view.lag_records.map(to_f64)
     }),
     ("mirror_lag_seconds", "Time since the copy last had all records of the source", |view| {

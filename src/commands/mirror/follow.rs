@@ -4,6 +4,7 @@
 //! runs one task per partition until the topic fails or its id, partition count or settings change. Group offsets,
 //! queues and cluster-wide state have their own tasks. Each task retries indefinitely, and does not stop the others.
 
+use super::backlog::follow_backlogs;
 use super::engine::{Mirror, TargetView};
 use super::offsets::OffsetFollower;
 use super::queues::QueueFollower;
@@ -60,12 +61,13 @@ pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Failure> {
     )
     .await?;
     tokio::select! {
-        () = follow_topics(mirror, topics) => {}
-        never = follow_offsets(mirror) => match never {},
-        never = Box::pin(follow_queues(mirror)) => match never {},
-        never = follow_target(mirror) => match never {},
-        never = show_progress(mirror) => match never {},
-    }
+           () = follow_topics(mirror, topics) => {}
+           never = follow_offsets(mirror) => match never {},
+           never = Box::pin(follow_queues(mirror)) => match never {},
+           never = Box::pin(follow_backlogs(mirror)) => match never {},
+    never = follow_target(mirror) => match never {},
+           never = show_progress(mirror) => match never {},
+       }
     mirror.output().note("all topics are promoted; stopping the mirror");
     Ok(())
 }

@@ -12,6 +12,7 @@
 //!   promote   `ottla mirror promote`
 //! ```
 
+mod backlog;
 mod engine;
 mod follow;
 mod offsets;

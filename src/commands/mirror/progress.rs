@@ -10,6 +10,7 @@ use protocol::api::{MirrorReport, PartitionEnds, REPORT_TOPICS_MAX, TopicReport}
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -56,6 +57,16 @@ pub(super) struct TopicProgress {
     /// The timestamp of the last copied record. It is used to estimate the lag while `caught_up_at` is `None`.
     timestamp: Option<i64>,
     missed: u64,
+    /// The latest count of each lagging partition.
+    pub(super) backlogs: BTreeMap<u32, Backlog>,
+}
+
+/// The number of records that a copy lacked below an offset of its source. Markers and gaps make it smaller than the lag in
+/// offsets.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Backlog {
+    pub(super) records: u64,
+    pub(super) below: u64,
 }
 
 /// The result of `--once`.
@@ -65,7 +76,7 @@ pub(super) struct Totals {
     partitions: usize,
     records: u64,
     bytes: u64,
-    /// The total lag of all copies, in offsets.
+    /// The total lag of all copies, in records.
     behind: u64,
     /// The offsets that the source removed before they were copied.
     gaps: Vec<OffsetGap>,
@@ -209,12 +220,27 @@ impl TopicProgress {
         }
     }
 
-    fn lag_records(&self) -> u64 {
+    /// Returns the offsets that the copy lacks in each partition that lags.
+    pub(super) fn lagging(&self) -> impl Iterator<Item = (u32, Range<u64>)> {
         let ends = self.ends.iter().copied().chain(std::iter::repeat(0));
-        let lags = self.source.iter().zip(ends).map(|(source, end)| {
-            source.high_watermark.saturating_sub(end.max(source.log_start_offset))
-        });
-        lags.sum()
+        let lacking = self
+            .source
+            .iter()
+            .zip(ends)
+            .map(|(source, end)| end.max(source.log_start_offset)..source.high_watermark);
+        (0..).zip(lacking).filter(|(_, offsets)| !offsets.is_empty())
+    }
+
+    /// Returns the lag in records. It is an upper bound if the copy or the source has advanced since the last count.
+    fn lag_records(&self) -> u64 {
+        let lag = |(partition, offsets): (u32, Range<u64>)| {
+            let counted = self
+                .backlogs
+                .get(&partition)
+                .map(|it| it.records + offsets.end.saturating_sub(it.below));
+            counted.unwrap_or(u64::MAX).min(offsets.end - offsets.start)
+        };
+        self.lagging().map(lag).sum()
     }
 
     fn lag(&self, started: Instant, now: Instant) -> Duration {
@@ -255,6 +281,8 @@ mod tests {
         progress.observe("t", &[ends(5), ends(0)], at(2));
         progress.observe("t", &[ends(9), ends(1)], at(3));
         assert_eq!(lag(&mut progress), (10, 9));
+        progress.topic("t").backlogs.insert(0, Backlog { records: 2, below: 5 });
+        assert_eq!(lag(&mut progress), (2 + 4 + 1, 9));
         progress.advance("t", 0, 9, &CopyStepOutcome::default());
         assert_eq!(lag(&mut progress), (1, 8));
         progress.advance("t", 1, 1, &CopyStepOutcome::default());

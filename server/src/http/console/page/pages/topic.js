@@ -45,9 +45,9 @@ function BlockedPartitions({ blocked }) {
         <${Table} label="Blocked partitions" columns=${columns} rows=${blocked} keyOf=${(it) => it.partition} /></section>`;
 }
 
-function Partitions({ topic, mayRead }) {
+function Partitions({ topic, counts, mayRead }) {
     const link = (/** @type {any} */ it) => (mayRead ? href(['topics', topic.name, 'records'], { partition: it.partition }) : undefined);
-    const records = (/** @type {any} */ it) => (it.high_watermark === null ? null : it.high_watermark - it.log_start_offset);
+    const records = (/** @type {any} */ it) => counts?.[it.partition]?.records ?? null;
     const replicas = (/** @type {any} */ it) =>
         it.replicas.map((/** @type {number} */ id) => {
             const isIn = it.in_sync.includes(id);
@@ -64,7 +64,7 @@ function Partitions({ topic, mayRead }) {
         { name: 'Replicas (preferred leader first)', of: replicas, sort: (it) => it.replicas.join(' ') },
         { name: 'First offset', number: true, of: (it) => count(it.log_start_offset), sort: (it) => it.log_start_offset },
         { name: 'Next offset', number: true, of: (it) => count(it.high_watermark), sort: (it) => it.high_watermark },
-        { name: 'Offsets', number: true, of: (it) => count(records(it)), sort: records },
+        { name: 'Records', number: true, of: (it) => count(records(it)), sort: records },
         { name: 'On the leader’s disk', number: true, of: (it) => size(it.size_bytes), sort: (it) => it.size_bytes },
     ];
     const words = { bad: 'no leader', warn: 'a replica is not in sync', '': 'healthy' };
@@ -96,6 +96,7 @@ function Consumers({ name, cluster }) {
 export default function Topic({ name, route, cluster }) {
     const may = usePermissions({ topic: name });
     const topic = useLive(may.topic('describe') ? `v1/topics/${path(name)}` : null, 5000);
+    const counts = useLive(may.topic('describe') ? `v1/topics/${path(name)}/counts` : null, 5000).data?.partitions;
     const unhealthy = useLive(may.topic('describe') ? 'v1/cluster/health/topics' : null, 5000);
     const blocked = unhealthy.data?.topics.find((/** @type {any} */ it) => it.topic === name)?.blocked ?? [];
     const [shown, show] = useState(/** @type {'produce' | 'delete' | null} */ (null));
@@ -117,19 +118,16 @@ export default function Topic({ name, route, cluster }) {
         await call('DELETE', `v1/topics/${path(name)}`);
         go('#/topics');
     };
-    const records = topic.data?.partitions.reduce(
-        (/** @type {number} */ sum, /** @type {any} */ it) => sum + ((it.high_watermark ?? 0) - (it.log_start_offset ?? 0)),
-        0,
-    );
+    const records = counts?.reduce((/** @type {number} */ sum, /** @type {any} */ it) => sum + it.records, 0);
     if (!may.isLoaded) return html`<${Empty}>Loading …</${Empty}>`;
     if (!may.topic('describe')) return html`<h1>${name}</h1><${Denied} needs="Describe on this topic" />`;
-    const isCounted = topic.data?.partitions.every((/** @type {any} */ it) => it.high_watermark !== null);
+    const isCounted = counts?.every((/** @type {any} */ it) => it.records !== null);
     return html`
         <div class="head"><a href="#/topics">Topics</a><span aria-hidden="true">/</span><h1>${name}</h1>
             ${
                 topic.data &&
                 html`${!topic.error && html`<${TopicHealthLabel} health=${healthOf(topic.data, blocked)} />`}<${Pill}>${plural(topic.data.partitions.length, 'partition')}</${Pill}>
-                <${Pill}>${isCounted ? `about ${plural(records, 'record')}` : 'record count unknown'}</${Pill}>`
+                <${Pill}>${isCounted ? plural(records, 'record') : 'record count unknown'}</${Pill}>`
             }
             ${
                 mayWrite &&
@@ -142,7 +140,7 @@ export default function Topic({ name, route, cluster }) {
         ${topic.data === null ? html`<${Empty} live=${topic} />` : html`<${Failure} error=${topic.error} />`}
         ${topic.data && at === 'records' && html`<${Records} topic=${topic.data} route=${route} round=${round} mayProduce=${mayWrite && may.anyTopic('write')} />`}
         ${at === 'partitions' && blocked.length > 0 && html`<${BlockedPartitions} blocked=${blocked} />`}
-        ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} mayRead=${may.topic('read')} />`}
+        ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} counts=${counts} mayRead=${may.topic('read')} />`}
         ${topic.data && at === 'consumers' && html`<${Consumers} name=${name} cluster=${cluster} />`}
         ${topic.data && at === 'settings' && html`<${Settings} topic=${topic.data} may=${may} changed=${topic.reload} />`}
         ${shown === 'produce' && html`<${Produce} topic=${name} partitions=${topic.data.partitions.length} close=${close} />`}
