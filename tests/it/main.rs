@@ -22,6 +22,7 @@
 mod cli;
 mod client;
 mod cluster;
+mod combined;
 mod compatibility;
 mod consumers;
 mod copies;

@@ -502,7 +502,13 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`, they are detected
     /// by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 23] = [
+    const DETECTED_ELSEWHERE: [Bug; 29] = [
+        Bug::RewindPastCommit,
+        Bug::ReplacedUnfenced,
+        Bug::MemberUnchecked,
+        Bug::NeverRepacked,
+        Bug::EpochSkipsEmptied,
+        Bug::OffsetsAsRecords,
         Bug::JournalReusedEarly,
         Bug::JournalOldLap,
         Bug::MemberIdReused,

@@ -117,7 +117,7 @@ impl Packer {
         }
         let offset = batch.base_offset().cast_unsigned();
         let is_aborted = (self.aborts)(batch.producer_id(), offset)?;
-Ok(if is_aborted || batch.is_control() {
+        Ok(if is_aborted || batch.is_control() {
             batch.to_hole()
         } else {
             batch.without_producer()

@@ -112,7 +112,9 @@ impl PartitionTransactions {
     /// Returns a lookup in the aborts as of now, for a scan of the log.
     pub(crate) fn abort_lookup(&self) -> AbortLookup {
         match self.aborts().map(AbortCursor::new) {
-            Some(mut cursor) => Box::new(move |producer, offset| cursor.is_aborted(producer, offset)),
+            Some(mut cursor) => {
+                Box::new(move |producer, offset| cursor.is_aborted(producer, offset))
+            }
             None => Box::new(|_, _| Ok(false)),
         }
     }

@@ -17,8 +17,8 @@ const END_TXN: i16 = 5;
 const TIMEOUT_MS: i32 = 900_000;
 /// The errors after which a request is sent to the next broker.
 const RETRIED: [ErrorCode; 9] = [
- ErrorCode::REQUEST_TIMED_OUT,
- ErrorCode::NOT_ENOUGH_REPLICAS,
+    ErrorCode::REQUEST_TIMED_OUT,
+    ErrorCode::NOT_ENOUGH_REPLICAS,
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode::LEADER_NOT_AVAILABLE,
     ErrorCode::NOT_LEADER_OR_FOLLOWER,

@@ -389,10 +389,9 @@ async fn a_member_commits_only_with_its_epoch_and_also_for_partitions_without_an
     })
     .await;
     let (none, stale) = (ErrorCode::NONE, ErrorCode::STALE_MEMBER_EPOCH);
-    for (epoch, codes) in [
-        (joined.member_epoch + 1, [stale, stale]),
-        (joined.member_epoch, [none, none]),
-    ] {
+    for (epoch, codes) in
+        [(joined.member_epoch + 1, [stale, stale]), (joined.member_epoch, [none, none])]
+    {
         let topic = |name: &str| {
             let partition =
                 offset_commit::RequestPartition { committed_offset: 0, ..Default::default() };

@@ -33,7 +33,6 @@ const PROPOSALS_IN_FLIGHT_MAX: usize = 16;
 /// The timeout of a proposal. A failed one is repeated at the next check.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-
 /// A replica of a compacted topic.
 struct CompactedReplica {
     group: Group,
@@ -284,4 +283,3 @@ async fn run_pass(
         }
     }
 }
-

@@ -65,7 +65,8 @@ async fn wait_for_values(cluster: &Cluster, values: &[&str]) {
     .await;
     assert_eq!(session.read_from("t", 0, COMMITTED, 1).await, values);
     eventually("no tombstone is left", async || {
-        let page = cluster.client(0).json("/v1/topics/t/partitions/0/records?offset=earliest").await;
+        let page =
+            cluster.client(0).json("/v1/topics/t/partitions/0/records?offset=earliest").await;
         (each(page["records"].as_array()?, "value") == json!(values)).then_some(())
     })
     .await;

@@ -1,0 +1,123 @@
+//! Compares the source cluster with the model.
+
+use super::Feature;
+use super::model::{At, Log, Write};
+use super::world::{SEGMENT_BYTES, World, agree, read};
+use protocol::kafka::offset_for_leader_epoch::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic, Request,
+};
+use serde_json::Value;
+
+/// What a compacted log may take beyond its records: the headers of its last segments, and its newest entries.
+const COMPACTED_SLACK_BYTES: u64 = 20_000;
+
+impl World {
+    pub async fn check(&mut self) {
+        self.note("check");
+        for (at, log) in &self.model.logs {
+            agree(&format!("{at:?}"), async || self.check_partition(*at, log).await).await;
+        }
+        for at in self.model.logs.keys().copied().collect::<Vec<_>>() {
+            self.check_epochs(at).await;
+        }
+        if self.has(Feature::Queues) {
+            self.check_queue().await;
+        }
+    }
+
+    /// Checks the records of a partition, and then the numbers that follow from them.
+    async fn check_partition(&self, at: At, log: &Log) -> Result<(), String> {
+        let page = read(&self.source, at).await.ok_or("the partition is missing")?;
+        for record in &page.records {
+            log.assert_readable(at, record);
+        }
+        log.check_complete(&page, u64::MAX)?;
+        if page.start < log.trimmed {
+            return Err(format!(
+                "the log starts at {} after a trim to {}",
+                page.start, log.trimmed
+            ));
+        }
+        let offsets = page.offsets();
+        let counts = self.source.get(&format!("/v1/topics/{}/counts", at.0)).await;
+        if counts["partitions"][at.1]["records"] != offsets.len() {
+            return Err(format!("{counts} does not count {offsets:?}"));
+        }
+        for (group, offset) in &log.offsets {
+            let view = self.source.get(&format!("/v1/groups/{group}/lag")).await;
+            let is_partition = |it: &&Value| it["topic"] == at.0 && it["partition"] == at.1;
+            let row = view["partitions"].as_array().unwrap().iter().find(is_partition);
+            let lag = offsets.range(offset..).count();
+            if row.is_none_or(|row| row["committed"] != *offset || row["lag"] != lag) {
+                return Err(format!(
+                    "{group} has committed {offset}, with a lag of {lag}: {row:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that no leader epoch ends below an offset that a consumer may have reached in it.
+    async fn check_epochs(&mut self, at: At) {
+        let view = self.partition_view(at).await;
+        if let (Some(epoch), Some(end)) =
+            (view["leader_epoch"].as_u64(), view["high_watermark"].as_u64())
+        {
+            self.model.log(at).epoch_ends.insert(epoch, end);
+        }
+        let mut connections = self.connect().await;
+        for (epoch, reached) in &self.model.logs[&at].epoch_ends {
+            let partition = OffsetForLeaderPartition {
+                partition: at.1.try_into().unwrap(),
+                leader_epoch: (*epoch).try_into().unwrap(),
+                ..Default::default()
+            };
+            let topics =
+                vec![OffsetForLeaderTopic { topic: at.0.to_owned(), partitions: vec![partition] }];
+            let request = Request { topics, ..Default::default() };
+            agree("a leader reports the end of an epoch", async || {
+                connections.rotate_left(1);
+                let response = connections[0].call(3, &request).await;
+                let end = &response.topics[0].partitions[0];
+                if end.error_code != 0 {
+                    return Err(format!("{end:?}"));
+                }
+                assert!(
+                    end.end_offset >= reached.cast_signed(),
+                    "{at:?} reached {reached} in epoch {epoch}: {end:?}"
+                );
+                Ok(())
+            })
+            .await;
+        }
+    }
+
+    /// Checks that compaction and retention bound the size of each log, whatever has passed through it.
+    pub async fn check_sizes(&mut self) {
+        for at in self.model.logs.keys().copied().collect::<Vec<_>>() {
+            let cleanup = self.model.log(at).cleanup;
+            let bound = if cleanup.is_compacted {
+                // A record makes the compaction lag apply to the entries before it.
+                let batch = vec![self.writers.draft("hot", 0)];
+                self.produce_batch(at, batch).await;
+                let log = self.model.log(at);
+                let live = log.readable().filter(|write| !log.may_be_compacted(write));
+                3 * live.map(Write::bytes_max).sum::<u64>() + COMPACTED_SLACK_BYTES
+            } else if let Some(bytes) = cleanup.bytes {
+                bytes + 3 * SEGMENT_BYTES
+            } else {
+                continue;
+            };
+            agree(&format!("the size of {at:?}"), async || {
+                let size =
+                    self.partition_view(at).await["size_bytes"].as_u64().ok_or("no leader")?;
+                if size > bound { Err(format!("{size} bytes exceed {bound}")) } else { Ok(()) }
+            })
+            .await;
+        }
+    }
+
+    async fn partition_view(&self, (topic, partition): At) -> Value {
+        self.source.get(&format!("/v1/topics/{topic}")).await["partitions"][partition].take()
+    }
+}

@@ -1,0 +1,120 @@
+//! Backups with restores to a point in time, and a mirror that is finally promoted.
+
+use super::copier::COPIER;
+use super::model::{At, Log, Page, Write};
+use super::world::{INPUTS, OUTPUT, World, agree, read};
+use crate::copies::site::Site;
+use rand::RngExt;
+use rand::seq::IteratorRandom;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+impl World {
+    /// Makes a backup, and restores it into an empty cluster.
+    pub async fn back_up_and_restore(&mut self) {
+        // A backup need not have a transaction whose markers are still in flight.
+        self.check().await;
+        let writes = self.model.logs.values().flat_map(Log::readable);
+        let until = writes
+            .map(|write| write.timestamp)
+            .choose(&mut self.rng)
+            .filter(|_| self.rng.random_bool(0.6));
+        self.note(format!("back up, and restore until {until:?}"));
+        let (target, dir) = self.restored.as_ref().unwrap();
+        let location = dir.path().display();
+        self.source.run_ok(&format!("backup create {location}")).await;
+        for topic in [INPUTS[0], INPUTS[1], OUTPUT.0] {
+            target.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
+        }
+        let flag =
+            until.map(|it| format!("--until {}", jiff::Timestamp::from_millisecond(it).unwrap()));
+        target.run_ok(&format!("backup restore {location} {}", flag.unwrap_or_default())).await;
+        self.check_copy(target, until).await;
+    }
+
+    pub async fn mirror(&mut self) {
+        self.check().await;
+        self.note("mirror");
+        let target = self.mirrored.as_ref().unwrap();
+        target.run_ok(&self.source.mirror_command("--once --follow-trims")).await;
+        self.check_copy(target, None).await;
+    }
+
+    /// Fails over. No transaction may be open.
+    pub async fn promote(&mut self) {
+        self.mirror().await;
+        self.note("promote");
+        let target = self.mirrored.as_ref().unwrap();
+        target.run_ok(&format!("mirror promote --from {}", self.source.address())).await;
+        self.check_copy(target, None).await;
+        for (at, log) in &self.model.logs {
+            for (group, offset) in &log.offsets {
+                let copied = committed_offset(target, group, *at).await;
+                // A mirror never moves a group back, and a copy begins at the source's log start.
+                assert!(
+                    copied >= Some(*offset),
+                    "{group} is at {copied:?} in {at:?}, not at {offset}"
+                );
+            }
+        }
+    }
+
+    async fn check_copy(&self, target: &Site, until: Option<i64>) {
+        let is_complete = until.is_none() && !self.model.has_open_transaction();
+        for (at, log) in &self.model.logs {
+            agree(&format!("the copy of {at:?}"), async || {
+                let page = read(target, *at).await.ok_or("the partition is missing")?;
+                for record in &page.records {
+                    log.assert_readable(*at, record);
+                    let is_late = until.is_some() && record["timestamp"].as_i64() >= until;
+                    assert!(!is_late, "{at:?}: {record} is restored");
+                }
+                let end =
+                    if is_complete { u64::MAX } else { page.offsets().pop_last().unwrap_or(0) };
+                log.check_complete(&page, end)?;
+                assert_whole_transactions(*at, log, &page);
+                Ok(())
+            })
+            .await;
+        }
+        self.check_copied_offsets(target).await;
+    }
+
+    /// Checks that a copier which resumes in the target skips no input whose output the target lacks.
+    async fn check_copied_offsets(&self, target: &Site) {
+        let output = read(target, OUTPUT).await.unwrap();
+        let outputs: BTreeSet<i64> =
+            output.records.iter().filter_map(|it| it["timestamp"].as_i64()).collect();
+        for (at, log) in &self.model.logs {
+            let Some(offset) = committed_offset(target, COPIER, *at).await else { continue };
+            let lacks_output = |write: &Write| write.output.is_none_or(|it| !outputs.contains(&it));
+            let skipped = log.required().find(|write| write.offset < offset && lacks_output(write));
+            assert!(
+                skipped.is_none(),
+                "the copier is at {offset} in {at:?}, without the output of {skipped:?}"
+            );
+        }
+    }
+}
+
+/// Compaction removes the boundaries of transactions, so a compacted log is exempt.
+fn assert_whole_transactions(at: At, log: &Log, page: &Page) {
+    let offsets = page.offsets();
+    let shown = log.writes.iter().filter(|write| offsets.contains(&write.offset));
+    let shown: BTreeSet<u64> = shown.filter_map(|write| write.transaction).collect();
+    let is_missing = |write: &&Write| {
+        let is_shown = write.transaction.is_some_and(|it| shown.contains(&it));
+        is_shown && write.offset >= page.start && !offsets.contains(&write.offset)
+    };
+    let missing = log.writes.iter().find(is_missing).filter(|_| !log.cleanup.is_compacted);
+    assert!(
+        missing.is_none(),
+        "the copy of {at:?} has a part of a transaction, without {missing:?}"
+    );
+}
+
+async fn committed_offset(site: &Site, group: &str, (topic, partition): At) -> Option<u64> {
+    let (_, view) = site.send(&format!("GET /v1/groups/{group}/offsets"), Value::Null).await;
+    let is_partition = |it: &&Value| it["topic"] == topic && it["partition"] == partition;
+    view["offsets"].as_array()?.iter().find(is_partition)?["offset"].as_u64()
+}

@@ -1,0 +1,188 @@
+//! The combined model test: each seed switches on a random subset of the product's features, and uses them together.
+//!
+//! A [model](model) records every write and decision, and predicts what users can see. Retention and compaction run in the
+//! background, so it distinguishes the records that a reader must find from those that it may find. The seed fixes the
+//! features and the random choices, but not the timing of the processes.
+//!
+//! `COMBINED_SEEDS=FIRST..END` chooses the seeds, and `COMBINED_FEATURES=queues,trims` the features. Seed 0 has all of them.
+//! To add a feature, give it a [`Feature`], a row in [`STEPS`], and a prediction in the model.
+
+mod checks;
+mod copier;
+mod copies;
+mod model;
+mod operations;
+mod queue;
+mod world;
+mod writers;
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use std::collections::BTreeSet;
+use world::World;
+
+const STEPS_PER_SEED: usize = 90;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Feature {
+    Transactions,
+    Idempotence,
+    Groups,
+    Queues,
+    Compaction,
+    RetentionBySize,
+    RetentionByTime,
+    Trims,
+    AddedPartitions,
+    RecreatedTopics,
+    Moves,
+    Restarts,
+    Backups,
+    Mirrors,
+}
+
+const FEATURES: [Feature; 14] = [
+    Feature::Transactions,
+    Feature::Idempotence,
+    Feature::Groups,
+    Feature::Queues,
+    Feature::Compaction,
+    Feature::RetentionBySize,
+    Feature::RetentionByTime,
+    Feature::Trims,
+    Feature::AddedPartitions,
+    Feature::RecreatedTopics,
+    Feature::Moves,
+    Feature::Restarts,
+    Feature::Backups,
+    Feature::Mirrors,
+];
+
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    Produce,
+    RepeatRequest,
+    WriteInTransaction,
+    EndTransaction,
+    Churn,
+    CommitOffset,
+    Copy,
+    ReplaceCopier,
+    Receive,
+    Settle,
+    Redrive,
+    Trim,
+    AddPartition,
+    Recreate,
+    Move,
+    Restart,
+    BackUp,
+    Mirror,
+    Check,
+}
+
+/// Each step with its weight and the features that it needs.
+const STEPS: &[(Step, u32, &[Feature])] = &[
+    (Step::Produce, 20, &[]),
+    (Step::RepeatRequest, 4, &[Feature::Idempotence]),
+    (Step::WriteInTransaction, 16, &[Feature::Transactions]),
+    (Step::EndTransaction, 10, &[Feature::Transactions]),
+    (Step::Churn, 2, &[Feature::Transactions, Feature::Compaction]),
+    (Step::CommitOffset, 4, &[Feature::Groups]),
+    (Step::Copy, 10, &[Feature::Groups, Feature::Transactions]),
+    (Step::ReplaceCopier, 3, &[Feature::Groups, Feature::Transactions]),
+    (Step::Receive, 8, &[Feature::Queues]),
+    (Step::Settle, 8, &[Feature::Queues]),
+    (Step::Redrive, 2, &[Feature::Queues]),
+    (Step::Trim, 4, &[Feature::Trims]),
+    (Step::AddPartition, 1, &[Feature::AddedPartitions]),
+    (Step::Recreate, 1, &[Feature::RecreatedTopics]),
+    (Step::Move, 3, &[Feature::Moves]),
+    (Step::Restart, 3, &[Feature::Restarts]),
+    (Step::BackUp, 3, &[Feature::Backups]),
+    (Step::Mirror, 3, &[Feature::Mirrors]),
+    (Step::Check, 8, &[]),
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn users_see_what_the_model_predicts() {
+    let seeds = std::env::var("COMBINED_SEEDS").unwrap_or_else(|_| "0..2".to_owned());
+    let (first, end) = seeds.split_once("..").expect("COMBINED_SEEDS=FIRST..END");
+    for seed in first.parse().unwrap()..end.parse().unwrap() {
+        Box::pin(run(seed)).await;
+    }
+}
+
+async fn run(seed: u64) {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let features = choose_features(seed, &mut rng);
+    let is_possible = |needed: &[Feature]| needed.iter().all(|it| features.contains(it));
+    let steps: Vec<_> = STEPS.iter().filter(|(_, _, needed)| is_possible(needed)).collect();
+    let plan: Vec<Step> = (0..STEPS_PER_SEED)
+        .map(|_| steps.choose_weighted(&mut rng, |it| it.1).unwrap().0)
+        .collect();
+    let mut world = World::start(seed, rng, features).await;
+    for step in plan {
+        Box::pin(world.take(step)).await;
+    }
+    Box::pin(world.finish()).await;
+}
+
+fn choose_features(seed: u64, rng: &mut StdRng) -> BTreeSet<Feature> {
+    let Ok(names) = std::env::var("COMBINED_FEATURES") else {
+        return FEATURES.into_iter().filter(|_| seed == 0 || rng.random_bool(0.65)).collect();
+    };
+    let find = |name: &str| {
+        let is_named =
+            |it: &Feature| format!("{it:?}").eq_ignore_ascii_case(&name.replace('-', ""));
+        FEATURES
+            .into_iter()
+            .find(is_named)
+            .unwrap_or_else(|| panic!("{name} is not in {FEATURES:?}"))
+    };
+    names.split(',').map(find).collect()
+}
+
+impl World {
+    async fn take(&mut self, step: Step) {
+        match step {
+            Step::Produce => self.produce().await,
+            Step::RepeatRequest => self.repeat_request().await,
+            Step::WriteInTransaction => self.write_in_transaction().await,
+            Step::EndTransaction => self.end_transaction().await,
+            Step::Churn => self.churn().await,
+            Step::CommitOffset => self.commit_offset().await,
+            Step::Copy => self.copy().await,
+            Step::ReplaceCopier => self.replace_copier().await,
+            Step::Receive => self.receive().await,
+            Step::Settle => self.settle().await,
+            Step::Redrive => self.redrive().await,
+            Step::Trim => self.trim().await,
+            Step::AddPartition => self.add_partition().await,
+            Step::Recreate => self.recreate().await,
+            Step::Move => self.move_replica().await,
+            Step::Restart => self.restart().await,
+            Step::BackUp => self.back_up_and_restore().await,
+            Step::Mirror => self.mirror().await,
+            Step::Check => self.check().await,
+        }
+    }
+
+    /// Ends all transactions and lets every consumer catch up, so that nothing can have been skipped.
+    async fn finish(&mut self) {
+        self.end_all_transactions().await;
+        self.check().await;
+        if self.has(Feature::Groups) && self.has(Feature::Transactions) {
+            self.drain_copier().await;
+        }
+        if self.has(Feature::Mirrors) {
+            self.promote().await;
+        }
+        if self.has(Feature::Queues) {
+            self.drain_queue().await;
+        }
+        self.check_sizes().await;
+        self.check().await;
+    }
+}

@@ -1,0 +1,147 @@
+//! What operators do to topics and nodes.
+
+use super::Feature;
+use super::model::{Cleanup, Log};
+use super::world::{INPUTS, OUTPUT, World};
+use crate::harness::eventually;
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const RETENTION_BYTES: u64 = 70_000;
+const RETENTION_AGE: Duration = Duration::from_secs(15);
+
+impl World {
+    pub async fn create(&mut self, topic: &'static str) {
+        let is_compacted = topic == "table" && self.has(Feature::Compaction);
+        let has_retention = topic == "events" || (topic == "table" && self.rng.random_bool(0.25));
+        let cleanup = Cleanup {
+            is_compacted,
+            bytes: (has_retention && self.has(Feature::RetentionBySize)).then_some(RETENTION_BYTES),
+            age: (has_retention && self.has(Feature::RetentionByTime)).then_some(RETENTION_AGE),
+        };
+        let mut config = json!({});
+        if is_compacted {
+            config = json!({
+                "cleanup.policy": if has_retention { "compact,delete" } else { "compact" },
+                "max.compaction.lag.ms": "500", "delete.retention.ms": "500",
+            });
+        }
+        if let Some(bytes) = cleanup.bytes {
+            config["retention.bytes"] = bytes.to_string().into();
+        }
+        if let Some(age) = cleanup.age {
+            config["retention.ms"] = age.as_millis().to_string().into();
+        }
+        self.note(format!("create {topic} with {config}"));
+        let partitions = if topic == OUTPUT.0 { 1 } else { 2 };
+        let body = json!({ "partitions": partitions, "replication_factor": 3, "config": config });
+        let created = self.call(&format!("PUT topics/{topic}"), body).await;
+        self.wait_on_every_node(topic, |view| view["id"] == created["id"]).await;
+        for partition in 0..partitions {
+            self.model.logs.insert((topic, partition), Log { cleanup, ..Log::default() });
+        }
+        if is_compacted {
+            // A key that is never replaced holds the log start back.
+            let batch = vec![self.writers.draft("static", 0)];
+            self.produce_batch((topic, 0), batch).await;
+        }
+    }
+
+    async fn wait_on_every_node(&self, topic: &str, condition: impl Fn(&Value) -> bool) {
+        let cluster = &self.source.cluster;
+        for node in 0..cluster.nodes.len() {
+            eventually("every node knows the change", async || {
+                cluster.get(node, &format!("/v1/topics/{topic}")).await.filter(&condition)
+            })
+            .await;
+        }
+    }
+
+    pub async fn recreate(&mut self) {
+        let topic = *INPUTS.choose(&mut self.rng).unwrap();
+        self.note(format!("delete {topic}"));
+        let line = format!("DELETE /v1/topics/{topic}");
+        for site in [Some(&self.source), self.mirrored.as_ref()].into_iter().flatten() {
+            let (status, response) = site.send(&line, Value::Null).await;
+            assert!(status.is_success() || status == 404, "{line}: {response}");
+        }
+        self.model.logs.retain(|at, _| at.0 != topic);
+        self.writers.requests.retain(|request| request.topic != topic);
+        self.create(topic).await;
+        if self.has(Feature::Queues) {
+            self.declare_queue().await;
+        }
+    }
+
+    pub async fn add_partition(&mut self) {
+        let (topic, _) = self.any_input();
+        let partition = self.model.logs.keys().filter(|at| at.0 == topic).count();
+        self.note(format!("add partition {partition} to {topic}"));
+        self.call(&format!("PATCH topics/{topic}"), json!({ "partitions": partition + 1 })).await;
+        self.wait_on_every_node(topic, |view| !view["partitions"][partition].is_null()).await;
+        let cleanup = self.model.log((topic, 0)).cleanup;
+        self.model.logs.insert((topic, partition), Log { cleanup, ..Log::default() });
+    }
+
+    pub async fn trim(&mut self) {
+        let at = self.any_input();
+        let log = self.model.log(at);
+        let Some(offset) = log.writes.choose(&mut self.rng).map(|write| write.offset) else {
+            return;
+        };
+        if log.cleanup.is_compacted && log.cleanup.bytes.is_none() && log.cleanup.age.is_none() {
+            return;
+        }
+        log.trimmed = log.trimmed.max(offset);
+        self.note(format!("trim {at:?} to {offset}"));
+        self.call(
+            &format!("POST topics/{}/partitions/{}/trim", at.0, at.1),
+            json!({ "offset": offset }),
+        )
+        .await;
+    }
+
+    /// Replaces the leader's replica with one on the node that has none.
+    pub async fn move_replica(&mut self) {
+        let (topic, partition) = self.any_partition();
+        let cluster = &self.source.cluster;
+        let leader = cluster.nodes[cluster.leader(topic, partition).await].id;
+        let replicas: Vec<u64> =
+            cluster.nodes.iter().map(|node| node.id).filter(|id| *id != leader).collect();
+        self.note(format!("move {topic}-{partition} to {replicas:?}"));
+        let moved = json!({ "topic": topic, "partition": partition, "replicas": replicas });
+        self.call("POST moves", json!({ "version": 1, "partitions": [moved] })).await;
+        self.wait_on_every_node(topic, |view| {
+            let view = &view["partitions"][partition];
+            view["replicas"] == json!(replicas)
+                && view["leader"].as_u64().is_some_and(|id| id != leader)
+        })
+        .await;
+    }
+
+    pub async fn restart(&mut self) {
+        let nodes = if self.rng.random_bool(0.3) {
+            (0..self.source.cluster.nodes.len()).collect()
+        } else {
+            vec![self.any_node()]
+        };
+        self.restart_nodes(&nodes).await;
+    }
+
+    pub async fn restart_nodes(&mut self, nodes: &[usize]) {
+        let is_graceful = nodes.len() == 1 && self.rng.random();
+        self.note(format!("{} the nodes at {nodes:?}", if is_graceful { "stop" } else { "kill" }));
+        let cluster = &mut self.source.cluster;
+        for node in nodes {
+            if is_graceful { cluster.terminate(*node).await } else { cluster.kill(*node) }
+        }
+        for node in nodes {
+            cluster.start_node(*node);
+        }
+        cluster.wait_until_healthy().await;
+        cluster.wait_until_in_sync(OUTPUT.0).await;
+        self.reconnect_producers().await;
+    }
+}
