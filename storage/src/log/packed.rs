@@ -70,12 +70,23 @@ impl LogCore {
             if from < packs.start() {
                 return Ok(Vec::new());
             }
-            let packed = self.read_packed(packs, from, below, bytes_max)?;
-            if packed.iter().any(|batch| !batch::is_empty(batch)) {
-                return Ok(packed);
+            let (mut batches, has_reached_entries) =
+                self.read_packed(packs, from, below, bytes_max)?;
+            if !has_reached_entries {
+                return Ok(batches);
             }
-            let later = self.read_entries(packs.end(), below, bytes_max)?;
-            Ok(if later.is_empty() { packed } else { later })
+            let size = |batches: &[Bytes]| -> usize {
+                batches.iter().filter(|it| !batch::is_empty(it)).map(Bytes::len).sum()
+            };
+            let packed_bytes = size(&batches);
+            let room = bytes_max.saturating_sub(packed_bytes);
+            let later = self.read_entries(packs.end(), below, room)?;
+            // That read returns one batch even if it does not fit.
+            if !later.is_empty() && (packed_bytes == 0 || size(&later) <= room) {
+                batches.pop_if(|last| batch::is_empty(last));
+                batches.extend(later);
+            }
+            Ok(batches)
         })
     }
 
@@ -138,24 +149,26 @@ impl LogCore {
         }
     }
 
+    /// Reads batches from the packs, and returns whether it has passed all of them.
     fn read_packed(
         &self,
         packs: &PackIndex,
         from: Offset,
         below: Offset,
         bytes_max: usize,
-    ) -> io::Result<Vec<Bytes>> {
+    ) -> io::Result<(Vec<Bytes>, bool)> {
         let mut batches: Vec<Bytes> = Vec::new();
         let mut bytes = 0;
         let mut last_empty = None;
-        'packs: for summary in packs.packs_after(from) {
+        for summary in packs.packs_after(from) {
             for StoredEntry { header, payload } in self.unpack(summary)? {
                 if header.next_offset() <= from {
                     continue;
                 }
                 let is_full = !batches.is_empty() && bytes + payload.len() > bytes_max;
                 if header.next_offset() > below || is_full {
-                    break 'packs;
+                    batches.extend(last_empty);
+                    return Ok((batches, false));
                 }
                 if batch::is_empty(&payload) {
                     last_empty = Some(payload);
@@ -167,7 +180,7 @@ impl LogCore {
             }
         }
         batches.extend(last_empty);
-        Ok(batches)
+        Ok((batches, true))
     }
 
     /// Reads a pack, and returns each of its batches as if it were an entry.

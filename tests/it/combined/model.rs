@@ -65,7 +65,7 @@ pub struct Log {
     pub offsets: BTreeMap<&'static str, u64>,
     /// The highest high watermark that was seen in each leader epoch.
     pub epoch_ends: BTreeMap<u64, u64>,
-    /// The offsets of the jobs that may have expired before a worker finished them.
+    /// The offsets of the jobs that may have been removed before a decision or a redrive reached them.
     pub finished_late: BTreeSet<u64>,
 }
 

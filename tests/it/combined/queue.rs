@@ -100,10 +100,14 @@ impl World {
         self.check_queue().await;
         self.note("redrive");
         self.call(&format!("POST queues/{QUEUE}/redrive"), Value::Null).await;
-        for write in self.model.logs.values_mut().flat_map(|log| &mut log.writes) {
-            if write.job == Job::Dead {
+        for log in self.model.logs.values_mut() {
+            let required: Vec<u64> = log.required().map(|write| write.offset).collect();
+            for write in log.writes.iter_mut().filter(|write| write.job == Job::Dead) {
                 write.job = Job::Ready;
                 write.deliveries = 0;
+                if !required.contains(&write.offset) {
+                    log.finished_late.insert(write.offset);
+                }
             }
         }
     }
@@ -157,11 +161,14 @@ fn expected_counts(log: &Log, start: u64) -> [(&'static str, RangeInclusive<u64>
         let possible = jobs().filter(|write| write.offset >= start || log.may_be_compacted(write));
         kept.count() as u64..=possible.count() as u64
     };
+    // A lock outlasts its record, because the worker may still finish the job.
+    let locked =
+        log.writes.iter().filter(|write| matches!(write.job, Job::Locked { .. })).count() as u64;
     let is_late = |write: &Write| log.finished_late.contains(&write.offset);
     let acknowledged = || log.writes.iter().filter(|write| write.job == Job::Acknowledged);
     let removed = || log.writes.iter().filter(|write| write.offset < start);
     let is_lost = |write: &&Write| {
-        let is_unfinished = !matches!(write.job, Job::Acknowledged | Job::Dead);
+        let is_unfinished = matches!(write.job, Job::Ready | Job::Delayed) && !is_late(write);
         is_unfinished
             && write.deliveries + u64::from(write.transaction.is_none()) > 0
             && !log.may_be_compacted(write)
@@ -174,7 +181,7 @@ fn expected_counts(log: &Log, start: u64) -> [(&'static str, RangeInclusive<u64>
     };
     [
         ("ready", in_state(|job| *job == Job::Ready)),
-        ("locked", in_state(|job| matches!(job, Job::Locked { .. }))),
+        ("locked", locked..=locked),
         ("delayed", in_state(|job| *job == Job::Delayed)),
         ("dead", in_state(|job| *job == Job::Dead)),
         ("dying", 0..=0),
