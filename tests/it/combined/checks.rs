@@ -8,9 +8,6 @@ use protocol::kafka::offset_for_leader_epoch::{
 };
 use serde_json::Value;
 
-/// What a compacted log may take beyond its records: the headers of its last segments, and its newest entries.
-const COMPACTED_SLACK_BYTES: u64 = 20_000;
-
 impl World {
     pub async fn check(&mut self) {
         self.note("check");
@@ -102,7 +99,7 @@ impl World {
                 self.produce_batch(at, batch).await;
                 let log = self.model.log(at);
                 let live = log.readable().filter(|write| !log.may_be_compacted(write));
-                3 * live.map(Write::bytes_max).sum::<u64>() + COMPACTED_SLACK_BYTES
+                3 * live.map(Write::bytes_max).sum::<u64>() + 2 * SEGMENT_BYTES
             } else if let Some(bytes) = cleanup.bytes {
                 bytes + 3 * SEGMENT_BYTES
             } else {

@@ -10,25 +10,47 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 impl World {
-    /// Makes a backup, and restores it into an empty cluster.
+    /// Makes a backup, and restores it whole and up to a point in time.
     pub async fn back_up_and_restore(&mut self) {
         // A backup need not have a transaction whose markers are still in flight.
         self.check().await;
-        let writes = self.model.logs.values().flat_map(Log::readable);
-        let until = writes
-            .map(|write| write.timestamp)
-            .choose(&mut self.rng)
-            .filter(|_| self.rng.random_bool(0.6));
-        self.note(format!("back up, and restore until {until:?}"));
-        let (target, dir) = self.restored.as_ref().unwrap();
-        let location = dir.path().display();
+        self.note("back up");
+        let location = self.restored.as_ref().unwrap().1.path().display();
         self.source.run_ok(&format!("backup create {location}")).await;
-        for topic in [INPUTS[0], INPUTS[1], OUTPUT.0] {
+        for until in [None, self.time_in_transaction(), self.time_of_output()] {
+            if until.is_some() || self.rng.random() {
+                self.restore(until).await;
+            }
+        }
+    }
+
+    /// Returns a time between two records of one transaction in one partition.
+    fn time_in_transaction(&mut self) -> Option<i64> {
+        let logs = self.model.logs.values().filter(|log| !log.cleanup.is_compacted);
+        let pairs = logs.flat_map(|log| log.required().zip(log.required().skip(1)));
+        let inside =
+            pairs.filter(|(a, b)| a.transaction.is_some() && a.transaction == b.transaction);
+        inside.map(|(_, second)| second.timestamp).choose(&mut self.rng)
+    }
+
+    /// Returns a time between an input of the copier and its output.
+    fn time_of_output(&mut self) -> Option<i64> {
+        self.model
+            .logs
+            .values()
+            .flat_map(Log::required)
+            .filter_map(|write| write.output)
+            .choose(&mut self.rng)
+    }
+
+    async fn restore(&mut self, until: Option<i64>) {
+        self.note(format!("restore until {until:?}"));
+        let (target, dir) = self.restored.as_ref().unwrap();
+        for topic in [INPUTS[0], INPUTS[1], OUTPUT.0, "dead"] {
             target.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
         }
-        let flag =
-            until.map(|it| format!("--until {}", jiff::Timestamp::from_millisecond(it).unwrap()));
-        target.run_ok(&format!("backup restore {location} {}", flag.unwrap_or_default())).await;
+        let flag = until.map(|until| format!("--until {until}")).unwrap_or_default();
+        target.run_ok(&format!("backup restore {} {flag}", dir.path().display())).await;
         self.check_copy(target, until).await;
     }
 
@@ -63,7 +85,8 @@ impl World {
         let is_complete = until.is_none() && !self.model.has_open_transaction();
         for (at, log) in &self.model.logs {
             agree(&format!("the copy of {at:?}"), async || {
-                let page = read(target, *at).await.ok_or("the partition is missing")?;
+                let mut page = read(target, *at).await.ok_or("the partition is missing")?;
+                apply_tombstones(&mut page);
                 for record in &page.records {
                     log.assert_readable(*at, record);
                     let is_late = until.is_some() && record["timestamp"].as_i64() >= until;
@@ -95,6 +118,17 @@ impl World {
             );
         }
     }
+}
+
+/// Removes what compaction would. A mirror writes tombstones of its own for keys that it has seen disappear.
+fn apply_tombstones(page: &mut Page) {
+    let tombstones: Vec<Value> =
+        page.records.iter().filter(|it| it["value"].is_null()).cloned().collect();
+    page.records.retain(|record| {
+        !tombstones.iter().any(|it| {
+            it["key"] == record["key"] && it["offset"].as_u64() >= record["offset"].as_u64()
+        })
+    });
 }
 
 /// Compaction removes the boundaries of transactions, so a compacted log is exempt.

@@ -23,6 +23,8 @@ use std::collections::BTreeSet;
 use world::World;
 
 const STEPS_PER_SEED: usize = 90;
+/// Enough transactions for their headers and markers to exceed the bound on the size of a compacted log.
+const RESIDUE_TRANSACTIONS: usize = 400;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Feature {
@@ -151,7 +153,7 @@ impl World {
             Step::RepeatRequest => self.repeat_request().await,
             Step::WriteInTransaction => self.write_in_transaction().await,
             Step::EndTransaction => self.end_transaction().await,
-            Step::Churn => self.churn().await,
+            Step::Churn => self.churn(40).await,
             Step::CommitOffset => self.commit_offset().await,
             Step::Copy => self.copy().await,
             Step::ReplaceCopier => self.replace_copier().await,
@@ -176,11 +178,17 @@ impl World {
         if self.has(Feature::Groups) && self.has(Feature::Transactions) {
             self.drain_copier().await;
         }
+        if self.has(Feature::Backups) {
+            self.back_up_and_restore().await;
+        }
         if self.has(Feature::Mirrors) {
             self.promote().await;
         }
         if self.has(Feature::Queues) {
             self.drain_queue().await;
+        }
+        if self.has(Feature::Compaction) && self.has(Feature::Transactions) {
+            self.churn(RESIDUE_TRANSACTIONS).await;
         }
         self.check_sizes().await;
         self.check().await;

@@ -68,7 +68,7 @@ impl World {
             assert!(status.is_success() || status == 404, "{line}: {response}");
         }
         self.model.logs.retain(|at, _| at.0 != topic);
-        self.writers.requests.retain(|request| request.topic != topic);
+        self.writers.forget_topic(topic);
         self.create(topic).await;
         if self.has(Feature::Queues) {
             self.declare_queue().await;

@@ -74,7 +74,7 @@ impl World {
             Job::Ready => ("release", json!({})),
             Job::Delayed => ("release", json!({ "delay_ms": HOUR_MS })),
             Job::Dead => ("reject", json!({})),
-            _ => ("ack", json!({})),
+            Job::Locked { .. } | Job::Acknowledged => ("ack", json!({})),
         };
         body["receipts"] = json!([receipt]);
         let line = format!("POST queues/{QUEUE}/{decision}");

@@ -23,7 +23,7 @@ pub const SEGMENT_BYTES: u64 = 65_536;
 /// The number of steps that a failure prints.
 const STEPS_SHOWN: usize = 60;
 /// How long the cluster may take to agree with the model.
-const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(90);
+const AGREEMENT_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub struct World {
     pub rng: StdRng,

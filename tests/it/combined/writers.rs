@@ -13,15 +13,12 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 const PRODUCERS: usize = 3;
 const KEYS: u32 = 5;
-/// Enough transactions for their headers and markers to exceed the bound on the size of a compacted log.
-const CHURN_TRANSACTIONS: usize = 60;
-
 pub struct Writers {
     /// A logical clock in milliseconds. It numbers the records, requests and transactions.
     pub clock: i64,
     producers: BTreeMap<usize, Producer>,
     /// The requests to repeat, with their responses.
-    pub requests: Vec<SentRequest>,
+    requests: Vec<SentRequest>,
 }
 
 struct Producer {
@@ -30,8 +27,8 @@ struct Producer {
 }
 
 #[derive(Clone)]
-pub struct SentRequest {
-    pub topic: &'static str,
+struct SentRequest {
+    topic: &'static str,
     line: String,
     key: String,
     body: Value,
@@ -46,6 +43,11 @@ impl Writers {
             producers: BTreeMap::new(),
             requests: Vec::new(),
         }
+    }
+
+    pub fn forget_topic(&mut self, topic: &str) {
+        self.requests.retain(|request| request.topic != topic);
+        self.producers.values_mut().for_each(|producer| producer.client.reset_sequences(topic));
     }
 
     pub fn tick(&mut self) -> i64 {
@@ -192,18 +194,16 @@ impl World {
         let Some(transaction) = producer.open.take() else { return };
         match fate {
             Fate::Committed => producer.client.commit().await,
-            _ => producer.client.abort().await,
+            Fate::Open | Fate::Aborted => producer.client.abort().await,
         }
         self.model.end_transaction(transaction, fate);
     }
 
     /// Rewrites one key in many small transactions, as a stream processor does in its changelog.
-    pub async fn churn(&mut self) {
+    pub async fn churn(&mut self, transactions: usize) {
         let at = ("table", 0);
-        self.note(format!(
-            "producer {PRODUCERS} commits {CHURN_TRANSACTIONS} transactions to {at:?}"
-        ));
-        for _ in 0..CHURN_TRANSACTIONS {
+        self.note(format!("producer {PRODUCERS} commits {transactions} transactions to {at:?}"));
+        for _ in 0..transactions {
             let batch = vec![self.writers.draft("hot", 0)];
             self.write_batch(PRODUCERS, at, batch).await;
             self.end(PRODUCERS, Fate::Committed).await;

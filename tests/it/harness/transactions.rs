@@ -119,6 +119,11 @@ impl TransactionalProducer {
         result.base_offset.try_into().unwrap()
     }
 
+    /// Starts the sequence numbers of a topic again, as a broker requires after the topic was recreated.
+    pub fn reset_sequences(&mut self, topic: &str) {
+        self.sequences.retain(|(name, _), _| name != topic);
+    }
+
     /// Replaces the connections after a restart of brokers.
     pub fn reconnect(&mut self, connections: Vec<Connection>) {
         self.connections = connections;

@@ -222,7 +222,8 @@ async fn every_interface_reads_a_compacted_log() {
     assert_eq!(fetch("offset=1&max_records=1").await["next_offset"], 4, "offset 3 was removed");
     assert_eq!(offsets(&fetch("offset=@1005").await)[0], remaining[5], "by time");
     assert_eq!(offsets(&fetch("offset=-1").await), [399]);
-    assert_eq!(offsets(&fetch("offset=-390").await)[0], remaining[5], "390 before the end");
+    let after_gap = format!("offset=-{}", remaining.len() - 5);
+    assert_eq!(offsets(&fetch(&after_gap).await)[0], remaining[5], "removed records do not count");
     let empty = fetch("offset=9&max_bytes=1&wait_ms=10").await;
     assert_eq!(offsets(&empty)[0], remaining[5], "batches without records do not fill a page");
 
