@@ -156,8 +156,6 @@ async fn a_compacted_topic_rejects_a_request_with_a_keyless_record() {
 
 /// The number of records that [`write_overwritten_keys`] writes.
 const RECORDS: u64 = 400;
-/// The maximum number of those records in the active segment.
-const SEGMENT_RECORDS: u64 = 30;
 
 /// Returns the key of the record at `offset`: each of ten keys once, then the odd keys repeatedly, one per batch of two
 /// records.
@@ -167,7 +165,7 @@ fn key_of(offset: u64) -> u64 {
 
 async fn write_overwritten_keys(client: &Client) {
     let config = json!({
-        "cleanup.policy": "compact", "segment.bytes": "65536", "min.cleanable.dirty.ratio": "0"
+        "retention.ms": "-1", "segment.bytes": "65536", "min.cleanable.dirty.ratio": "0"
     });
     client.create_topic("t", json!({ "config": config })).await;
     let value = "x".repeat(2_200);
@@ -181,12 +179,17 @@ async fn write_overwritten_keys(client: &Client) {
             client.request(Method::POST, &records_path("t")).json(&body).send().await.unwrap();
         assert_eq!(response.status(), StatusCode::OK);
     }
+    // The lag makes compaction reach the end of the log, after which no pass changes it.
+    let change = json!({ "cleanup.policy": "compact", "max.compaction.lag.ms": "1" });
+    let patch = client.request(Method::PATCH, "/v1/topics/t/config").json(&change);
+    assert!(patch.send().await.unwrap().status().is_success());
 }
 
-/// Returns the offsets that remain after compacting the log up to `end`.
-fn remaining_offsets(end: u64) -> Vec<u64> {
-    let is_last = |offset: &u64| !(offset + 1..end).any(|later| key_of(later) == key_of(*offset));
-    (0..RECORDS).filter(|offset| *offset >= end || is_last(offset)).collect()
+/// Returns the offsets that remain after compacting the whole log.
+fn remaining_offsets() -> Vec<u64> {
+    let is_last =
+        |offset: &u64| !(offset + 1..RECORDS).any(|later| key_of(later) == key_of(*offset));
+    (0..RECORDS).filter(is_last).collect()
 }
 
 fn offsets(page: &Value) -> Vec<u64> {
@@ -194,12 +197,11 @@ fn offsets(page: &Value) -> Vec<u64> {
     records.iter().map(|record| record["offset"].as_u64().unwrap()).collect()
 }
 
-/// Waits until all segments but the last are compacted, and returns the remaining offsets.
+/// Waits until the log is compacted, and returns the remaining offsets.
 async fn wait_for_compaction(client: &Client) -> Vec<u64> {
     eventually("the log is compacted", async || {
         let actual = offsets(&client.json(&records_path("t")).await);
-        let ends = RECORDS - SEGMENT_RECORDS..=RECORDS;
-        ends.map(remaining_offsets).any(|expected| expected == actual).then_some(actual)
+        (actual == remaining_offsets()).then_some(actual)
     })
     .await
 }
