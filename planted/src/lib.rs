@@ -124,6 +124,7 @@ bugs! {
     DeadBeforeDeadLetter = "dead-before-dead-letter" "a failed record is finished before its dead letter is written";
     DeliveriesForgotten = "deliveries-forgotten"  "a new leader counts the deliveries of a queue's records from zero";
     LocksForgotten      = "locks-forgotten"       "a new leader delivers records that HTTP workers have locked";
+    DeliveredEarly      = "delivered-early"       "a queue ignores the delivery time of a record";
     RewindPastCommit    = "rewind-past-commit"    "a lost poll response is redelivered although the member has committed its records";
     ReplacedUnfenced    = "replaced-unfenced"     "a process whose member id another process has taken over can still commit";
     MemberUnchecked     = "member-unchecked"      "the member of a Kafka commit is checked before a wait and not when it is applied";

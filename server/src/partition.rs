@@ -406,7 +406,7 @@ impl Partition {
     }
 
     /// Returns the offset of the first record at or after `from` whose timestamp is at least `timestamp`.
-    async fn first_since(
+    pub(crate) async fn first_since(
         &self,
         timestamp: i64,
         mut from: Offset,

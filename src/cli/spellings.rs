@@ -119,6 +119,13 @@ const HINTS: &[(&str, &[&str], &str)] = &[
         "the action is a subcommand that comes first, such as `ottla group list` or `ottla group reset NAME`",
     ),
     ("group", &["lag", "offsets"], "`ottla group describe NAME` shows the offsets and the lag"),
+    (
+        "queue",
+        &["send", "produce", "publish", "push", "enqueue"],
+        "a queue reads topics: write to one of them with `ottla produce TOPIC`",
+    ),
+    ("queue", &["purge", "clear"], "skip all records with `ottla queue reset NAME --to latest`"),
+    ("acl", &["--queue"], "queues share their names and ACLs with consumer groups: use --group"),
     ("cluster", &["maintenance"], "use `ottla broker drain` and `ottla broker undrain`"),
     (
         "cluster",

@@ -27,7 +27,7 @@ use client::{AccessRule, Client, Commit, NewTopic, QuotaEntry, UserUpdate};
 use protocol::api::InventoryTopic;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
-use server::config::check_live;
+use server::config::{LIVE, check_live, plain_value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -319,6 +319,9 @@ async fn apply_differences(
         }
         output.done(difference, |difference| difference.change.clone())?;
         output.flush()?;
+        if let ApplyStep::AddPartitions(topic, _) = &difference.step {
+            super::topic::queues::warn_about_order(topic.as_str(), client, output).await;
+        }
     }
     Ok(is_resolved)
 }
@@ -436,6 +439,9 @@ fn diff_quotas(
 
 /// Returns whether two texts are spellings of the same value of a broker setting.
 fn is_same_value(name: &str, current: &str, desired: &str) -> bool {
+    if !LIVE.contains(&name) {
+        return plain_value(name, current) == plain_value(name, desired);
+    }
     let parse = |value| check_live(name, Some(value)).ok();
     current == desired || parse(current).is_some_and(|current| Some(current) == parse(desired))
 }

@@ -1,4 +1,4 @@
-//! `ottla top`: shows the activity of brokers, topics and consumer groups, refreshed every few seconds.
+//! `ottla top`: shows the activity of brokers, topics, consumer groups and queues, refreshed every few seconds.
 
 use super::cluster::split_coordinators;
 use crate::cli::duration;
@@ -9,14 +9,18 @@ use crate::cli::size::{Size, pluralize, whole_rate};
 use crate::cli::table::Table;
 use clap::Args;
 use client::Client;
-use protocol::api::{ActivitySample, GroupLagView, NodeActivity, TopicActivity};
+use client::queue::WithTiming;
+use protocol::api::{ActivitySample, GroupLagView, NodeActivity, QueueSummary, TopicActivity};
 use serde::Serialize;
+use server::queue::QUEUES_LEVEL;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Moves the cursor to the upper left corner and clears what is below (ECMA-48).
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
+/// How long a refresh waits for the counts of the queues.
+const QUEUE_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of `ottla top`.
 #[derive(Debug, Args)]
@@ -24,7 +28,7 @@ pub(crate) struct TopArgs {
     /// Refresh interval; topic rates are averaged over it
     #[arg(long, short, value_name = "TIME", value_parser = duration::parse, default_value = "2s")]
     interval: Duration,
-    /// Number of topics and groups to show, sorted by traffic and by lag
+    /// Number of topics, groups and queues to show, sorted by traffic, lag and ready records
     #[arg(long, short = 'n', value_name = "N", default_value = "12")]
     rows: usize,
     /// Print one snapshot and exit
@@ -44,6 +48,8 @@ struct Rates {
     groups_incomplete: bool,
     topics: Vec<TopicRates>,
     groups: Vec<GroupLagView>,
+    /// The queues with the most ready records, or `None` if they could not be listed.
+    queues: Option<Vec<WithTiming<QueueSummary>>>,
 }
 
 /// The current rates of one broker.
@@ -89,6 +95,9 @@ pub(crate) async fn run(
         (rates.leaderless, rates.groups_incomplete) = (leaderless, !coordinators.is_empty());
         let broker_ids = cluster.brokers.into_iter().map(|broker| broker.id);
         rates.silent = broker_ids.filter(|id| !has_responded(*id)).collect();
+        if cluster.feature_level >= QUEUES_LEVEL {
+            rates.queues = busiest_queues(client, args.rows).await;
+        }
         if !args.once && output.format() == Format::Text {
             output.bytes(CLEAR_SCREEN.as_bytes())?;
         }
@@ -99,6 +108,13 @@ pub(crate) async fn run(
         }
         previous = current;
     }
+}
+
+async fn busiest_queues(client: &Client, rows: usize) -> Option<Vec<WithTiming<QueueSummary>>> {
+    let mut queues = timeout(QUEUE_LIST_TIMEOUT, client.queues_with_timing()).await.ok()?.ok()?;
+    queues.sort_by_key(|it| std::cmp::Reverse(it.queue.counts.ready));
+    queues.truncate(rows);
+    Some(queues)
 }
 
 fn per_second(previous: u64, current: u64, elapsed: Duration) -> u64 {
@@ -156,6 +172,7 @@ fn compute_rates(
         groups_incomplete: false,
         topics,
         groups,
+        queues: Some(Vec::new()),
     }
 }
 
@@ -232,7 +249,18 @@ fn format_tables(rates: &Rates) -> String {
     if rates.groups_incomplete {
         groups.push_str("\nthe lag of some groups is unknown: their coordinators have no leader");
     }
-    [brokers, topics, groups].join("\n\n")
+    let mut sections = vec![brokers, topics, groups];
+    sections.extend(format_queues(rates.queues.as_deref()));
+    sections.join("\n\n")
+}
+
+fn format_queues(queues: Option<&[WithTiming<QueueSummary>]>) -> Option<String> {
+    let Some(queues) = queues else { return Some("the queues cannot be listed".to_owned()) };
+    let mut text = (!queues.is_empty()).then(|| super::queue::format_table(queues))?;
+    if queues.iter().any(|it| it.queue.unavailable_partitions > 0) {
+        text.push_str("\nthe counts of some queues omit unavailable partitions");
+    }
+    Some(text)
 }
 
 #[cfg(test)]

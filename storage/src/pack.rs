@@ -13,7 +13,7 @@
 //! - A pack has no effect until an index that lists it is applied. Each index replaces the previous one.
 //! - The packs of an index cover the offsets `start..end` without gaps. A pack omits batches without records, except
 //!   for its last one, which shows a reader how far it has come and in which leader epoch.
-//! - A packed batch keeps its offsets and its leader epoch. None belongs to a transaction.
+//! - A packed batch keeps its offsets and its leader epoch. None belongs to a transaction that is open or aborted.
 //! - An index is flushed before it is acknowledged, whatever the flush policy, because it lets replicas delete records.
 
 use crate::{EntryKind, Header, Index, Offset, Term, codec};

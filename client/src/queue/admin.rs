@@ -3,7 +3,7 @@
 use super::Queue;
 use crate::{Call, Client, Error};
 use protocol::TopicPartition;
-use protocol::api::{QueueConfig, QueueSummary, QueueView};
+use protocol::api::{DeadRecords, QueueConfig, QueueSummary, QueueTiming, QueueView};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -68,12 +68,54 @@ pub enum Redrive {
     Record(TopicPartition, u64),
 }
 
+/// A queue with the age of its oldest ready record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WithTiming<T> {
+    /// The summary or the description of the queue.
+    #[serde(flatten)]
+    pub queue: T,
+    /// How long its records have waited.
+    #[serde(flatten)]
+    pub timing: QueueTiming,
+}
+
+/// The body of a request that creates or changes a queue.
+#[derive(Serialize)]
+struct SpecRequest<'a> {
+    #[serde(flatten)]
+    spec: &'a QueueSpec,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    create_only: bool,
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    add_topics: &'a [String],
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    remove_topics: &'a [String],
+}
+
+impl<'a> SpecRequest<'a> {
+    fn of(spec: &'a QueueSpec) -> Self {
+        Self { spec, create_only: false, add_topics: &[], remove_topics: &[] }
+    }
+}
+
+/// Returns whether a broker of an earlier release has rejected a field whose name ends with `field`.
+fn is_unknown_field(error: &Error, field: &str) -> bool {
+    let Error::Refused { status: 400, error, .. } = error else { return false };
+    error.message.contains("unknown field") && error.message.contains(&format!("{field}`,"))
+}
+
 impl Client {
     /// Lists the queues that the user may describe.
     pub async fn queues(&self) -> Result<Vec<QueueSummary>, Error> {
+        Ok(self.queues_with_timing().await?.into_iter().map(|it| it.queue).collect())
+    }
+
+    /// Lists the queues that the user may describe, with the ages of their oldest ready records.
+    pub async fn queues_with_timing(&self) -> Result<Vec<WithTiming<QueueSummary>>, Error> {
         #[derive(Deserialize)]
         struct QueuesResponse {
-            queues: Vec<QueueSummary>,
+            queues: Vec<WithTiming<QueueSummary>>,
         }
         let QueuesResponse { queues } = self.call(&Call::get("/v1/queues")).await?.json()?;
         Ok(queues)
@@ -84,23 +126,66 @@ impl Queue {
     /// Creates the queue, or replaces its definition: absent common settings get their defaults, as do all other absent
     /// settings if `overrides` is not empty. Also returns whether the queue is new.
     pub async fn declare(&self, spec: &QueueSpec) -> Result<(bool, QueueView), Error> {
-        let response = self.client.call(&self.change(Method::PUT, spec)).await?;
+        let response = self.client.call(&self.change(Method::PUT, &SpecRequest::of(spec))).await?;
         Ok((response.is_created(), response.json()?))
     }
 
     /// Changes the parts of an existing queue that `changes` specifies.
     pub async fn alter(&self, changes: &QueueSpec) -> Result<QueueView, Error> {
-        self.client.call(&self.change(Method::PATCH, changes)).await?.json()
+        self.client.call(&self.change(Method::PATCH, &SpecRequest::of(changes))).await?.json()
     }
 
-    fn change(&self, method: Method, spec: &QueueSpec) -> Call {
-        let call = self.request(method, "").json(spec);
+    /// Creates the queue, or fails with status 409 if a different queue of that name exists.
+    pub async fn create(&self, spec: &QueueSpec) -> Result<QueueView, Error> {
+        let request = SpecRequest { create_only: true, ..SpecRequest::of(spec) };
+        match self.client.call(&self.change(Method::PUT, &request)).await {
+            Err(error) if is_unknown_field(&error, "create_only") => {
+                self.declare(spec).await.map(|(_, view)| view)
+            }
+            result => result?.json(),
+        }
+    }
+
+    /// Adds and removes topics, and applies `changes` in the same step. Unlike [`QueueSpec::topics`], this keeps a concurrent
+    /// change to the queue's other topics. The queue loses its progress in the removed topics.
+    pub async fn alter_topics(
+        &self,
+        add: &[String],
+        remove: &[String],
+        changes: &QueueSpec,
+    ) -> Result<QueueView, Error> {
+        let request =
+            SpecRequest { add_topics: add, remove_topics: remove, ..SpecRequest::of(changes) };
+        match self.client.call(&self.change(Method::PATCH, &request)).await {
+            Err(error) if is_unknown_field(&error, "_topics") => {
+                let mut topics = self.describe().await?.summary.topics;
+                topics.retain(|topic| !remove.contains(topic) && !add.contains(topic));
+                topics.extend_from_slice(add);
+                self.alter(&QueueSpec { topics: Some(topics), ..changes.clone() }).await
+            }
+            result => result?.json(),
+        }
+    }
+
+    /// Returns up to `max` dead records, at most 1,000. `from` is the `next` of the previous page.
+    pub async fn dead_records(&self, from: Option<&str>, max: usize) -> Result<DeadRecords, Error> {
+        let from = from.map(|from| format!("&from={from}")).unwrap_or_default();
+        self.client.call(&Call::get(self.path(&format!("/dead?max={max}{from}")))).await?.json()
+    }
+
+    fn change(&self, method: Method, request: &SpecRequest<'_>) -> Call {
+        let call = self.request(method, "").json(request);
         // A repeated reset would discard what workers have finished since the first one.
-        if spec.offsets.is_empty() { call.repeatable() } else { call }
+        if request.spec.offsets.is_empty() { call.repeatable() } else { call }
     }
 
     /// Returns the settings of the queue, and its state in each available partition.
     pub async fn describe(&self) -> Result<QueueView, Error> {
+        self.client.call(&Call::get(self.path(""))).await?.json()
+    }
+
+    /// Returns the same as [`Queue::describe`], with the age of the oldest ready record.
+    pub async fn describe_with_timing(&self) -> Result<WithTiming<QueueView>, Error> {
         self.client.call(&Call::get(self.path(""))).await?.json()
     }
 

@@ -30,7 +30,7 @@ mod receive;
 mod settle;
 mod worker;
 
-pub use admin::{QueueOffset, QueueSpec, QueueStart, Redrive};
+pub use admin::{QueueOffset, QueueSpec, QueueStart, Redrive, WithTiming};
 pub use receive::{Job, Receive, Received};
 pub use worker::{Decision, Worker, WorkerTotals};
 

@@ -12,6 +12,8 @@ use tokio::time::{Instant, sleep};
 struct SettleRequest<'a> {
     receipts: Vec<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    count_delivery: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     delay_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
@@ -52,6 +54,23 @@ impl Queue {
     ) -> Result<Vec<ReceiptStatus>, Error> {
         let request = SettleRequest { delay_ms: delay.map(millis), ..SettleRequest::new(receipts) };
         self.settle("/release", request).await
+    }
+
+    /// Returns records that the worker has not failed at, for example because it shuts down. They are ready at once, and
+    /// their deliveries do not count. A broker of an earlier release counts them.
+    ///
+    /// It retries as [`Queue::release`] does.
+    pub async fn give_back(
+        &self,
+        receipts: &[impl AsRef<str>],
+    ) -> Result<Vec<ReceiptStatus>, Error> {
+        let request = SettleRequest { count_delivery: Some(false), ..SettleRequest::new(receipts) };
+        match self.settle("/release", request).await {
+            Err(Error::Refused { status: 400, .. }) => {
+                self.release(receipts, Some(Duration::ZERO)).await
+            }
+            result => result,
+        }
     }
 
     /// Makes records dead without further deliveries. Their dead letters carry the reason.

@@ -47,6 +47,8 @@ pub struct WorkerTotals {
     pub rejected: u64,
     /// Decisions whose lock was lost or whose outcome is unknown. Their records may be delivered again.
     pub unconfirmed: u64,
+    /// Jobs that were returned without using up a delivery, because the worker was stopping.
+    pub given_back: u64,
 }
 
 /// Runs a handler for the records of a queue. It is created by [`Queue::worker`].
@@ -55,12 +57,13 @@ pub struct Worker {
     queue: Queue,
     concurrency: usize,
     lock: Option<Duration>,
+    stop_timeout: Option<Duration>,
 }
 
 impl Queue {
     /// Returns a worker that handles one job at a time.
     pub fn worker(&self) -> Worker {
-        Worker { queue: self.clone(), concurrency: 1, lock: None }
+        Worker { queue: self.clone(), concurrency: 1, lock: None, stop_timeout: None }
     }
 }
 
@@ -76,7 +79,14 @@ impl Worker {
         Self { lock: Some(lock), ..self }
     }
 
-    /// Handles jobs until `stop` completes, and then finishes the jobs that it has received.
+    /// Limits how long a stopping worker waits for its handlers. It then aborts them, and gives their jobs back without using
+    /// up a delivery. By default it waits until they have ended.
+    pub fn stop_timeout(self, timeout: Duration) -> Self {
+        Self { stop_timeout: Some(timeout), ..self }
+    }
+
+    /// Handles jobs until `stop` completes, and then finishes the jobs that it has begun. Jobs that arrive later are
+    /// [given back](Queue::give_back).
     ///
     /// Each job runs in its own task, and its lock is extended for as long as it runs. A handler that can hang therefore
     /// needs its own timeout. A panic releases the job. Dropping this future aborts the handlers, and their jobs are
@@ -94,10 +104,20 @@ impl Worker {
         let interval = run.lock / EXTENSIONS_PER_LOCK;
         let (handler, mut stop, mut extension) =
             (Arc::new(handler), pin!(stop), pin!(sleep(interval)));
+        let mut abort = pin!(sleep(Duration::ZERO));
+        let mut will_abort = false;
         while !run.is_finished() {
             run.receive_if_free();
             tokio::select! {
-                _ = &mut stop, if !run.is_stopping => run.is_stopping = true,
+                _ = &mut stop, if !run.is_stopping => {
+                    run.is_stopping = true;
+                    will_abort = self.stop_timeout.is_some();
+                    abort.set(sleep(self.stop_timeout.unwrap_or_default()));
+                }
+                () = &mut abort, if will_abort => {
+                    will_abort = false;
+                    run.handlers.abort_all();
+                }
                 () = &mut extension => {
                     extension.set(sleep(interval));
                     run.extend_locks();
@@ -145,6 +165,7 @@ enum Response {
     BackoffEnded,
     Decided { decision: Decision, count: usize, statuses: Statuses },
     Extended { tasks: Vec<Id>, statuses: Statuses },
+    GivenBack { count: usize, statuses: Statuses },
 }
 
 impl<'a> WorkerRun<'a> {
@@ -209,7 +230,12 @@ impl<'a> WorkerRun<'a> {
         let queue = &self.worker.queue;
         let mut batches: HashMap<Decision, Vec<String>> = HashMap::new();
         let others = std::iter::from_fn(|| self.handlers.try_join_next_with_id());
+        let mut aborted = Vec::new();
         for ended in std::iter::once(first).chain(others) {
+            if let Some(error) = ended.as_ref().err().filter(|error| error.is_cancelled()) {
+                aborted.extend(self.running.remove(&error.id()).map(|job| job.receipt));
+                continue;
+            }
             let (task, decision) = ended.unwrap_or_else(|error| {
                 tracing::warn!(queue = queue.name(), %error, "a handler failed; releasing its job");
                 (error.id(), Decision::Release)
@@ -219,6 +245,7 @@ impl<'a> WorkerRun<'a> {
                 .or_default()
                 .extend(self.running.remove(&task).map(|job| job.receipt));
         }
+        self.give_back(aborted);
         for (decision, receipts) in batches {
             self.requests.push(Box::pin(async move {
                 let statuses = decision.send(queue, &receipts).await;
@@ -227,15 +254,39 @@ impl<'a> WorkerRun<'a> {
         }
     }
 
+    fn give_back(&mut self, receipts: Vec<String>) {
+        if receipts.is_empty() {
+            return;
+        }
+        let queue = &self.worker.queue;
+        self.requests.push(Box::pin(async move {
+            Response::GivenBack {
+                count: receipts.len(),
+                statuses: queue.give_back(&receipts).await,
+            }
+        }));
+    }
+
     /// Processes a response, and returns the jobs to start.
     fn on_response(&mut self, response: Response) -> Vec<Job> {
         match response {
             Response::Received(Ok(jobs)) => {
                 (self.is_receiving, self.backoff) = (false, None);
                 self.occupied_slots += jobs.len();
-                return jobs;
+                if !self.is_stopping {
+                    return jobs;
+                }
+                self.give_back(jobs.into_iter().map(|job| job.receipt).collect());
             }
             Response::Received(Err(error)) => self.on_receive_failed(error),
+            Response::GivenBack { count, statuses } => {
+                self.occupied_slots -= count;
+                for status in statuses.unwrap_or_else(|_| vec![ReceiptStatus::Unknown; count]) {
+                    let is_confirmed = status == ReceiptStatus::Ok;
+                    self.totals.given_back += u64::from(is_confirmed);
+                    self.totals.unconfirmed += u64::from(!is_confirmed);
+                }
+            }
             Response::BackoffEnded => self.is_receiving = false,
             Response::Decided { decision, count, statuses } => {
                 self.on_decided(&decision, count, statuses);

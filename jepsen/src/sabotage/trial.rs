@@ -502,7 +502,8 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`, they are detected
     /// by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 29] = [
+    const DETECTED_ELSEWHERE: [Bug; 30] = [
+        Bug::DeliveredEarly,
         Bug::RewindPastCommit,
         Bug::ReplacedUnfenced,
         Bug::MemberUnchecked,

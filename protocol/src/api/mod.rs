@@ -29,8 +29,9 @@ pub use group::{
 };
 pub use moves::{MoveView, PlannedMove};
 pub use queue::{
-    QUEUE_RECORDS_MAX, QueueConfig, QueueCounts, QueuePartitionView, QueueSummary, QueueView,
-    REJECT_REASON_BYTES_MAX, ReceiptStatus,
+    DeadRecord, DeadRecords, ProgressStatus, QUEUE_RECORDS_MAX, QueueConfig, QueueCounts,
+    QueuePartitionView, QueueSummary, QueueTiming, QueueView, REJECT_REASON_BYTES_MAX,
+    ReceiptStatus,
 };
 pub use spans::{
     CHAINED_TRANSACTIONS_MAX, COPIED_TRANSACTIONS_LEVEL, CopyCut, TransactionHistory,

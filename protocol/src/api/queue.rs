@@ -38,11 +38,11 @@ pub struct QueueConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct QueueCounts {
-    /// Records that wait for a worker. Unread offsets of transaction markers and of removed records count too.
+    /// Records that wait for a worker.
     pub ready: u64,
     /// Records that a worker holds.
     pub locked: u64,
-    /// Records that wait for their back-off or delay to end.
+    /// Records that wait for their delivery time, or for a back-off or delay to end.
     pub delayed: u64,
     /// Failed records that are not in the dead-letter topic yet.
     pub dying: u64,
@@ -52,7 +52,7 @@ pub struct QueueCounts {
     pub acknowledged_total: u64,
     /// Records rejected or out of deliveries since the queue was created or reset.
     pub dead_total: u64,
-    /// Offsets that retention or a trim removed unprocessed since the queue was created or reset.
+    /// Records that retention or a trim removed unprocessed since the queue was created or reset.
     pub expired_total: u64,
 }
 
@@ -105,6 +105,81 @@ pub struct QueueView {
     pub overrides: std::collections::BTreeMap<String, String>,
     /// The available partitions.
     pub partitions: Vec<QueuePartitionView>,
+}
+
+/// How long the records of a queue have waited, and how many wait for a delivery time. Both are absent below feature level 4.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct QueueTiming {
+    /// The age of the oldest ready record in milliseconds, or null if none is ready. It is measured from the record's
+    /// timestamp, or from the end of its first delay.
+    #[serde(default)]
+    pub oldest_ready_age_ms: Option<u64>,
+    /// How many of the delayed records wait for the delivery time in their header.
+    #[serde(default)]
+    pub scheduled: u64,
+}
+
+impl std::iter::Sum for QueueTiming {
+    fn sum<I: Iterator<Item = Self>>(timings: I) -> Self {
+        timings.fold(Self::default(), |a, b| Self {
+            oldest_ready_age_ms: a.oldest_ready_age_ms.max(b.oldest_ready_age_ms),
+            scheduled: a.scheduled + b.scheduled,
+        })
+    }
+}
+
+/// A dead record of a queue.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct DeadRecord {
+    /// The topic of the record.
+    pub topic: String,
+    /// The partition of the record.
+    pub partition: u32,
+    /// The offset of the record.
+    pub offset: u64,
+    /// Why it died, as in its dead letter. This and the next two fields are null unless the record is among the last 1,000
+    /// that died in its partition.
+    pub reason: Option<String>,
+    /// The number of its deliveries.
+    pub delivery_count: Option<u16>,
+    /// When it died, in milliseconds since the Unix epoch.
+    pub died_at: Option<i64>,
+}
+
+/// A page of dead records.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct DeadRecords {
+    /// The records, ordered by topic, partition and offset.
+    pub records: Vec<DeadRecord>,
+    /// The value of `from` for the next page, or null after the last one.
+    pub next: Option<String>,
+}
+
+/// What a backup or a mirror needs to know about the progress of a queue in one partition before it copies it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ProgressStatus {
+    /// The topic of the partition.
+    pub topic: String,
+    /// The number of the partition.
+    pub partition: u32,
+    /// A text that changes whenever the progress does.
+    pub version: String,
+    /// The cluster from which the progress was copied, unless it was changed here since.
+    pub copied_from: Option<uuid::Uuid>,
+    /// The `version` that it had there, unless the partition lacked some of the records that the queue had read.
+    pub copied_version: Option<String>,
+    /// The number of records that were locked or dying there, and that are ready here.
+    pub interrupted: u64,
+    /// Whether workers have received records in this cluster.
+    pub is_used: bool,
 }
 
 /// The state of a queue in one partition.

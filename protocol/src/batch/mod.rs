@@ -41,7 +41,7 @@ pub use encoded::EncodedRecord;
 pub use error::BatchError;
 pub use header::{HEADER_BYTES, Sequenced, is_empty, record_count, stamped_prefix, summary};
 pub use marker::{Decision, is_control, is_transactional};
-pub use record::{HeaderRefs, Record, RecordHeader, RecordRef};
+pub use record::{DELIVER_AT_HEADER, HeaderRefs, Record, RecordHeader, RecordRef};
 pub use record_batch::RecordBatch;
 pub use records::{RecordIter, Records};
 

@@ -23,6 +23,22 @@ pub struct Record {
     pub headers: Vec<RecordHeader>,
 }
 
+impl Record {
+    /// Keeps queues from delivering the record before a time, in milliseconds since the Unix epoch. Consumers that read the
+    /// topic directly get the record at once.
+    #[must_use]
+    pub fn deliver_at(mut self, time_ms: i64) -> Self {
+        self.headers.retain(|header| header.name != DELIVER_AT_HEADER);
+        let value = Some(time_ms.to_string().into());
+        self.headers.push(RecordHeader { name: DELIVER_AT_HEADER.to_owned(), value });
+        self
+    }
+}
+
+/// The record header that keeps queues from delivering the record before a time. Its value is text: milliseconds since the
+/// Unix epoch, or an RFC 3339 time.
+pub const DELIVER_AT_HEADER: &str = "ottla-deliver-at";
+
 /// A record's header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordHeader {

@@ -10,11 +10,15 @@ use super::groups::{
     GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
-use super::queues::{Acquire, AwaitRecords, GetQueueStats, Redrive, Settle};
+use super::queues::{
+    Acquire, AwaitRecords, ExportProgress, GetQueueDetails, GetQueueStats, ImportProgress,
+    ListDead, Redrive, Settle,
+};
 use super::replicas::{
-    AppendBatch, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, EndCopied,
-    FetchBatches, GetHeldBack, GetHistory, GetStableEnds, GetTail, GetTransactionHistory,
-    ReadBatches, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
+    AppendBatch, AppendLetter, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords,
+    EndCopied, FetchBatches, GetHeldBack, GetHistory, GetStableEnds, GetTail,
+    GetTransactionHistory, ReadBatches, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords,
+    TrimLog,
 };
 use super::routing::{Call, GetLeaders, reencode_reply, reencode_request};
 use super::transactions::{
@@ -103,6 +107,11 @@ pub const CALLS: &[Row] = &[
     codec::<Settle>(),
     codec::<Redrive>(),
     codec::<GetQueueStats>(),
+    codec::<GetQueueDetails>(),
+    codec::<ListDead>(),
+    codec::<ExportProgress>(),
+    codec::<ImportProgress>(),
+    codec::<AppendLetter>(),
     codec::<CountRecords>(),
     codec::<SkipRecords>(),
     codec::<GetBlockers>(),

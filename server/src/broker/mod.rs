@@ -62,6 +62,7 @@ pub use groups::{
 pub(crate) use groups::{FIRST_EPOCH, member_host};
 pub use metrics::Metrics;
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
+pub(crate) use queues::PartitionDetails;
 pub use queues::{
     AcquireLimits, Acquired, DeliveredRange, PendingCommit, QueueEdit, QueueLeader, Queues,
     RECEIVE_BYTES_MAX, Receive,

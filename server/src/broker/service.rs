@@ -12,11 +12,15 @@ use super::groups::{
     GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
-use super::queues::{Acquire, AwaitRecords, GetQueueStats, Redrive, Settle};
+use super::queues::{
+    Acquire, AwaitRecords, ExportProgress, GetQueueDetails, GetQueueStats, ImportProgress,
+    ListDead, Redrive, Settle,
+};
 use super::replicas::{
-    AppendBatch, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, EndCopied,
-    FetchBatches, GetHeldBack, GetHistory, GetStableEnds, GetTail, GetTransactionHistory,
-    ReadBatches, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
+    AppendBatch, AppendLetter, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords,
+    EndCopied, FetchBatches, GetHeldBack, GetHistory, GetStableEnds, GetTail,
+    GetTransactionHistory, ReadBatches, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords,
+    TrimLog,
 };
 use super::routing::{
     Call, GetLeaders, NotServed, Peers, RELAY_KIND, Serve, Target, decode_request,
@@ -85,6 +89,12 @@ impl PeerService {
                 let (call, deadline) = raw.decode::<AppendBatch>()?;
                 let _permit = replicas.admission().produce(call.batch.bytes().len())?;
                 let call = replicas.validate_append(&raw.target, call).await?;
+                Ok(encode_reply(replicas.serve(&raw.target, call, deadline).await?))
+            }
+            AppendLetter::KIND => {
+                let (AppendLetter(call), deadline) = raw.decode::<AppendLetter>()?;
+                let _permit = replicas.admission().produce(call.batch.bytes().len())?;
+                let call = AppendLetter(replicas.validate_append(&raw.target, call).await?);
                 Ok(encode_reply(replicas.serve(&raw.target, call, deadline).await?))
             }
             CopyBatches::KIND => {
@@ -182,6 +192,10 @@ impl PeerService {
             AwaitRecords::KIND => raw.serve::<AwaitRecords>(queues).await,
             Settle::KIND => raw.serve::<Settle>(queues).await,
             Redrive::KIND => raw.serve::<Redrive>(queues).await,
+            GetQueueDetails::KIND => raw.serve::<GetQueueDetails>(queues).await,
+            ListDead::KIND => raw.serve::<ListDead>(queues).await,
+            ExportProgress::KIND => raw.serve::<ExportProgress>(queues).await,
+            ImportProgress::KIND => raw.serve::<ImportProgress>(queues).await,
             GetQueueStats::KIND => raw.serve::<GetQueueStats>(queues).await,
             _ => {
                 // The call comes from a newer version during a rolling upgrade, so the error is retriable.

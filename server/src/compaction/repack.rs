@@ -1,11 +1,12 @@
 //! Repacking: the leader copies the remaining batches of a compacted prefix into [packs](storage::pack), so that every
-//! replica can purge the prefix with its emptied batches, markers and commands.
+//! replica can purge the prefix with its emptied batches, markers and commands. A log that is not compacted is repacked in
+//! the same way if a queue reads it, because the updates of a queue are commands.
 //!
 //! A prefix is repacked when that frees at least twice what it writes. The size of a log therefore stays within about twice
 //! its live records, and the copies never add more traffic than the producers caused.
 
 use super::pass::AbortLookup;
-use protocol::batch::RecordBatch;
+use protocol::batch::{Decision, RecordBatch};
 use raft::Offset;
 use std::io;
 use std::ops::Range;
@@ -59,6 +60,8 @@ pub(crate) struct Packer {
     sources: Vec<SealedEnd>,
     retention_ms: Option<u64>,
     aborts: AbortLookup,
+    /// Whether committed transactions keep their producers and markers, by which copies find their ends.
+    keeps_transactions: bool,
 }
 
 impl Packer {
@@ -67,9 +70,10 @@ impl Packer {
         range: Range<Offset>,
         retention_ms: Option<u64>,
         aborts: AbortLookup,
+        keeps_transactions: bool,
     ) -> io::Result<Self> {
         let (sources, _) = log.record_ends()?;
-        Ok(Self { log, unread: range, sources, retention_ms, aborts })
+        Ok(Self { log, unread: range, sources, retention_ms, aborts, keeps_transactions })
     }
 
     /// Returns the next pack, or `None` after the last one.
@@ -110,15 +114,21 @@ impl Packer {
         self.sources.get(index).copied()
     }
 
-    /// Returns what a committed read sees of a batch. No marker is packed, so no packed batch may wait for one.
+    /// Returns what a committed read sees of a batch. A replica that starts from the packs does not know their aborts.
     fn committed(&mut self, batch: RecordBatch) -> io::Result<RecordBatch> {
         if !batch.is_transactional() {
             return Ok(batch);
         }
         let offset = batch.base_offset().cast_unsigned();
         let is_aborted = (self.aborts)(batch.producer_id(), offset)?;
-        Ok(if is_aborted || batch.is_control() {
+        let is_void = match batch.decision().map_err(io::Error::other)? {
+            Some(decision) => decision == Decision::Abort || !self.keeps_transactions,
+            None => is_aborted || batch.is_control(),
+        };
+        Ok(if is_void {
             batch.to_hole()
+        } else if self.keeps_transactions {
+            batch
         } else {
             batch.without_producer()
         })

@@ -1,7 +1,7 @@
 //! Describes a node setting: its purpose, its default and the values that it rejects.
 
 use super::live::parse_setting;
-use super::{LIVE, flags};
+use super::{LIVE, flags, share_defaults};
 use serde::Serialize;
 
 /// Probe values that a bounded setting rejects. The resulting errors describe its bounds.
@@ -31,6 +31,15 @@ pub fn setting_names() -> Vec<String> {
 
 /// Returns the description of the named setting, or `None` if it does not exist.
 pub fn explain(name: &str) -> Option<ExplainedSetting> {
+    if name == share_defaults::NAME {
+        return Some(ExplainedSetting {
+            name: name.to_owned(),
+            documentation: share_defaults::ABOUT.to_owned(),
+            default: None,
+            bounds: Vec::new(),
+            is_live: true,
+        });
+    }
     let command = flags();
     let flag = command.get_arguments().find(|flag| flag.get_long() == Some(name))?;
     let default = flag.get_default_values().first();

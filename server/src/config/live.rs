@@ -3,7 +3,7 @@
 //! Each node has a local value for each setting, from its flags, environment or configuration file. A cluster-wide
 //! value overrides the local one.
 
-use super::{Config, ConfigError, NAME, flags, nearest};
+use super::{Config, ConfigError, NAME, flags, nearest, share_defaults};
 use clap::FromArgMatches as _;
 use parking_lot::Mutex;
 use protocol::api::SettingView;
@@ -147,7 +147,10 @@ impl LiveConfig {
                 documentation: help.unwrap_or_default(),
             }
         };
-        LIVE.iter().map(view).collect()
+        let mut views: Vec<SettingView> = LIVE.iter().map(view).collect();
+        views.push(share_defaults::view(cluster));
+        views.sort_by(|a, b| a.name.cmp(&b.name));
+        views
     }
 }
 
@@ -162,12 +165,17 @@ impl LiveConfig {
 
 /// Validates a change to a cluster-wide setting, and returns the default configuration with that value applied.
 pub fn check_live(name: &str, value: Option<&str>) -> Result<Config, ConfigError> {
+    if name == share_defaults::NAME {
+        let parsed = share_defaults::parse(value.unwrap_or_default());
+        parsed.map_err(|reason| ConfigError(format!("{name}: {reason}")))?;
+        return Ok(Config::default());
+    }
     if !LIVE.contains(&name) {
         let is_node_setting = flags().get_arguments().any(|flag| flag.get_long() == Some(name));
         let message = if is_node_setting {
             format!("{name} is a per-node setting: change the node's flag or file, and restart it")
         } else {
-            let suggestion = nearest(name, LIVE.iter().copied());
+            let suggestion = nearest(name, LIVE.iter().copied().chain([share_defaults::NAME]));
             let suggestion = suggestion
                 .map(|suggestion| format!("; did you mean {suggestion}?"))
                 .unwrap_or_default();

@@ -38,18 +38,6 @@ impl fmt::Display for TopicSettings {
     }
 }
 
-/// Converts the durations and sizes in the value of a topic or node setting to plain numbers.
-///
-/// Any other value is returned unchanged, and is left to the validation of the setting.
-pub fn plain_value(name: &str, value: &str) -> String {
-    if name == "new-topic-settings"
-        && let Ok(settings) = value.parse::<TopicSettings>()
-    {
-        return settings.to_string();
-    }
-    units::plain_number(name, value)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -24,6 +24,8 @@ const SUBSCRIPTION_BYTES: usize = 96;
 pub(crate) struct ShareGroups {
     groups: BTreeMap<GroupName, ShareGroup>,
     bytes: usize,
+    /// When this leader took over from another one. Members of the previous leader are unknown until their next heartbeats.
+    pub(crate) taken_over_at: Option<Instant>,
 }
 
 /// The members of one share group.

@@ -4,6 +4,7 @@ use super::connection::attributes::ConnectionInfo;
 use super::extract::NamedPathParams;
 use super::permissions::RequiredPermission;
 use super::state::HttpState;
+use crate::broker::PartitionDetails;
 use crate::broker::{Identity, JoinGroup, LoginPolicy, Polled, Principal};
 use crate::coordinator::{GroupName, MemberId, Subscription};
 use crate::error::{Error, ErrorKind};
@@ -71,10 +72,19 @@ impl RequestPrincipal {
 
     /// Describes a queue, without the topics and partitions that the caller may not describe.
     pub(super) async fn describe_queue(&self, state: &HttpState, queue: &Queue) -> QueueView {
-        let mut view = state.broker.queues().describe(queue).await;
+        self.describe_queue_with_details(state, queue).await.0
+    }
+
+    /// Describes a queue as [`Self::describe_queue`] does, and returns the details of all its partitions.
+    pub(super) async fn describe_queue_with_details(
+        &self,
+        state: &HttpState,
+        queue: &Queue,
+    ) -> (QueueView, Vec<PartitionDetails>) {
+        let (mut view, details) = state.broker.queues().describe_with_details(queue).await;
         view.summary.topics.retain(|topic| self.sees(ResourceKind::Topic, topic));
         view.partitions.retain(|partition| self.sees(ResourceKind::Topic, &partition.topic));
-        view
+        (view, details)
     }
 
     /// Returns a queue if the caller may read all of its topics.

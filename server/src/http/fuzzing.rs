@@ -42,7 +42,7 @@ pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
     let owned = |bytes: &[u8]| bytes.to_vec();
     let mut records = Vec::new();
     let on_record = |record: IncomingRecord<'_>| {
-        let IncomingRecord { partition, timestamp, key, value, headers } = record;
+        let IncomingRecord { partition, timestamp, key, value, headers, .. } = record;
         let headers = headers.iter().map(|(name, value)| (name.to_owned(), value.map(owned)));
         let (key, value, headers) = (key.map(owned), value.map(owned), headers.collect());
         records.push(ReadRecord { partition, timestamp, key, value, headers });

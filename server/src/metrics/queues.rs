@@ -1,12 +1,13 @@
 //! The metrics of queues. Each node reports the partitions that it leads. The totals are replicated and move with the
 //! leadership, so they are gauges: only their sum over all nodes keeps rising.
 
-use crate::broker::Broker;
+use crate::broker::{Broker, PartitionDetails};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use protocol::api::{QueueCounts, QueuePartitionView};
+use protocol::api::{QueueCounts, QueueTiming};
 use std::cmp::Reverse;
 use std::fmt;
 
@@ -16,12 +17,22 @@ const QUEUE_SERIES_MAX: usize = 1000;
 /// A metric of a queue: name, help text and accessor.
 type QueueMetricSpec = (&'static str, &'static str, fn(&LocalQueue<'_>) -> u64);
 
-const METRICS: [QueueMetricSpec; 10] = [
+const METRICS: [QueueMetricSpec; 12] = [
+    ("queue_oldest_ready_age_seconds", "How long the oldest ready record has waited", |it| {
+        it.timing.oldest_ready_age_ms.unwrap_or(0) / 1000
+    }),
+    (
+        "queue_scheduled_records",
+        "Delayed records that wait for the delivery time in their header",
+        |it| it.timing.scheduled,
+    ),
     ("queue_ready_records", "Records that wait for a worker", |it| it.counts.ready),
     ("queue_locked_records", "Records that a worker holds", |it| it.counts.locked),
-    ("queue_delayed_records", "Records that wait for a back-off or delay to end", |it| {
-        it.counts.delayed
-    }),
+    (
+        "queue_delayed_records",
+        "Records that wait for a delivery time, a back-off or a delay",
+        |it| it.counts.delayed,
+    ),
     ("queue_dying_records", "Failed records that are not in the dead-letter topic yet", |it| {
         it.counts.dying
     }),
@@ -36,7 +47,7 @@ const METRICS: [QueueMetricSpec; 10] = [
     }),
     (
         "queue_expired_records",
-        "Offsets removed unprocessed since the queue was created or reset",
+        "Records removed unprocessed since the queue was created or reset",
         |it| it.counts.expired_total,
     ),
     (
@@ -60,17 +71,22 @@ pub(super) struct QueueMetrics(pub(super) Broker);
 struct LocalQueue<'a> {
     name: &'a str,
     counts: QueueCounts,
+    timing: QueueTiming,
     at_limit: u64,
     failing: u64,
 }
 
 impl<'a> LocalQueue<'a> {
-    fn new(name: &'a str, partitions: &[QueuePartitionView]) -> Option<Self> {
+    fn new(name: &'a str, partitions: &[PartitionDetails]) -> Option<Self> {
         (!partitions.is_empty()).then(|| Self {
             name,
-            counts: partitions.iter().map(|it| it.counts).sum(),
-            at_limit: partitions.iter().map(|it| u64::from(it.at_limit)).sum(),
-            failing: partitions.iter().map(|it| u64::from(it.dead_letter_error.is_some())).sum(),
+            counts: partitions.iter().map(|it| it.view.counts).sum(),
+            timing: partitions.iter().map(|it| it.timing).sum(),
+            at_limit: partitions.iter().map(|it| u64::from(it.view.at_limit)).sum(),
+            failing: partitions
+                .iter()
+                .map(|it| u64::from(it.view.dead_letter_error.is_some()))
+                .sum(),
         })
     }
 }
@@ -80,9 +96,7 @@ impl Collector for QueueMetrics {
         let image = self.0.cluster().metadata();
         let mut queues: Vec<_> = image
             .queues()
-            .filter_map(|queue| {
-                LocalQueue::new(&queue.name, &self.0.queues().local_partitions(queue))
-            })
+            .filter_map(|queue| LocalQueue::new(&queue.name, &self.0.queues().local_details(queue)))
             .collect();
         let left_out = limit_series(&mut queues);
         for (name, help, read) in METRICS {
@@ -92,6 +106,14 @@ impl Collector for QueueMetrics {
                 gauge.encode(family.encode_family(&[("queue", queue.name)])?)?;
             }
         }
+        let help = "Dead letters that were written without their record, because it was removed or too large";
+        let counter = ConstCounter::new(self.0.queues().incomplete_letters());
+        counter.encode(out.encode_descriptor(
+            "queue_incomplete_dead_letters",
+            help,
+            None,
+            MetricType::Counter,
+        )?)?;
         let help = "Queues that have no series because of the series limit";
         let gauge = ConstGauge::new(i64::try_from(left_out).unwrap_or(i64::MAX));
         gauge.encode(out.encode_descriptor("queues_left_out", help, None, MetricType::Gauge)?)

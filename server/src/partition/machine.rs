@@ -4,7 +4,7 @@ use super::copied::{COPIED_SEQUENCE, CopiedTransactions};
 use super::transactions::{OpenTransaction, PartitionTransactions, TransactionsCheckpoint};
 use crate::compaction::{Compact, Compactions, Goal};
 use crate::producers::{ProducerCheckpoint, ProducerStateManager, Table};
-use crate::queue::{PartitionQueues, QueueCommand, QueuesCheckpoint};
+use crate::queue::{Extensions, PartitionQueues, QueueCommand, QueuesCheckpoint};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::{self, RecordBatch, Sequenced};
 use raft::{Machine, Offset, Position};
@@ -103,8 +103,8 @@ pub struct PartitionMachine {
 const VERSION_WITH_TRANSACTIONS: u8 = 2;
 /// The version of a checkpoint in which a [`QueuesCheckpoint`] follows those two.
 const VERSION_WITH_QUEUES: u8 = 3;
-/// The version of a checkpoint in which [`CopiedTransactions`] follow those three.
-const VERSION_WITH_COPIES: u8 = 4;
+/// The version of a checkpoint in which [`CopiedTransactions`] and the [`Extensions`] of queues follow those three.
+const VERSION_WITH_EXTENSIONS: u8 = 4;
 
 /// The serialized state of a partition without transactions, which nodes below feature level 2 can read.
 #[derive(Default, Serialize, Deserialize)]
@@ -188,12 +188,13 @@ impl Machine for PartitionMachine {
             compactions: self.state.compactions.snapshot(),
         };
         let transactions = self.state.transactions.checkpoint();
-        let queues = self.state.queues.checkpoint();
+        let mut queues = self.state.queues.checkpoint();
+        let extensions = queues.take_extensions();
         let copied = self.state.transactions.with_copied(Clone::clone);
-        if copied != CopiedTransactions::default() {
+        if copied != CopiedTransactions::default() || !extensions.is_empty() {
             return storage::codec::encode_versioned(
-                VERSION_WITH_COPIES,
-                &(checkpoint, transactions, queues, copied),
+                VERSION_WITH_EXTENSIONS,
+                &(checkpoint, transactions, queues, copied, extensions),
             );
         }
         if queues != QueuesCheckpoint::default() {
@@ -210,7 +211,8 @@ impl Machine for PartitionMachine {
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
         let mut copied = CopiedTransactions::default();
-        let ((checkpoint, transactions), queues) = match storage::codec::version_of(state) {
+        let mut extensions = Extensions::new();
+        let ((checkpoint, transactions), mut queues) = match storage::codec::version_of(state) {
             // The checkpoint predates partition state.
             _ if state.is_empty() => Default::default(),
             1 => (
@@ -221,14 +223,14 @@ impl Machine for PartitionMachine {
                 (storage::codec::decode(state)?, QueuesCheckpoint::default())
             }
             VERSION_WITH_QUEUES => storage::codec::decode(state)?,
-            VERSION_WITH_COPIES => {
+            VERSION_WITH_EXTENSIONS => {
                 let earlier_parts;
-                (earlier_parts, copied) = storage::codec::decode(state)?;
+                (earlier_parts, copied, extensions) = storage::codec::decode(state)?;
                 earlier_parts
             }
             version => {
                 let message = format!(
-                    "the partition checkpoint has format {version}; this version supports formats up to {VERSION_WITH_COPIES}"
+                    "the partition checkpoint has format {version}; this version supports formats up to {VERSION_WITH_EXTENSIONS}"
                 );
                 return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }
@@ -242,6 +244,7 @@ impl Machine for PartitionMachine {
         *self.state.compactions.lock() = compactions;
         self.state.transactions.restore(transactions);
         self.state.transactions.restore_copied(copied, self.state.producers.may_have_transacted());
+        queues.set_extensions(extensions);
         self.state.queues.restore(queues);
         Ok(())
     }

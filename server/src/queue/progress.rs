@@ -3,16 +3,29 @@
 //! Only unfinished records are stored, so neither a backlog nor the records that pass a stuck one take any room. An
 //! update states results instead of steps, which makes it safe to repeat. These types are stored in logs and
 //! checkpoints: add enum variants at the end.
+//!
+//! Invariants:
+//! - Every unfinished, failed or scheduled record is below `next`, and none is both unfinished and failed.
+//! - A death belongs to a record that is dead.
 
+use super::schedule::{ScheduleUpdate, StoredSchedule};
 use parking_lot::Mutex;
 use rangemap::RangeMap;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use storage::planted;
+use uuid::Uuid;
 
 /// The estimated memory of an unfinished record or a range of dead ones, including the leader's copy and indexes.
 const ENTRY_MEMORY_BYTES: usize = 256;
+/// What an unfinished record or a range of dead ones counts toward the size limit of a checkpoint, which takes every
+/// integer at its full width.
+pub(super) const ENTRY_BYTES: usize = 40;
+/// The size at which the queues of a partition stop adding to their state, beyond a small share for each. It is half of
+/// the limit of a checkpoint.
+pub(super) const STATE_BYTES_MAX: usize = 8 << 20;
 
 /// The holder of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +96,45 @@ pub(crate) struct Progress {
     #[serde(with = "ranges")]
     pub(super) failed: RangeMap<u64, Failed>,
     pub(super) totals: Totals,
+    /// Stored apart from the other fields, whose format is that of feature level 3.
+    #[serde(skip)]
+    pub(super) extension: Extension,
+}
+
+/// The part of a queue's progress that requires feature level 4.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extension {
+    pub(super) schedule: StoredSchedule,
+    /// How the most recent dead records died.
+    pub(super) deaths: BTreeMap<u64, Death>,
+    /// Where the progress was copied from, until a worker or an operator changes it here.
+    pub(super) copied_from: Option<CopySource>,
+}
+
+/// The origin of a copied progress.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CopySource {
+    pub(crate) cluster: Uuid,
+    /// The version of the progress in that cluster, unless the copy lacked some of its records.
+    pub(crate) version: Option<String>,
+    /// The number of records that were locked or dying there, and are ready here.
+    pub(crate) interrupted: u64,
+}
+
+/// The circumstances in which a record died.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Death {
+    pub(crate) at_ms: i64,
+    pub(crate) deliveries: u16,
+    pub(crate) cause: Box<str>,
+}
+
+/// The changes to an [`Extension`] since the previous update.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ExtensionUpdate {
+    pub(super) schedule: ScheduleUpdate,
+    pub(super) deaths: Vec<(u64, Option<Death>)>,
+    pub(super) copied_from: Option<CopySource>,
 }
 
 /// The changes to a queue's progress since the previous update.
@@ -115,6 +167,37 @@ impl Progress {
         }
     }
 
+    pub(super) fn apply_extension(&mut self, update: ExtensionUpdate) {
+        let Extension { schedule, deaths, copied_from } = &mut self.extension;
+        schedule.apply(update.schedule);
+        for (offset, death) in update.deaths {
+            match death {
+                Some(death) => deaths.insert(offset, death),
+                None => deaths.remove(&offset),
+            };
+        }
+        *copied_from = update.copied_from;
+    }
+
+    /// Returns the first violated invariant, if there is one.
+    pub(super) fn check_invariants(&self) -> Result<(), &'static str> {
+        let last_unfinished = self.unfinished.keys().next_back();
+        let last_failed = self.failed.last_range_value();
+        if last_unfinished.is_some_and(|offset| *offset >= self.next)
+            || last_failed.is_some_and(|(offsets, _)| offsets.end > self.next)
+        {
+            return Err("an unread record has a state");
+        }
+        if self.unfinished.keys().any(|offset| self.failed.contains_key(offset)) {
+            return Err("a record is both unfinished and failed");
+        }
+        if self.extension.deaths.keys().any(|offset| self.failed.get(offset) != Some(&Failed::Dead))
+        {
+            return Err("a record that is not dead has a cause of death");
+        }
+        self.extension.schedule.check_invariants(self.next)
+    }
+
     pub(super) fn set_failed(&mut self, offsets: Range<u64>, state: Option<Failed>) {
         match state {
             _ if offsets.is_empty() => {}
@@ -137,6 +220,12 @@ pub(crate) enum QueueCommand {
         revision: u64,
         cursors: BTreeSet<u64>,
     },
+    /// Requires feature level 4.
+    ExtendedUpdate {
+        cursor: u64,
+        update: Update,
+        extension: ExtensionUpdate,
+    },
 }
 
 /// The progress of all queues of a partition.
@@ -147,16 +236,41 @@ pub(crate) struct QueuesCheckpoint {
     cursors: BTreeMap<u64, Progress>,
 }
 
+/// The extensions that are in use, by cursor.
+pub(crate) type Extensions = BTreeMap<u64, Extension>;
+
+impl QueuesCheckpoint {
+    pub(crate) fn take_extensions(&mut self) -> Extensions {
+        let all = self.cursors.iter_mut().map(|(id, it)| (*id, std::mem::take(&mut it.extension)));
+        all.filter(|(_, extension)| *extension != Extension::default()).collect()
+    }
+
+    pub(crate) fn set_extensions(&mut self, extensions: Extensions) {
+        for (cursor, extension) in extensions {
+            self.cursors.entry(cursor).or_default().extension = extension;
+        }
+    }
+}
+
 /// The queues of one replica as of its last applied entry.
 #[derive(Debug, Default)]
-pub struct PartitionQueues(Mutex<QueuesCheckpoint>);
+pub struct PartitionQueues {
+    applied: Mutex<QueuesCheckpoint>,
+    /// The size of the working copies of this replica's leaders, as a checkpoint would count it.
+    working_bytes: AtomicUsize,
+}
 
 impl PartitionQueues {
     pub(crate) fn apply(&self, command: QueueCommand) {
-        let mut state = self.0.lock();
+        let mut state = self.applied.lock();
         match command {
             QueueCommand::Update { cursor, update } => {
                 state.cursors.entry(cursor).or_default().apply(update);
+            }
+            QueueCommand::ExtendedUpdate { cursor, update, extension } => {
+                let progress = state.cursors.entry(cursor).or_default();
+                progress.apply(update);
+                progress.apply_extension(extension);
             }
             QueueCommand::Retain { revision, cursors } => {
                 state.revision = state.revision.max(revision);
@@ -168,29 +282,43 @@ impl PartitionQueues {
     /// Returns the progress of a cursor that exists at metadata `revision` and starts at `start`. Returns `None` if that
     /// metadata is too old to tell a new cursor from a dropped one.
     pub(crate) fn load(&self, cursor: u64, start: u64, revision: u64) -> Option<Progress> {
-        let state = self.0.lock();
+        let state = self.applied.lock();
         let stored = state.cursors.get(&cursor).cloned();
         (revision >= state.revision).then(|| stored.unwrap_or_else(|| Progress::starting_at(start)))
     }
 
     /// Returns the first offset that one of the cursors has not read.
     pub(crate) fn first_unread(&self) -> Option<u64> {
-        self.0.lock().cursors.values().map(|progress| progress.next).min()
+        self.applied.lock().cursors.values().map(|progress| progress.next).min()
     }
 
     pub(crate) fn cursors(&self) -> Vec<u64> {
-        self.0.lock().cursors.keys().copied().collect()
+        self.applied.lock().cursors.keys().copied().collect()
     }
 
-    /// Returns the estimated memory use, and its limit if each cursor has at most `entries_max` entries.
-    pub(crate) fn memory(&self, entries_max: usize) -> (usize, usize) {
-        let cursors = &self.0.lock().cursors;
-        let entries: usize = cursors.values().map(|it| it.unfinished.len() + it.failed.len()).sum();
-        (entries * ENTRY_MEMORY_BYTES, cursors.len() * entries_max * ENTRY_MEMORY_BYTES)
+    /// Records that a working copy has changed its size, and returns the size of all others.
+    pub(crate) fn resize(&self, old_bytes: usize, new_bytes: usize) -> usize {
+        self.working_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed)
+            - old_bytes
+    }
+
+    /// Returns the estimated memory use, and its limit.
+    pub(crate) fn memory(&self) -> (usize, usize) {
+        let cursors = &self.applied.lock().cursors;
+        let entries = |it: &Progress| {
+            it.unfinished.len()
+                + it.failed.len()
+                + it.extension.deaths.len()
+                + it.extension.schedule.span_count()
+        };
+        let used = cursors.values().map(entries).sum::<usize>() * ENTRY_MEMORY_BYTES;
+        let limit =
+            if cursors.is_empty() { 0 } else { STATE_BYTES_MAX / ENTRY_BYTES * ENTRY_MEMORY_BYTES };
+        (used, limit.max(used))
     }
 
     pub(crate) fn checkpoint(&self) -> QueuesCheckpoint {
-        let mut checkpoint = self.0.lock().clone();
+        let mut checkpoint = self.applied.lock().clone();
         if planted!(UnfinishedNotCheckpointed) {
             checkpoint.cursors.values_mut().for_each(|progress| progress.unfinished.clear());
         }
@@ -198,7 +326,7 @@ impl PartitionQueues {
     }
 
     pub(crate) fn restore(&self, checkpoint: QueuesCheckpoint) {
-        *self.0.lock() = checkpoint;
+        *self.applied.lock() = checkpoint;
     }
 }
 

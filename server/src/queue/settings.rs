@@ -1,5 +1,6 @@
 //! The settings of a queue. They are stored under the names of Kafka's group configuration.
 
+use super::delivery_time::SCHEDULE_MS_MAX;
 use crate::error::{Error, ErrorKind};
 use protocol::TopicName;
 use protocol::api::QueueConfig;
@@ -13,7 +14,7 @@ use std::time::Duration;
 pub const LOCK_MS: RangeInclusive<u64> = 100..=12 * 3_600_000;
 /// The longest delay or back-off in milliseconds: 7 days.
 pub const DELAY_MS_MAX: u64 = 7 * 24 * 3_600_000;
-/// The maximum number of records of a partition that a queue has read but not finished.
+/// The maximum number of records of a partition that a queue has read and that are neither finished nor delayed.
 pub const UNFINISHED_MAX: u64 = 10_000;
 /// The maximum length of a setting's value.
 const VALUE_BYTES_MAX: usize = 255;
@@ -76,6 +77,8 @@ settings! {
         "The delay before the second delivery, which doubles with each further one";
     BACKOFF_MAX = "share.retry.backoff.max.ms", Some("backoff_max_ms"), "3600000", SettingType::Number(0..=DELAY_MS_MAX),
         "The upper bound of the back-off";
+    DELAY = "share.delivery.delay.ms", Some("delay_ms"), "0", SettingType::Number(0..=SCHEDULE_MS_MAX),
+        "How long after its timestamp a record is first delivered";
     ORDER_BY_KEY = "share.order.by.key.enable", Some("order_by_key"), "false", SettingType::Boolean,
         "Whether a record waits until the earlier records with its key are acknowledged or dead";
     DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name", Some("dead_letter_topic"), "", SettingType::Topic,
@@ -185,6 +188,8 @@ pub struct QueueSettings {
     pub locks_max: u64,
     backoff_ms: u64,
     backoff_max_ms: u64,
+    /// How long after its timestamp a record is first delivered, in milliseconds.
+    pub(crate) delay_ms: u64,
     /// Whether records with the same key are delivered one after another.
     pub order_by_key: bool,
     /// The topic that gets a copy of each dead record.
@@ -205,6 +210,7 @@ impl From<BTreeMap<String, String>> for QueueSettings {
             locks_max: parse(&overrides, names::LOCKS_MAX),
             backoff_ms: parse(&overrides, names::BACKOFF),
             backoff_max_ms: parse(&overrides, names::BACKOFF_MAX),
+            delay_ms: parse(&overrides, names::DELAY),
             order_by_key: parse(&overrides, names::ORDER_BY_KEY),
             dead_letter_topic: overrides
                 .get(names::DEAD_LETTER_TOPIC)

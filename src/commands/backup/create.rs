@@ -213,6 +213,14 @@ impl<'a> Backup<'a> {
             backup.omit(failure.exit, format!("the queues: {}", failure.message));
             ClusterQueues::default()
         });
+        let is_selected =
+            |topic: &str| args.topics.as_ref().is_none_or(|pattern| pattern.matches(topic));
+        for exported in Box::pin(super::queues::export(cluster, &queues, is_selected)).await {
+            match exported {
+                Ok(progress) => backup.snapshot.queue_progress.push(progress),
+                Err(failure) => backup.omit(failure.exit, failure.message),
+            }
+        }
         let mut inventory = cluster.inventory().await?;
         backup.report_hidden(&inventory, &committed, output);
         if args.topics.is_none() && inventory.user.is_some() && !cluster.supports_copies() {

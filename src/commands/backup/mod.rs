@@ -22,6 +22,7 @@ mod create;
 mod ends;
 mod profile;
 mod prune;
+mod queues;
 mod reader;
 mod restore;
 mod s3;

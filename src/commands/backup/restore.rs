@@ -53,6 +53,10 @@ pub(crate) struct RestoreArgs {
     /// Restore only this topic, with its queues and consumer group offsets; repeatable
     #[arg(long, value_name = "NAME", value_parser = topic::parse_name)]
     topic: Vec<TopicName>,
+    /// Restore the one --topic under this name, without its queues and consumer group offsets
+    #[arg(long = "as", value_name = "NAME", value_parser = topic::parse_name, requires = "topic")]
+    #[arg(conflicts_with_all = ["rewind_groups", "latest_offsets"])]
+    new_name: Option<TopicName>,
     /// Restore each partition up to its first record at or after this time (RFC 3339, or milliseconds since 1970), without
     /// the transactions that are unfinished there
     #[arg(long, value_name = "TIME", value_parser = timestamp::parse)]
@@ -125,6 +129,9 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
+    if args.new_name.is_some() && args.topic.len() > 1 {
+        return Err(Failure::new(Exit::Usage, "--as takes a single --topic"));
+    }
     let storage = args.location.open(false)?;
     let snapshot = select_snapshot(&storage, args.snapshot.as_deref(), &args.topic, output).await?;
     let target = RemoteCluster::connect(client).await?;
@@ -189,22 +196,44 @@ impl<'a> Restore<'a> {
             offset_topics: Vec::new(),
             lines,
         };
-        let offset_topics = self.plan_topics(sources, &mut plan).await?;
+        if let Some(new_name) = &self.args.new_name {
+            // Groups and queues stay with the original name. On the copy they would process its records a second time.
+            for (source, _) in &mut sources {
+                source.name = new_name.clone();
+            }
+            self.plan_topics(sources, &mut plan).await?;
+            plan.lines.extend(ends.lines);
+            plan.lines.push(format!("= topic {new_name} gets no queues and no group offsets"));
+        } else {
+            let offset_topics = self.plan_topics(sources, &mut plan).await?;
+            self.plan_readers(storage, offset_topics, ends, &mut plan).await?;
+        }
+        if self.args.until.is_none() && !self.args.skip_verify {
+            check_files(&plan.missing_files().collect::<Vec<_>>(), None, output, drop).await?;
+        }
+        Ok(plan)
+    }
+
+    /// Plans the group offsets and the queues of `offset_topics`.
+    async fn plan_readers(
+        &self,
+        storage: &Storage,
+        offset_topics: Vec<SourceTopic>,
+        ends: ends::Ends,
+        plan: &mut Plan<'a>,
+    ) -> Result<(), Failure> {
         let mut fallback = Box::pin(Fallback::find(storage, self.snapshot, &ends.lacking)).await?;
         fallback.offsets.retain(|group, _| !self.args.latest_offsets.contains(group));
         if !offset_topics.is_empty() {
             let warnings = self.snapshot.caveats.iter().cloned().chain(fallback.warning());
             plan.lines.extend(ends.lines.into_iter().chain(warnings.map(|it| format!("! {it}"))));
         }
-        self.plan_offsets(&offset_topics, &fallback.offsets, &mut plan).await?;
+        self.plan_offsets(&offset_topics, &fallback.offsets, plan).await?;
         let queues = self.plan_queues(&offset_topics).await?;
         plan.lines.extend(queues.lines());
         combine_failures(queues.conflicts)?;
         plan.offset_topics = offset_topics;
-        if self.args.until.is_none() && !self.args.skip_verify {
-            check_files(&plan.missing_files().collect::<Vec<_>>(), None, output, drop).await?;
-        }
-        Ok(plan)
+        Ok(())
     }
 
     fn selected_topics(&self) -> Result<Vec<&'a str>, Failure> {
@@ -485,6 +514,7 @@ impl<'a> Restore<'a> {
             is_whole_cluster: self.args.topic.is_empty() && self.snapshot.selection.is_none(),
             ends: ends.collect(),
             target_topics: self.inventory.topics.iter().map(|topic| topic.name.clone()).collect(),
+            progress: super::queues::load(self.snapshot)?,
         };
         let source = self.snapshot.cluster.source_queues()?;
         Box::pin(planner.plan(&source, self.session.target())).await
@@ -538,7 +568,7 @@ impl<'a> Restore<'a> {
         let queues = self.plan_queues(&plan.offset_topics).await?;
         let new_notes = queues.notes.iter().filter(|note| !plan.lines.contains(note));
         new_notes.filter_map(|note| note.strip_prefix("! ")).for_each(|note| output.warn(note));
-        combine_failures(queues.apply(target).await)?;
+        combine_failures(queues.apply(None, target).await)?;
         let (records, bytes) = (records.into_inner(), bytes.into_inner());
         Ok(RestoreSummary {
             snapshot: self.snapshot.name(),

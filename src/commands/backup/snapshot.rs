@@ -58,8 +58,24 @@ pub(super) struct Snapshot {
     /// The password verifiers and token hashes by user. Present only with `--include users`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) credentials: Option<BTreeMap<String, UserCredentials>>,
+    /// The whole progress of the queues in `cluster`. Empty for a cluster below feature level 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) queue_progress: Vec<SavedProgress>,
     /// The records, by topic.
     pub(super) topics: BTreeMap<String, SavedTopic>,
+}
+
+/// The progress of a queue in one partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SavedProgress {
+    pub(super) queue: String,
+    pub(super) topic_id: Uuid,
+    pub(super) partition: u32,
+    pub(super) version: String,
+    /// What the cluster has exported, in base64.
+    pub(super) content: String,
+    /// The CRC-32C of the content before it was encoded.
+    pub(super) checksum: u32,
 }
 
 /// The records of a topic.
@@ -161,6 +177,7 @@ impl Snapshot {
             replaced_offsets: None,
             caveats: Vec::new(),
             credentials: None,
+            queue_progress: Vec::new(),
             topics: BTreeMap::new(),
         }
     }

@@ -113,6 +113,7 @@ pub(super) async fn run(args: &VerifyArgs, output: &mut Output) -> Result<Exit, 
         logs.extend(open_topic(&storage, &listing, &snapshot, name)?.1);
     }
     snapshot.cluster.commits()?;
+    super::queues::load(&snapshot)?;
     let files: Vec<_> =
         logs.iter().flat_map(|log| log.saved().files.iter().map(move |it| (log, it))).collect();
     let mut records = 0;

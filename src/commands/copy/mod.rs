@@ -32,6 +32,7 @@ pub(crate) mod offsets;
 pub(crate) mod partition;
 pub(crate) mod plan;
 pub(crate) mod queue_plan;
+pub(crate) mod queue_progress;
 pub(crate) mod queues;
 pub(crate) mod remote;
 pub(crate) mod session;

@@ -1,7 +1,16 @@
 //! Plans and applies the changes that bring a target's queues up to those of a source. Each queue takes at most one
-//! metadata change, and never loses a topic.
+//! metadata change.
 //!
-//! A reset discards the state of a partition, so the first row that applies decides:
+//! A partition gets the source's [whole progress](super::queue_progress), unless that would undo work in the target:
+//!
+//! | the partition in the target | mirror | restore | rewind |
+//! |---|---|---|---|
+//! | has locked records | no | no | no |
+//! | was not used by workers | yes | unless it is ahead | yes |
+//! | was used by workers | if the source has finished as many records, as in a failback | no | yes |
+//!
+//! Otherwise, and below feature level 4, only its start offset can follow. A reset discards the state of a partition, so the
+//! first row that applies decides:
 //!
 //! | the queue in the target | the partition |
 //! |---|---|
@@ -12,26 +21,28 @@
 //! | would have a smaller backlog at the source's offset | is reset |
 //! | otherwise | is kept |
 
-use super::queues::{SourceQueue, describe_all};
-use super::remote::RemoteCluster;
+use super::queue_progress::{ProgressCopy, ProgressKey, SourceProgress, Statuses};
+use super::queues::{SourceQueue, all_statuses, describe_all};
+use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::first_names;
 use crate::cli::size::pluralize;
 use client::queue::{QueueOffset, QueueSpec};
 use client::{Client, Error};
-use protocol::api::{QueuePartitionView, QueueView};
-use server::queue::{QUEUES_LEVEL, SettingChanges, names};
+use futures::{StreamExt, stream};
+use protocol::api::{ProgressStatus, QueuePartitionView, QueueView};
+use server::queue::{QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL, SettingChanges, names};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How a queue that exists in the target is treated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QueueCopyMode {
-    /// Its settings follow the source, and its start offsets only advance.
+    /// Its settings and its progress follow the source.
     Mirror,
-    /// It keeps its settings, and its start offsets only advance.
+    /// It keeps its settings, and its progress only advances.
     Restore,
-    /// It keeps its settings, and its start offsets are replaced.
+    /// It keeps its settings, and its progress is replaced.
     Rewind,
 }
 
@@ -45,12 +56,16 @@ pub(crate) struct QueuePlanner {
     pub(crate) ends: BTreeMap<String, Vec<u64>>,
     /// The topics that the target had before.
     pub(crate) target_topics: BTreeSet<String>,
+    /// The partitions whose whole progress the source has.
+    pub(crate) progress: BTreeMap<ProgressKey, SourceProgress>,
 }
 
 /// The changes to the queues of a target.
 #[derive(Debug, Default)]
 pub(crate) struct QueuePlan {
     pub(crate) steps: Vec<QueueStep>,
+    /// The progress to replace after the steps.
+    pub(crate) copies: Vec<ProgressCopy>,
     /// The lines of the plan about what is not copied.
     pub(crate) notes: BTreeSet<String>,
     /// Why queues cannot be copied. They have no steps.
@@ -65,6 +80,8 @@ pub(crate) struct QueueStep {
     pub(crate) name: String,
     pub(crate) is_new: bool,
     pub(crate) spec: QueueSpec,
+    /// The topics of `spec` that the queue lacks, if the step must keep those that are added or removed concurrently.
+    pub(crate) added_topics: Option<Vec<String>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,6 +115,7 @@ impl QueuePlanner {
             return Ok(plan);
         }
         let existing = describe_all(target, selected).await?;
+        let statuses = all_statuses(target, existing.keys().cloned().collect()).await?;
         let has_new = existing.len() < queues.len();
         let groups =
             if has_new { target.retry(|| target.client().groups()).await? } else { Vec::new() };
@@ -111,18 +129,24 @@ impl QueuePlanner {
                     Failure::new(Exit::Conflict, message)
                         .hint("delete it with `ottla group delete`"),
                 );
-            } else if let Err(conflict) = self.plan_queue(name, queue, current, &mut plan) {
+                continue;
+            }
+            let statuses = target.supports_queue_progress().then_some(&statuses);
+            if let Err(conflict) = self.plan_queue(name, queue, current, statuses, &mut plan) {
+                plan.copies.retain(|copy| copy.key.queue != *name);
                 plan.conflicts.push(conflict);
             }
         }
         Ok(plan)
     }
 
+    /// Plans one queue. `statuses` is `None` if the target cannot import a progress.
     fn plan_queue(
         &self,
         name: &str,
         source: &SourceQueue,
         current: Option<&QueueView>,
+        statuses: Option<&Statuses>,
         plan: &mut QueuePlan,
     ) -> Result<(), Failure> {
         let mut spec = QueueSpec {
@@ -140,7 +164,24 @@ impl QueuePlanner {
             for (partition, &end) in (0..).zip(ends) {
                 let start = starts.get(&partition).copied();
                 let offset = start.unwrap_or(0).min(end);
-                let action = match (start, rows.get(&(topic, partition))) {
+                let row = rows.get(&(topic, partition)).copied();
+                let key = ProgressKey { queue: name.to_owned(), topic: topic.clone(), partition };
+                let is_whole = match (start, statuses) {
+                    (Some(start), Some(statuses))
+                        if row.is_some() || is_added || !has_unavailable =>
+                    {
+                        self.plan_progress(key.clone(), start, row, statuses.get(&key), plan)
+                    }
+                    _ => false,
+                };
+                if start.is_some() && (statuses.is_none() || self.progress.is_empty()) {
+                    plan.notes.insert(format!(
+                        "! queue {name} gets only its start offsets, so finished records behind an unfinished one are delivered again; \
+                         its whole progress needs feature level {QUEUE_EXTENSIONS_LEVEL} on both sides"
+                    ));
+                }
+                let action = match (start, row) {
+                    (_, Some(_)) if is_whole => PartitionAction::Keep,
                     (None, _) => PartitionAction::KeepUnknown,
                     (Some(start), Some(row)) => self.mode.action(start, end, row),
                     (Some(_), None) if has_unavailable && !is_added => PartitionAction::KeepUnknown,
@@ -161,11 +202,60 @@ impl QueuePlanner {
                 plan.notes.extend(self.mode.note(action, name, topic));
             }
         }
+        let added_topics = current.map(|view| topics.get(view.summary.topics.len()..));
+        let added_topics = added_topics.flatten().filter(|it| !it.is_empty()).map(<[_]>::to_vec);
         spec.topics = current.is_none_or(|view| view.summary.topics != topics).then_some(topics);
         if spec != QueueSpec::default() {
-            plan.steps.push(QueueStep { name: name.to_owned(), is_new: current.is_none(), spec });
+            plan.steps.push(QueueStep {
+                name: name.to_owned(),
+                is_new: current.is_none(),
+                spec,
+                added_topics,
+            });
         }
         Ok(())
+    }
+
+    /// Plans the copy of a partition's whole progress. Returns whether the partition will then have it.
+    fn plan_progress(
+        &self,
+        key: ProgressKey,
+        start: u64,
+        row: Option<&QueuePartitionView>,
+        status: Option<&ProgressStatus>,
+        plan: &mut QueuePlan,
+    ) -> bool {
+        let Some(source) = self.progress.get(&key) else {
+            plan.is_incomplete |= !self.progress.is_empty();
+            return false;
+        };
+        let mut rewinds = false;
+        if let Some(row) = row {
+            let Some(status) = status else {
+                plan.is_incomplete = true;
+                return false;
+            };
+            if status.copied_from == Some(source.cluster_id)
+                && status.copied_version.as_ref() == Some(&source.version)
+            {
+                return true;
+            }
+            let is_replaced = match self.mode {
+                _ if row.counts.locked > 0 => false,
+                QueueCopyMode::Mirror => {
+                    !status.is_used
+                        || source.finished >= row.counts.acknowledged_total + row.counts.dead_total
+                }
+                QueueCopyMode::Restore => !status.is_used && start >= row.start_offset,
+                QueueCopyMode::Rewind => true,
+            };
+            if !is_replaced {
+                return false;
+            }
+            rewinds = status.is_used;
+        }
+        plan.copies.push(ProgressCopy { key, source: source.clone(), rewinds });
+        true
     }
 
     fn plan_settings(
@@ -229,8 +319,8 @@ impl QueueCopyMode {
         Some(match action {
             PartitionAction::Reset | PartitionAction::Keep => return None,
             PartitionAction::KeepAhead if self == Self::Mirror => format!(
-                "! queue {queue} is ahead of the source in topic {topic} and is not rewound; if the source was redriven \
-                 or reset, run `ottla queue reset` in the target before a failover"
+                "! queue {queue} is ahead of the source in topic {topic} and is not rewound; to follow the source \
+                 again, run `ottla queue reset` in the target before a failover"
             ),
             PartitionAction::KeepAhead => {
                 format!(
@@ -254,22 +344,52 @@ impl QueueCopyMode {
 impl QueuePlan {
     /// Describes the steps, and what is not copied.
     pub(crate) fn lines(&self) -> Vec<String> {
-        self.steps.iter().map(QueueStep::line).chain(self.notes.iter().cloned()).collect()
+        let copies = self.copies.chunk_by(|a, b| a.key.queue == b.key.queue).filter_map(|copies| {
+            let queue = &copies.first()?.key.queue;
+            Some(format!(
+                "~ queue {queue}: the progress in {}",
+                pluralize(copies.len(), "partition")
+            ))
+        });
+        self.steps
+            .iter()
+            .map(QueueStep::line)
+            .chain(copies)
+            .chain(self.notes.iter().cloned())
+            .collect()
     }
 
-    /// Applies all steps, and returns the conflicts and failures. A rejected queue does not stop the others.
-    pub(crate) async fn apply(self, target: &RemoteCluster) -> Vec<Failure> {
-        let mut failures = self.conflicts;
+    /// Applies all changes, and returns the conflicts and failures. A rejected queue does not stop the others. `source` is
+    /// the cluster that has the progress, unless a backup has it.
+    pub(crate) async fn apply(
+        self,
+        source: Option<&RemoteCluster>,
+        target: &RemoteCluster,
+    ) -> Vec<Failure> {
+        let mut errors = BTreeMap::new();
         for step in &self.steps {
-            if let Err(error) = step.apply(target.client()).await {
-                let failure = Failure::from(error);
-                failures.push(Failure {
-                    message: format!("queue {:?}: {}", step.name, failure.message),
-                    ..failure
-                });
-            }
+            errors.extend(
+                step.apply(target.client()).await.err().map(|error| (step.name.clone(), error)),
+            );
         }
-        failures
+        let possible: Vec<ProgressCopy> =
+            self.copies.into_iter().filter(|it| !errors.contains_key(&it.key.queue)).collect();
+        let copies = stream::iter(possible).map(|copy| async move {
+            copy.apply(source, target).await.err().map(|error| (copy.key.queue, error))
+        });
+        errors.extend(
+            copies
+                .buffer_unordered(CONCURRENT_REQUESTS_MAX)
+                .collect::<Vec<_>>()
+                .await
+                .into_iter()
+                .flatten(),
+        );
+        let failures = errors.into_iter().map(|(queue, error)| {
+            let failure = Failure::from(error);
+            Failure { message: format!("queue {queue:?}: {}", failure.message), ..failure }
+        });
+        self.conflicts.into_iter().chain(failures).collect()
     }
 }
 
@@ -298,7 +418,10 @@ impl QueueStep {
     pub(crate) async fn apply(&self, client: &Client) -> Result<(), Error> {
         let queue = client.queue(&self.name);
         if self.is_new {
-            queue.declare(&self.spec).await.map(drop)
+            queue.create(&self.spec).await.map(drop)
+        } else if let Some(added) = &self.added_topics {
+            let changes = QueueSpec { topics: None, ..self.spec.clone() };
+            queue.alter_topics(added, &[], &changes).await.map(drop)
         } else if self.changes_definition() {
             queue.alter(&self.spec).await.map(drop)
         } else {
@@ -347,18 +470,19 @@ mod tests {
             is_whole_cluster: true,
             ends,
             target_topics: BTreeSet::new(),
+            progress: BTreeMap::new(),
         };
         let source = SourceQueue {
             topics: [("t".to_owned(), [(0, 60)].into())].into(),
             ..SourceQueue::default()
         };
         let mut plan = QueuePlan::default();
-        planner.plan_queue("q", &source, None, &mut plan).unwrap();
+        planner.plan_queue("q", &source, None, None, &mut plan).unwrap();
         assert_eq!(plan.steps.pop().unwrap().spec.offsets[0].offset, 30);
 
         let mut current = view(0, QueueCounts::default());
         (current.partitions, current.summary.unavailable_partitions) = (Vec::new(), 1);
-        planner.plan_queue("q", &source, Some(&current), &mut plan).unwrap();
+        planner.plan_queue("q", &source, Some(&current), None, &mut plan).unwrap();
         assert!(plan.steps.is_empty() && plan.is_incomplete);
     }
 }

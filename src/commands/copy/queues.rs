@@ -1,7 +1,9 @@
-//! Reads what a copy keeps of a queue: its settings, its topics and its start offsets.
+//! Reads what a copy keeps of a queue: its settings, its topics, its start offsets and the versions of its progress.
 //!
-//! All records below a start offset are finished, so a queue that resumes there skips no unfinished record.
+//! The start offsets serve where the [whole progress](super::queue_progress) cannot be copied. All records below one are
+//! finished, so a queue that resumes there skips no unfinished record.
 
+use super::queue_progress::{self, ProgressKey, SourceProgress, Statuses};
 use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::cli::failure::Failure;
 use client::{Backoff, Error};
@@ -33,6 +35,7 @@ pub(crate) struct ClusterQueues {
     views: BTreeMap<String, QueueView>,
     /// The ids of the topics that existed throughout the read.
     topic_ids: BTreeMap<String, Uuid>,
+    statuses: Statuses,
 }
 
 impl ClusterQueues {
@@ -49,14 +52,44 @@ impl ClusterQueues {
         let earlier_ids = topic_ids(remote).await?;
         let views =
             describe_all(remote, listed.into_iter().map(|queue| queue.name).collect()).await?;
+        let statuses = all_statuses(remote, views.keys().cloned().collect()).await?;
         let mut topic_ids = topic_ids(remote).await?;
         topic_ids.retain(|name, id| earlier_ids.get(name) == Some(&*id));
-        Ok(Self { views, topic_ids })
+        Ok(Self { views, topic_ids, statuses })
     }
 
     /// Returns whether the cluster has no queues.
     pub(crate) fn is_empty(&self) -> bool {
         self.views.is_empty()
+    }
+
+    /// Returns whether a queue reads a topic.
+    pub(crate) fn reads(&self, queue: &str, topic: &str) -> bool {
+        self.views.get(queue).is_some_and(|view| view.summary.topics.iter().any(|it| it == topic))
+    }
+
+    /// Returns the progress that the cluster with this id can export.
+    pub(crate) fn progress(&self, cluster_id: Uuid) -> BTreeMap<ProgressKey, SourceProgress> {
+        let rows = self
+            .views
+            .iter()
+            .flat_map(|(queue, view)| view.partitions.iter().map(move |row| (queue, row)));
+        let progress = rows.filter_map(|(queue, row)| {
+            let key = ProgressKey {
+                queue: queue.clone(),
+                topic: row.topic.clone(),
+                partition: row.partition,
+            };
+            let progress = SourceProgress {
+                cluster_id,
+                topic_id: *self.topic_ids.get(&row.topic)?,
+                version: self.statuses.get(&key)?.version.clone(),
+                finished: row.counts.acknowledged_total + row.counts.dead_total,
+                saved: None,
+            };
+            Some((key, progress))
+        });
+        progress.collect()
     }
 
     /// Removes the queues that read a topic for which `is_excluded` holds.
@@ -89,13 +122,27 @@ impl ClusterQueues {
     }
 }
 
-async fn topic_ids(remote: &RemoteCluster) -> Result<BTreeMap<String, Uuid>, Error> {
+pub(crate) async fn all_statuses(
+    remote: &RemoteCluster,
+    queues: Vec<String>,
+) -> Result<Statuses, Error> {
+    let statuses = stream::iter(queues)
+        .map(|queue| async move { queue_progress::statuses(remote, &queue).await });
+    statuses
+        .buffer_unordered(CONCURRENT_REQUESTS_MAX)
+        .map_ok(Vec::from_iter)
+        .try_concat()
+        .await
+        .map(Statuses::from_iter)
+}
+
+pub(crate) async fn topic_ids(remote: &RemoteCluster) -> Result<BTreeMap<String, Uuid>, Error> {
     let topics = remote.retry(|| remote.client().topics()).await?;
     Ok(topics.into_iter().map(|topic| (topic.name, topic.id)).collect())
 }
 
 /// Describes those of the named queues that exist.
-pub(super) async fn describe_all(
+pub(crate) async fn describe_all(
     remote: &RemoteCluster,
     names: Vec<String>,
 ) -> Result<BTreeMap<String, QueueView>, Error> {
@@ -158,7 +205,7 @@ pub(super) mod tests {
     fn start_offsets_do_not_apply_to_a_recreated_topic() {
         let ids = |name: &str, id| BTreeMap::from([(name.to_owned(), Uuid::from_u128(id))]);
         let views = [("q".to_owned(), view(7, QueueCounts::default()))].into();
-        let queues = ClusterQueues { views, topic_ids: ids("t", 1) };
+        let queues = ClusterQueues { views, topic_ids: ids("t", 1), statuses: Statuses::new() };
         assert_eq!(queues.on_topics(&ids("t", 1))["q"].topics["t"], StartOffsets::from([(0, 7)]));
         assert!(queues.on_topics(&ids("t", 2))["q"].topics["t"].is_empty());
         assert!(queues.on_topics(&ids("other", 3)).is_empty());

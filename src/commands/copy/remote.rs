@@ -17,7 +17,7 @@ use protocol::api::{
 use protocol::batch::RecordBatch;
 use reqwest::Method;
 use serde::Deserialize;
-use server::queue::QUEUES_LEVEL;
+use server::queue::{QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -124,6 +124,11 @@ impl RemoteCluster {
     /// Returns whether the cluster's feature level includes queues.
     pub(crate) fn supports_queues(&self) -> bool {
         self.feature_level.load(Ordering::Relaxed) >= QUEUES_LEVEL
+    }
+
+    /// Returns whether the cluster exports and imports the whole progress of a queue.
+    pub(crate) fn supports_queue_progress(&self) -> bool {
+        self.feature_level.load(Ordering::Relaxed) >= QUEUE_EXTENSIONS_LEVEL
     }
 
     /// Returns whether the cluster reports where transactions end, and hides copied ones until they are complete.

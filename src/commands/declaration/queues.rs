@@ -140,7 +140,7 @@ pub(super) fn diff(
             }
         }
         if spec != QueueSpec::default() {
-            steps.push(QueueStep { name, is_new, spec });
+            steps.push(QueueStep { name, is_new, spec, added_topics: None });
         }
     }
     Ok(steps)
@@ -189,7 +189,7 @@ pub(super) fn check(
 
 /// Returns a failure if a consumer group has the name of a new queue, or if a reset would discard the locks of workers.
 pub(super) async fn conflict(step: &QueueStep, client: &Client) -> Result<Option<Failure>, Error> {
-    let QueueStep { name, is_new, spec } = step;
+    let QueueStep { name, is_new, spec, .. } = step;
     let reason = if *is_new {
         let is_taken = client.groups().await?.iter().any(|group| group.group == *name);
         is_taken.then_some("a consumer group has this name")

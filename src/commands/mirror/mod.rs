@@ -20,6 +20,7 @@ mod once;
 mod progress;
 mod promote;
 mod queues;
+mod stale_queues;
 mod status;
 mod sync;
 

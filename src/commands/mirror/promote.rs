@@ -8,15 +8,15 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Output, first_names};
 use crate::cli::size::pluralize;
 use crate::cli::wait::Wait;
-use crate::commands::copy::cut;
 use crate::commands::copy::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::commands::copy::session::{Session, SessionArgs};
 use crate::commands::copy::source::{TopicPattern, parse_topic_name};
+use crate::commands::copy::{cut, queue_progress};
 use crate::commands::held_back;
 use clap::Args;
 use client::{Client, PartitionId, TopicName};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::api::{CopyKind, MirrorView};
+use protocol::api::{CopyKind, MirrorView, QueueSummary};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -86,6 +86,7 @@ pub(super) async fn run(
             .for_each(|view| output.warn(describe_loss(view)));
         warn_about_transactions(&target, &views, output).await;
     }
+    warn_about_queues(&target, &views, args.force, output).await;
     views.retain(|view| view.source_cluster_id.is_some() && view.state != "promoted");
     if !args.dry_run {
         let names: Result<Vec<TopicName>, _> =
@@ -128,6 +129,53 @@ async fn warn_about_transactions(target: &RemoteCluster, views: &[MirrorView], o
     );
 }
 
+/// Tells how many jobs may run again after the promotion.
+async fn warn_about_queues(
+    target: &RemoteCluster,
+    views: &[MirrorView],
+    is_forced: bool,
+    output: &Output,
+) {
+    let pending: Vec<&MirrorView> = views.iter().filter(|view| !has_failed_over(view)).collect();
+    let names = pending.iter().map(|view| view.topic.as_str()).collect();
+    for queue in queues_on(target, &names).await.unwrap_or_default() {
+        let name = &queue.name;
+        if is_forced {
+            let age = pending.iter().filter_map(|view| view.offsets_lag_seconds).reduce(f64::max);
+            let age = age
+                .map_or("at an unknown time".to_owned(), |seconds| format!("{seconds:.1} s ago"));
+            let jobs = pluralize(queue.counts.backlog(), "job");
+            output.warn(format!("queue {name}: up to {jobs} may run again, because its progress was last copied {age}"));
+            continue;
+        }
+        let statuses = queue_progress::statuses(target, name).await.unwrap_or_default();
+        let interrupted: u64 = statuses.values().map(|status| status.interrupted).sum();
+        if interrupted > 0 {
+            let jobs = pluralize(interrupted, "job");
+            output.warn(format!("queue {name}: {jobs} that workers of the source had not finished will be delivered again"));
+        }
+    }
+}
+
+/// Returns the queues that read one of `topics`.
+async fn queues_on(
+    cluster: &RemoteCluster,
+    topics: &BTreeSet<&str>,
+) -> Result<Vec<QueueSummary>, Failure> {
+    if !cluster.supports_queues() {
+        return Ok(Vec::new());
+    }
+    let mut queues = cluster.retry(|| cluster.client().queues()).await?;
+    queues.retain(|queue| queue.topics.iter().any(|topic| topics.contains(topic.as_str())));
+    Ok(queues)
+}
+
+/// Returns the number of jobs that the queues on `topics` have finished, which grows while their workers run.
+async fn finished_jobs(cluster: &RemoteCluster, topics: &BTreeSet<&str>) -> Result<u64, Failure> {
+    let queues = queues_on(cluster, topics).await?;
+    Ok(queues.iter().map(|it| it.counts.acknowledged_total + it.counts.dead_total).sum())
+}
+
 fn has_failed_over(view: &MirrorView) -> bool {
     matches!(view.state.as_str(), "written" | "promoted")
 }
@@ -151,7 +199,9 @@ async fn await_mirror(
     target: &RemoteCluster,
 ) -> Result<Vec<MirrorView>, Failure> {
     let deadline = Instant::now() + QUIET_PERIOD + target.client().timeout();
-    let (mut previous, mut changed_at, mut changes) = (HighWatermarks::new(), Instant::now(), 0);
+    let mut previous = None;
+    let mut changed_at = Instant::now();
+    let mut changes = 0;
     let wait = Wait::begin("the mirror to catch up");
     loop {
         let polled_at = Instant::now();
@@ -166,11 +216,13 @@ async fn await_mirror(
             return Err(Failure::new(Exit::Conflict, message)
                 .hint(format!("specify the source with --from; {FORCE_HINT}")));
         }
+        let names = pending.iter().map(|view| view.topic.as_str()).collect();
         let current =
-            high_watermarks(target, &pending.iter().map(|view| view.topic.as_str()).collect())
-                .await?;
+            Some((high_watermarks(target, &names).await?, finished_jobs(target, &names).await?));
         if current != previous {
-            (previous, changed_at, changes) = (current, Instant::now(), changes + 1);
+            previous = current;
+            changed_at = Instant::now();
+            changes += 1;
         }
         // The mirror must have caught up with a poll of the source that started at least `QUIET_PERIOD` after the copies last
         // grew.
@@ -224,6 +276,7 @@ async fn catch_up(
         return Err(Failure::new(Exit::Conflict, format!("the source has no topic {missing}"))
             .hint("exclude it with --topics, or pass --force to promote it as it is"));
     }
+    let finished_before = finished_jobs(&source, &names).await?;
     let wait = Wait::begin("the source");
     wait.set_cause(format!("it must receive no records for {} s", QUIET_PERIOD.as_secs()));
     sleep(QUIET_PERIOD).await;
@@ -251,7 +304,9 @@ async fn catch_up(
     };
     let report = || (!args.dry_run).then(|| mirror.progress().report());
     session.run(work, report).await?.map_err(|_signal| Failure::interrupted())?;
-    if high_watermarks(&source, &names).await? != before {
+    if high_watermarks(&source, &names).await? != before
+        || finished_jobs(&source, &names).await? != finished_before
+    {
         return Err(source_active_failure());
     }
     status::read(target.client(), args.topics.as_ref()).await
@@ -298,7 +353,7 @@ async fn high_watermarks(
 fn source_active_failure() -> Failure {
     Failure::new(
         Exit::Conflict,
-        "the source is still receiving records, which would be missing from the copies",
+        "the source is still receiving records or finishing jobs, which would be missing from the copies",
     )
-    .hint("stop its producers first")
+    .hint("stop its producers and workers first")
 }

@@ -1,6 +1,7 @@
-//! Mirrors the settings, topics and start offsets of queues.
+//! Mirrors the settings, topics and progress of queues.
 
 use super::engine::{Mirror, TargetView};
+use super::stale_queues::remove_stale;
 use crate::cli::failure::Failure;
 use crate::commands::copy::plan::is_promoted;
 use crate::commands::copy::queue_plan::{QueueCopyMode, QueuePlan, QueuePlanner, QueueStep};
@@ -26,6 +27,8 @@ pub(super) async fn plan_queues(
     copied: CopiedTopics,
 ) -> Result<QueuePlan, Failure> {
     source.exclude_readers(|topic| target.topics.get(topic).is_some_and(is_promoted));
+    let mut progress = source.progress(mirror.source.cluster_id());
+    progress.retain(|key, it| copied.get(&key.topic).is_some_and(|(id, _)| *id == it.topic_id));
     let source =
         source.on_topics(&copied.iter().map(|(name, (id, _))| (name.clone(), *id)).collect());
     let planner = QueuePlanner {
@@ -33,25 +36,26 @@ pub(super) async fn plan_queues(
         is_whole_cluster: mirror.options.is_whole_cluster,
         ends: copied.into_iter().map(|(name, (_, ends))| (name, ends)).collect(),
         target_topics: target.topics.keys().cloned().collect(),
+        progress,
     };
     planner.plan(&source, mirror.session.target()).await
 }
 
-/// Plans the queues for the records that are copied so far. Returns `None` if the source has no queues.
+/// Removes what the source no longer has, and plans its queues for the records that are copied so far. Returns `None` if it
+/// has none.
 async fn plan_current(mirror: &Mirror<'_>) -> Result<Option<QueuePlan>, Failure> {
     let source = ClusterQueues::read(mirror.source).await?;
+    let copied: CopiedTopics = {
+        let progress = mirror.progress();
+        let topics = progress.topics.iter().filter(|(_, topic)| !topic.is_promoted);
+        topics.filter_map(|(name, it)| Some((name.clone(), (it.ids?.0, it.ends.clone())))).collect()
+    };
+    let ids = copied.iter().map(|(name, (id, _))| (name.clone(), *id)).collect();
+    Box::pin(remove_stale(mirror, &source, &ids)).await?;
     if source.is_empty() {
         return Ok(None);
     }
     let target = mirror.poll_target(Instant::now()).await?;
-    let copied = {
-        let progress = mirror.progress();
-        progress
-            .topics
-            .iter()
-            .filter_map(|(name, it)| Some((name.clone(), (it.ids?.0, it.ends.clone()))))
-            .collect()
-    };
     plan_queues(mirror, source, &target, copied).await.map(Some)
 }
 
@@ -59,7 +63,7 @@ async fn plan_current(mirror: &Mirror<'_>) -> Result<Option<QueuePlan>, Failure>
 pub(super) async fn copy_queues(mirror: &Mirror<'_>) -> Result<Vec<Failure>, Failure> {
     let plan = plan_current(mirror).await?.unwrap_or_default();
     mirror.print(&plan.lines())?;
-    Ok(plan.apply(mirror.session.target()).await)
+    Ok(plan.apply(Some(mirror.source), mirror.session.target()).await)
 }
 
 /// What a running mirror remembers between its rounds.
@@ -71,7 +75,7 @@ pub(super) struct QueueFollower {
 }
 
 impl QueueFollower {
-    /// Copies changed definitions, and start offsets if they are due.
+    /// Copies changed definitions and progress, and start offsets if they are due.
     pub(super) async fn sync(&mut self, mirror: &Mirror<'_>) -> Result<(), Failure> {
         let start = Instant::now();
         let Some(mut plan) = plan_current(mirror).await? else {
@@ -93,7 +97,9 @@ impl QueueFollower {
         drop(mirror.print(&lines.difference(&self.printed).cloned().collect::<Vec<_>>()));
         self.printed = lines;
         let is_complete = !plan.is_incomplete;
-        if let Some(failure) = plan.apply(mirror.session.target()).await.into_iter().next() {
+        if let Some(failure) =
+            plan.apply(Some(mirror.source), mirror.session.target()).await.into_iter().next()
+        {
             return Err(failure);
         }
         if is_complete {

@@ -3,6 +3,7 @@
 use super::header::Header;
 use super::input::{Input, KeySource, NullRules};
 use super::read::{CsvArgs, Framing};
+use super::schedule::Schedule;
 use crate::cli::acks::AcksArg;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -57,6 +58,8 @@ pub(crate) struct ProduceArgs {
     /// Add this header to every record, as NAME:VALUE or NAME=VALUE; repeatable
     #[arg(long = "header", short = 'H', value_name = "NAME:VALUE")]
     pub(super) headers: Vec<Header>,
+    #[command(flatten)]
+    pub(super) schedule: Schedule,
     /// Send all records to this partition; -1 is the same as omitting the flag
     #[arg(long, short, value_name = "P")]
     #[arg(value_parser = position::parse_partition_or_any, allow_negative_numbers = true)]

@@ -17,6 +17,7 @@ mod header;
 mod input;
 mod pending;
 mod read;
+mod schedule;
 mod summary;
 
 pub(crate) use args::ProduceArgs;
@@ -35,8 +36,10 @@ use client::producer::{NewRecord, TopicWriter};
 use header::Header;
 use input::Input;
 use pending::PendingBatches;
+use protocol::batch::DELIVER_AT_HEADER;
 use protocol::{PartitionId, TopicName};
 use read::{Chunk, Framing, Reader, Unit};
+use schedule::Schedule;
 use std::io::ErrorKind;
 use std::path::Path;
 use summary::Tally;
@@ -59,6 +62,7 @@ pub(crate) async fn run(
     }
     client.discover().await?;
     let topic = topic::describe_existing(client, &name).await?;
+    args.schedule.check_supported(client).await?;
     let partition_count =
         u32::try_from(topic.partitions.len()).expect("a topic has at most 1000 partitions");
     let fixed = args.partition.and_then(PartitionChoice::number);
@@ -93,6 +97,7 @@ pub(crate) async fn run(
         reader: Reader::start(source, source_name, framing, args.encoding)?,
         has_records: false,
         input,
+        schedule: args.schedule,
         destination: Destination {
             topic: name,
             partitions: writer.partitions(),
@@ -133,6 +138,7 @@ struct ProduceRunState {
     /// Whether any record has been passed to the writer.
     has_records: bool,
     input: Input,
+    schedule: Schedule,
     destination: Destination,
     writer: TopicWriter,
     pending: PendingBatches,
@@ -255,6 +261,7 @@ impl ProduceRunState {
     /// Passes the items of a chunk to the writer. Fails at an invalid item, or if the input ended with an error.
     async fn send_chunk(&mut self, chunk: &mut Chunk) -> Result<(), Failure> {
         let (now_ms, unit) = (clock::now_ms(), chunk.unit);
+        let deliver_at = self.schedule.delivery_time(now_ms).map(|time| time.to_string());
         chunk.notes.drain(..).for_each(|note| self.tally.add_note(note));
         self.pending.set_unit(unit);
         // Items that were read together share batches, however short the linger period is.
@@ -273,7 +280,11 @@ impl ProduceRunState {
                 self.with_progress(Failure { hint: hint.map(str::to_owned), ..failure }, unit)
             })?;
             let Some(record) = record else { continue };
-            let record = self.destination.record(&record, now_ms);
+            let mut record = self.destination.record(&record, now_ms);
+            if let Some(time) = &deliver_at {
+                record.headers.retain(|(name, _)| *name != DELIVER_AT_HEADER);
+                record.headers.push((DELIVER_AT_HEADER, Some(time.as_bytes())));
+            }
             let bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
             let delivery = self.writer.send(&record).await?;
             self.pending.add(delivery, number, bytes.try_into().expect("a usize fits in a u64"));

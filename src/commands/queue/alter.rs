@@ -6,7 +6,6 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::commands::topic;
 use client::{Client, TopicName};
-use std::collections::BTreeSet;
 
 /// Flags of `ottla queue alter`.
 #[derive(Debug, clap::Args)]
@@ -41,7 +40,8 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let AlterArgs { name, add_topic, remove_topic, settings, delete, yes } = args;
-    let (queue, mut changes) = (client.queue(&name), settings.into_spec(delete)?);
+    let queue = client.queue(&name);
+    let changes = settings.into_spec(delete)?;
     if changes.start.is_some() && add_topic.is_empty() {
         return Err(Failure::new(Exit::Usage, "--start applies only to the topics of --add-topic")
             .hint("`ottla queue reset` moves a queue within its topics"));
@@ -55,19 +55,16 @@ pub(super) async fn run(
         }
         output.confirm(yes, &format!("Forget the progress of {name} in topic {topic}?")).await?;
     }
-    if !add_topic.is_empty() || !remove_topic.is_empty() {
-        let current = queue.describe().await?.summary;
-        let mut topics: BTreeSet<String> = current.topics.iter().cloned().collect();
-        for topic in &remove_topic {
-            super::check_reads(&current, topic)?;
-            topics.remove(topic.as_str());
-        }
-        topics.extend(add_topic.into_iter().map(String::from));
-        changes.topics = Some(topics.into_iter().collect());
-    } else if changes.overrides.is_empty() {
+    if add_topic.is_empty() && remove_topic.is_empty() && changes.overrides.is_empty() {
         return Err(Failure::new(Exit::Usage, "no change was specified")
             .hint("`ottla queue alter --help` lists the settings"));
     }
-    output.done(&queue.alter(&changes).await?, |_| format!("altered queue {name}"))?;
+    if !remove_topic.is_empty() {
+        let current = queue.describe().await?.summary;
+        remove_topic.iter().try_for_each(|topic| super::check_reads(&current, topic))?;
+    }
+    let names = |topics: Vec<TopicName>| topics.into_iter().map(String::from).collect::<Vec<_>>();
+    let view = queue.alter_topics(&names(add_topic), &names(remove_topic), &changes).await?;
+    output.done(&view, |_| format!("altered queue {name}"))?;
     Ok(Exit::Done)
 }

@@ -6,6 +6,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Output, first_names};
 use crate::commands::topic;
 use client::{Client, Error, TopicName};
+use protocol::ErrorKind;
 
 /// Flags of `ottla queue create`.
 #[derive(Debug, clap::Args)]
@@ -37,21 +38,29 @@ pub(super) async fn run(
     let CreateArgs { name, topics, settings, if_not_exists } = args;
     let (queue, mut spec) = (client.queue(&name), settings.into_spec(Vec::new())?);
     spec.topics = Some(topics.into_iter().map(String::from).collect());
-    match queue.describe().await {
-        Ok(view) if if_not_exists => {
-            output.done(&view, |_| format!("queue {name} already exists and was not changed"))?;
-        }
-        Ok(_) => {
-            return Err(Failure::new(Exit::Conflict, format!("queue {name} already exists"))
-                .hint("change it with `ottla queue alter`, or pass --if-not-exists"));
-        }
-        Err(Error::Refused { status: 404, .. }) => {
-            let (_, view) = queue.declare(&spec).await?;
-            output.done(&view, |view| {
-                format!("created queue {name} on {}", first_names(&view.summary.topics))
-            })?;
-        }
+    let existing = match queue.describe().await {
+        Ok(view) => view,
+        Err(Error::Refused { status: 404, .. }) => match queue.create(&spec).await {
+            Ok(view) => {
+                output.done(&view, |view| {
+                    format!("created queue {name} on {}", first_names(&view.summary.topics))
+                })?;
+                return Ok(Exit::Done);
+            }
+            // Another client has created the queue meanwhile.
+            Err(Error::Refused { error, .. })
+                if error.error_code == ErrorKind::IllegalState.row().code =>
+            {
+                queue.describe().await?
+            }
+            Err(error) => return Err(error.into()),
+        },
         Err(error) => return Err(error.into()),
+    };
+    if !if_not_exists {
+        return Err(Failure::new(Exit::Conflict, format!("queue {name} already exists"))
+            .hint("change it with `ottla queue alter`, or pass --if-not-exists"));
     }
+    output.done(&existing, |_| format!("queue {name} already exists and was not changed"))?;
     Ok(Exit::Done)
 }

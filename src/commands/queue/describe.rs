@@ -1,5 +1,6 @@
 //! `ottla queue describe`.
 
+use crate::cli::clock::format_age;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -7,6 +8,7 @@ use crate::cli::size::{Count, pluralize};
 use crate::cli::table::Table;
 use crate::commands::held_back;
 use client::Client;
+use client::queue::WithTiming;
 use jiff::Timestamp;
 use protocol::api::{QueuePartitionView, QueueSummary, QueueView};
 use server::queue::QUEUE_SETTINGS;
@@ -26,9 +28,10 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let view = client.queue(args.name).describe().await?;
-    output.result(&view, format_queue)?;
+    let described = client.queue(args.name).describe_with_timing().await?;
+    output.result(&described, format_queue)?;
     output.flush()?;
+    let view = described.queue;
     warn_if_incomplete(&view.summary, output);
     let topics = view.summary.topics.iter().map(String::as_str);
     held_back::warn(&held_back::in_topics(client, topics).await, output);
@@ -57,17 +60,20 @@ pub(super) fn format_topics(queue: &QueueSummary) -> String {
     if queue.topics.is_empty() { "-".to_owned() } else { queue.topics.join(",") }
 }
 
-fn format_queue(view: &QueueView) -> String {
+fn format_queue(described: &WithTiming<QueueView>) -> String {
+    let view = &described.queue;
     let counts = view.summary.counts;
-    let totals = format!(
-        "queue         {}\ntopics        {}\nbacklog       {}\nacknowledged  {}\ndead          {}\nexpired       {}",
-        escape_line(&view.summary.name),
-        format_topics(&view.summary),
-        Count(counts.backlog()),
-        Count(counts.acknowledged_total),
-        Count(counts.dead),
-        Count(counts.expired_total),
-    );
+    let totals = [
+        ("queue", escape_line(&view.summary.name).to_string()),
+        ("topics", format_topics(&view.summary)),
+        ("backlog", Count(counts.backlog()).to_string()),
+        ("oldest ready", format_age(described.timing.oldest_ready_age_ms)),
+        ("scheduled", Count(described.timing.scheduled).to_string()),
+        ("acknowledged", Count(counts.acknowledged_total).to_string()),
+        ("dead", Count(counts.dead).to_string()),
+        ("expired", Count(counts.expired_total).to_string()),
+    ];
+    let totals = totals.map(|(title, value)| format!("{title:<14}{value}")).join("\n");
     let mut sections = vec![totals, settings_table(view)];
     sections.extend((!view.partitions.is_empty()).then(|| partitions_table(&view.partitions)));
     sections.join("\n\n")

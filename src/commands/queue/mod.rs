@@ -2,6 +2,7 @@
 
 mod alter;
 mod create;
+mod dead;
 mod delete;
 mod describe;
 mod list;
@@ -11,6 +12,7 @@ mod reset;
 mod settings;
 mod settle;
 
+pub(crate) use list::format_table;
 pub(crate) use settings::parse_setting_name;
 
 use crate::cli::exit::Exit;
@@ -49,6 +51,8 @@ pub(crate) enum QueueCommand {
     Reject(settle::RejectArgs),
     /// Restart the locks of received records
     Extend(settle::ExtendArgs),
+    /// List dead records with their reasons
+    Dead(dead::DeadArgs),
     /// Deliver dead records again
     Redrive(redrive::RedriveArgs),
     /// Restart a queue at another position; a dry run unless --execute is given
@@ -72,6 +76,7 @@ pub(crate) async fn run(
         QueueCommand::Release(args) => settle::release(args, client, output).await,
         QueueCommand::Reject(args) => settle::reject(args, client, output).await,
         QueueCommand::Extend(args) => settle::extend(args, client, output).await,
+        QueueCommand::Dead(args) => dead::run(args, client, output).await,
         QueueCommand::Redrive(args) => redrive::run(args, client, output).await,
         QueueCommand::Reset(args) => reset::run(args, client, output).await,
     };

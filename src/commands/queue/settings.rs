@@ -31,6 +31,9 @@ pub(super) struct SettingArgs {
     /// The upper bound of the back-off; 1h in a new queue
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     backoff_max: Option<Duration>,
+    /// How long after its timestamp each record is first delivered; none in a new queue
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    delay: Option<Duration>,
     /// An existing topic that gets a copy of each dead record
     #[arg(long, value_name = "TOPIC", value_parser = topic::parse_name)]
     dead_letter_topic: Option<TopicName>,
@@ -58,6 +61,7 @@ impl SettingArgs {
             (names::LOCKS_MAX, self.locks_max.map(|count| count.to_string())),
             (names::BACKOFF, self.backoff.map(millis)),
             (names::BACKOFF_MAX, self.backoff_max.map(millis)),
+            (names::DELAY, self.delay.map(millis)),
             (names::DEAD_LETTER_TOPIC, self.dead_letter_topic.map(String::from)),
             (names::ORDER_BY_KEY, self.order_by_key.map(|is_ordered| is_ordered.to_string())),
         ];

@@ -28,6 +28,9 @@ pub(crate) struct ReleaseArgs {
     /// The time until the next delivery [default: the queue's back-off]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     delay: Option<Duration>,
+    /// Make the records ready at once, without counting their deliveries as failed
+    #[arg(long, conflicts_with = "delay")]
+    no_count: bool,
 }
 
 /// Flags of `ottla queue reject`.
@@ -68,7 +71,12 @@ pub(super) async fn release(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let ReceiptArgs { name, receipts } = args.deliveries;
-    let statuses = client.queue(name).release(&receipts, args.delay).await?;
+    let queue = client.queue(name);
+    let statuses = if args.no_count {
+        queue.give_back(&receipts).await?
+    } else {
+        queue.release(&receipts, args.delay).await?
+    };
     report("released", &receipts, &statuses, output)
 }
 

@@ -31,5 +31,6 @@ pub(super) async fn run(
     };
     output
         .done(&topic, |topic| format!("topic {}: partitions {}", topic.name, topic.partitions))?;
+    super::queues::warn_about_order(args.name.as_str(), client, output).await;
     super::leaders::await_leaders(client, &args.name).await
 }

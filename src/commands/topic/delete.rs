@@ -5,11 +5,6 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use client::Client;
 use protocol::TopicName;
-use std::time::Duration;
-use tokio::time::timeout;
-
-/// How long the search for dependent queues may delay a deletion.
-const QUEUE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Flags of `ottla topic delete`.
 #[derive(Debug, clap::Args)]
@@ -30,7 +25,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let names: Vec<&str> = args.names.iter().map(TopicName::as_str).collect();
     let question = format!("Delete {} with all records?", names.join(", "));
-    warn_about_queues(&names, client, output).await;
+    super::queues::warn_before_deletion(&names, client, output).await;
     output.confirm(args.yes, &question).await?;
     let mut deleted = Vec::new();
     for name in &args.names {
@@ -44,19 +39,4 @@ pub(super) async fn run(
     }
     output.deleted(&deleted)?;
     Ok(Exit::Done)
-}
-
-/// Warns about the queues that write dead letters to one of `topics`. A failed lookup does not prevent the deletion.
-async fn warn_about_queues(topics: &[&str], client: &Client, output: &Output) {
-    let Ok(Ok(queues)) = timeout(QUEUE_LOOKUP_TIMEOUT, client.queues()).await else { return };
-    for queue in queues {
-        if let Some(topic) =
-            queue.config.dead_letter_topic.filter(|it| topics.contains(&it.as_str()))
-        {
-            output.warn(format!(
-                "{topic} is the dead-letter topic of queue {}; set another one with `ottla queue alter`",
-                queue.name
-            ));
-        }
-    }
 }

@@ -7,6 +7,7 @@ mod delete;
 mod describe;
 mod leaders;
 mod list;
+pub(crate) mod queues;
 mod setting;
 mod trim;
 
@@ -14,7 +15,7 @@ pub use protocol::{PARTITIONS_MAX, PartitionId, TOPIC_NAME_BYTES_MAX, TopicName}
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, first_names};
 use clap::Subcommand;
 use client::{Client, Error};
 use protocol::api::TopicView;
@@ -83,6 +84,14 @@ async fn topic_failure(client: &Client, name: &TopicName, error: Error) -> Failu
     let failure = Failure::from(error);
     if failure.exit != Exit::NotFound {
         return failure;
+    }
+    if let Ok(queue) = client.queue(name.as_str()).describe().await {
+        let topics = match queue.summary.topics.as_slice() {
+            [] => "none; add one with `ottla queue alter --add-topic`".to_owned(),
+            topics => first_names(topics),
+        };
+        return failure
+            .hint(format!("{name} is a queue; use one of the topics that it reads: {topics}"));
     }
     let create = format!("create it with `ottla topic create {name}`");
     failure.hint(match similar_topic(client, name).await {

@@ -100,6 +100,8 @@ pub(in crate::broker) enum Change {
     Queue(QueueChange),
     /// Deletes a queue. Needs feature level 3.
     DeleteQueue(String),
+    /// Creates a queue, and fails if a different one has its name. Needs feature level 4.
+    CreateQueue(QueueChange),
 }
 
 impl Call for Change {

@@ -296,6 +296,7 @@ impl Cluster {
                 origin,
             ),
             Change::Queue(change) => change.plan(image),
+            Change::CreateQueue(change) => change.plan_creation(image),
             Change::DeleteQueue(name) => {
                 propose(Command::DeleteQueue { name: image.queue(name)?.name.clone() })
             }
@@ -462,7 +463,9 @@ fn log_change(change: MetadataChangeCall<'_>, revision: u64) {
         Change::Origin(OriginChange::Promote { topics }) => {
             tracing::info!(topics = topics.len(), revision, "copies promoted");
         }
-        Change::Queue(change) => tracing::info!(queue = change.name, revision, "queue changed"),
+        Change::Queue(change) | Change::CreateQueue(change) => {
+            tracing::info!(queue = change.name, revision, "queue changed");
+        }
         Change::DeleteQueue(queue) => tracing::info!(queue, revision, "queue deleted"),
         Change::Origin(_) => tracing::debug!(revision, "origins of copies changed"),
         Change::DeleteTopic(topic) => tracing::info!(%topic, revision, "topic deleted"),

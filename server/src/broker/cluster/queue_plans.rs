@@ -1,9 +1,11 @@
 //! Validates a change to a queue on the controller, and turns it into a command.
 
 use super::plan::Plan;
+use crate::config::share_defaults;
 use crate::error::{Error, ErrorKind};
-use crate::metadata::{Command, Cursor, Image, Queue, QueueTopic};
-use crate::queue::SettingChanges;
+use crate::metadata::{Command, Cursor, Image, Queue, QueueTopic, Settings};
+use crate::queue::{QUEUE_EXTENSIONS_LEVEL, QueueSettings, SettingChanges};
+use protocol::TopicName;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,8 +13,11 @@ use uuid::Uuid;
 
 /// The maximum number of queues in a cluster.
 const QUEUES_MAX: usize = 2000;
-/// The maximum number of queues that read one topic. Their progress must fit into one checkpoint of a partition.
-const QUEUES_PER_TOPIC_MAX: usize = 16;
+/// The maximum number of queues that read one topic. Their smallest shares of state must fit into one checkpoint of a
+/// partition.
+const QUEUES_PER_TOPIC_MAX: usize = 256;
+/// That limit while some leaders may not share the size of a checkpoint among the queues.
+const LEVEL_3_QUEUES_PER_TOPIC_MAX: usize = 16;
 /// The maximum number of topics that one queue reads.
 pub const QUEUE_TOPICS_MAX: usize = 100;
 /// The number of partitions, summed over all queues, that a subscription must not exceed.
@@ -73,7 +78,31 @@ impl QueueChange {
             &queue,
             previous.dead_letter_topic != queue.settings.dead_letter_topic,
         )?;
+        if previous.delay_ms != queue.settings.delay_ms || !self.subscribe.is_empty() {
+            for (name, topic) in queue.topics.keys().filter_map(|id| image.topic_of(*id)) {
+                check_delay(&queue, name, &topic.settings)?;
+            }
+        }
         Ok(queue)
+    }
+
+    /// Fails if the queue exists with other topics or settings. An equal queue is no conflict, so that a client can repeat
+    /// a creation whose response was lost.
+    pub(in crate::broker) fn check_is_new(&self, image: &Image) -> Result<(), Error> {
+        let Ok(current) = image.queue(&self.name) else { return Ok(()) };
+        let settings = QueueSettings::default().with(&self.settings)?;
+        if *current.settings == settings && current.topics.keys().eq(self.subscribe.keys()) {
+            return Ok(());
+        }
+        Err(Error::new(ErrorKind::IllegalState, format!("queue {} already exists", self.name)))
+    }
+
+    pub(super) fn plan_creation(&self, image: &Image) -> Result<Plan, Error> {
+        self.check_is_new(image)?;
+        if image.has_queue(&self.name) {
+            return Ok(Plan::Done { created: None, groups: Vec::new() });
+        }
+        self.plan(image)
     }
 
     pub(super) fn plan(&self, image: &Image) -> Result<Plan, Error> {
@@ -92,7 +121,12 @@ fn check_subscription(image: &Image, queue: &Queue, topic: Uuid) -> Result<(), E
     check_limit(&format!("topics in queue {}", queue.name), queue.topics.len(), QUEUE_TOPICS_MAX)?;
     let all = || image.queues().map(Arc::as_ref).filter(|it| it.id != queue.id).chain([queue]);
     let readers = all().filter(|it| it.topics.contains_key(&topic)).count();
-    check_limit(&format!("queues on topic {name}"), readers, QUEUES_PER_TOPIC_MAX)?;
+    let readers_max = if image.has_level(QUEUE_EXTENSIONS_LEVEL) {
+        QUEUES_PER_TOPIC_MAX
+    } else {
+        LEVEL_3_QUEUES_PER_TOPIC_MAX
+    };
+    check_limit(&format!("queues on topic {name}"), readers, readers_max)?;
     let topics = all().flat_map(|it| it.topics.keys()).filter_map(|id| image.topic_of(*id));
     let partitions = topics.map(|(_, topic)| topic.partitions.len()).sum();
     check_limit("partitions in all queues", partitions, QUEUE_PARTITIONS_MAX)
@@ -112,13 +146,46 @@ fn check_dead_letter_topic(image: &Image, queue: &Queue, is_new: bool) -> Result
     Err(Error::new(ErrorKind::InvalidSettings, format!("the dead-letter topic {name} {reason}")))
 }
 
+/// Checks that a topic with these settings keeps its records for longer than a queue delays them.
+pub(super) fn check_delay(
+    queue: &Queue,
+    topic: &TopicName,
+    settings: &Settings,
+) -> Result<(), Error> {
+    let delay_ms = queue.settings.delay_ms;
+    let Some(retention_ms) = settings.retention().ms.filter(|it| delay_ms > 0 && *it <= delay_ms)
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "queue {} would lose every record of topic {topic}: its delay_ms is {delay_ms}, but retention.ms is only {retention_ms}",
+        queue.name
+    );
+    Err(Error::new(ErrorKind::InvalidSettings, message))
+}
+
+/// Validates the cluster-wide defaults of share groups.
+pub(super) fn check_share_defaults(image: &Image, text: &str) -> Result<(), Error> {
+    let invalid = |message: String| Error::new(ErrorKind::InvalidSettings, message);
+    image.require_level(QUEUE_EXTENSIONS_LEVEL, share_defaults::NAME).map_err(invalid)?;
+    let defaults = share_defaults::parse(text).map_err(invalid)?;
+    let changes = defaults.into_iter().map(|(name, value)| (name, Some(value))).collect();
+    if QueueSettings::default().with(&changes)?.dead_letter_topic.is_some() {
+        // Whoever may create a group could copy records into that topic.
+        return Err(invalid("a dead-letter topic can only be set for each queue".to_owned()));
+    }
+    Ok(())
+}
+
 fn check_limit(what: &str, count: usize, limit: usize) -> Result<(), Error> {
     if count <= limit {
         return Ok(());
     }
     Err(Error::new(
         ErrorKind::PolicyViolation,
-        format!("there would be {count} {what}; the limit is {limit}"),
+        format!(
+            "there would be {count} {what}; the limit is {limit}. Delete unused queues or share groups with `ottla queue delete`"
+        ),
     ))
 }
 

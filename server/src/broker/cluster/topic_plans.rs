@@ -3,10 +3,12 @@
 use super::assignment::ReplicaAssignment;
 use super::placement_capacity::PlacementCapacity;
 use super::plan::Plan;
+use super::queue_plans::check_delay;
+use super::queue_plans::check_share_defaults;
 use super::request::{Created, NewTopic, REPLICATION_FACTORS, count};
 use super::status::pluralize;
 use super::summary;
-use crate::config::{Config, ConfigError, TopicSettings, check_live, plain_value};
+use crate::config::{Config, ConfigError, TopicSettings, check_live, plain_value, share_defaults};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::settings::{canonical_changes, canonical_values};
 use crate::metadata::{Command, Image, Origin, Settings, Topic};
@@ -29,6 +31,11 @@ pub(super) fn cluster_settings(image: &Image, changes: &Changes) -> Result<Chang
         let defaults = check_live(name, value.as_deref()).map_err(invalid)?.new_topic_settings;
         // An older broker would ignore a value with a unit.
         *value = value.as_deref().map(|value| plain_value(name, value));
+        if name == share_defaults::NAME
+            && let Some(text) = value
+        {
+            check_share_defaults(image, text)?;
+        }
         let canonical = topic_settings(image, &defaults.0)?;
         Settings::of(canonical.clone()).check_consistent()?;
         if canonical != defaults.0 {
@@ -54,7 +61,11 @@ pub(super) fn topic_changes(
 ) -> Result<Changes, Error> {
     let topic = image.topic(name)?;
     let changes = canonical_changes(changes, |level, feature| image.require_level(level, feature))?;
-    topic.settings.with(&changes).check_consistent()?;
+    let settings = topic.settings.with(&changes);
+    settings.check_consistent()?;
+    for queue in image.queues().filter(|queue| queue.topics.contains_key(&topic.id)) {
+        check_delay(queue, name, &settings)?;
+    }
     Ok(changes)
 }
 

@@ -35,6 +35,8 @@ use storage::{MemoryPart, planted};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+/// The term of a group's first leader.
+const FIRST_TERM: u64 = 1;
 /// Changes within this interval are processed together, which bounds the cost of many small commits.
 pub(super) const COALESCE_INTERVAL: Duration = Duration::from_millis(10);
 /// The timeout of a timer-driven command.
@@ -88,6 +90,9 @@ impl Coordinator {
     pub(super) fn leadership(&self, term: u64) -> MutexGuard<'_, Leadership> {
         let mut leadership = self.leadership.lock();
         leadership.enter_term(term);
+        if term > FIRST_TERM {
+            leadership.share_groups.taken_over_at.get_or_insert_with(|| Instant::now().into_std());
+        }
         leadership
     }
 
@@ -121,6 +126,10 @@ impl Coordinator {
             memberships.borrow_and_update();
             classics.borrow_and_update();
             let term = self.term();
+            if let Some(term) = term {
+                // Notes the time of the takeover.
+                drop(self.leadership(term));
+            }
             let Some(term) = term.filter(|_| self.has_members()) else {
                 let changed = tokio::select! {
                     changed = roles.changed() => changed,

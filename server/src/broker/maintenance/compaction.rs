@@ -17,7 +17,7 @@ use crate::retention::Extent;
 use crate::tasks::blocking;
 use futures::future::join_all;
 use raft::{Group, GroupId, Offset, Outcome, Proposal, Role};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -94,7 +94,10 @@ impl Compactor {
             }
             for replica in &replicas {
                 self.compact_replica(replica).await;
-                stopping.run_until_cancelled(Box::pin(self.repack(replica))).await;
+                stopping.run_until_cancelled(Box::pin(self.repack(&replica.group, true))).await;
+            }
+            for group in self.uncompacted_queue_partitions(&self.router.image()) {
+                stopping.run_until_cancelled(Box::pin(self.repack(&group, false))).await;
             }
         }
     }
@@ -221,11 +224,23 @@ impl Compactor {
         }
     }
 
-    async fn repack(&self, replica: &CompactedReplica) {
-        let CompactedReplica { group, state, .. } = replica;
+    /// Returns the local replicas in which only repacking removes the updates of queues.
+    fn uncompacted_queue_partitions(&self, image: &Image) -> Vec<Group> {
+        let topics: BTreeSet<_> = image.queues().flat_map(|queue| queue.topics.keys()).collect();
+        let topics = topics.into_iter().filter_map(|id| image.topic_of(*id));
+        let uncompacted = topics.filter(|(_, topic)| topic.settings.cleaning().is_none());
+        let placements = uncompacted.flat_map(|(_, topic)| &topic.partitions);
+        placements.filter_map(|placement| self.router.node().group(placement.group)).collect()
+    }
+
+    async fn repack(&self, group: &Group, is_compacted: bool) {
+        let Some(state) = &self.replicas.replicated(group.id()) else { return };
         let image = self.router.image();
         let partition = group.name();
-        match (Repack { replicas: &self.replicas, image: &image, group, state }).run().await {
+        match (Repack { replicas: &self.replicas, image: &image, group, state, is_compacted })
+            .run()
+            .await
+        {
             Ok(None) => {}
             Ok(Some(offsets)) => tracing::debug!(partition, ?offsets, "repacked"),
             // The log is unchanged for its readers, and the next check starts again.

@@ -1,4 +1,4 @@
-//! Repacks the compacted prefix of a partition that this node leads. [`crate::compaction`] has the rules.
+//! Repacks the start of a partition that this node leads. [`crate::compaction`] has the rules.
 
 use super::throttle::throttle;
 use crate::broker::replicas::Replicas;
@@ -11,7 +11,7 @@ use std::io;
 use std::ops::Range;
 use std::time::Duration;
 use storage::pack::{PackIndex, PackSummary};
-use storage::planted;
+use storage::{SealedEnd, planted};
 use tokio::time::Instant;
 
 /// The feature level at which replicas understand packs.
@@ -25,6 +25,7 @@ pub(super) struct Repack<'a> {
     pub(super) image: &'a Image,
     pub(super) group: &'a Group,
     pub(super) state: &'a ReplicatedState,
+    pub(super) is_compacted: bool,
 }
 
 impl Repack<'_> {
@@ -36,17 +37,29 @@ impl Repack<'_> {
         }
         let Role::Leading { term } = self.group.role() else { return Ok(None) };
         let decisions = &self.state.compactions;
-        let goal = decisions.reached();
-        if !self.image.has_level(PACKS_LEVEL) || goal != decisions.snapshot().goal() {
+        let goal = decisions.snapshot().goal();
+        if !self.image.has_level(PACKS_LEVEL) || (self.is_compacted && goal != decisions.reached())
+        {
             return Ok(None);
         }
         let log = self.group.log().clone();
-        let compacted = self.group.watermark().log_start..goal.upto;
+        let watermark = self.group.watermark();
+        let (end, live_bytes) = if self.is_compacted {
+            (goal.upto, decisions.live_bytes())
+        } else {
+            let end = Offset::new(self.state.transactions.last_stable_offset(&watermark));
+            let log = log.clone();
+            let (sealed, _) = blocking(move || log.record_ends()).await??;
+            let is_live = |it: &&SealedEnd| {
+                watermark.log_start < it.marker.next_offset && it.marker.next_offset <= end
+            };
+            (end, sealed.iter().filter(is_live).map(|it| it.bytes).sum())
+        };
         let range = repack_range(
             &log.sealed_ends(),
             log.packs().as_deref(),
-            compacted,
-            decisions.live_bytes(),
+            watermark.log_start..end,
+            live_bytes,
         );
         let Some(range) = range.filter(|_| self.has_disk_space()) else { return Ok(None) };
 
@@ -69,7 +82,10 @@ impl Repack<'_> {
         let retention_ms = topic.and_then(|topic| topic.settings.retention().ms);
         let aborts = self.state.transactions.abort_lookup();
         let log = self.group.log().clone();
-        let mut packer = blocking(move || Packer::new(log, range, retention_ms, aborts)).await??;
+        let keeps_transactions = !self.is_compacted;
+        let mut packer =
+            blocking(move || Packer::new(log, range, retention_ms, aborts, keeps_transactions))
+                .await??;
         let mut summaries = Vec::new();
         loop {
             let pack;

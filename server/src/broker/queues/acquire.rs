@@ -3,6 +3,7 @@
 use super::Queues;
 use super::leader::QueueLeader;
 use super::reader::{Chunk, LogRecord};
+use crate::broker::replicas::ReadPurpose;
 use crate::broker::routing::NotServed;
 use crate::error::{Error, ErrorKind};
 use crate::queue::{DeliveryReceipt, Dispatcher, Holder, Next};
@@ -185,7 +186,7 @@ impl Queues {
             if locks.scanned_bytes >= SCANNED_BYTES_MAX || Instant::now() >= deadline {
                 break;
             }
-            match Chunk::read(self, &leader.target, offset, deadline).await {
+            match Chunk::read(self, &leader.target, offset, ReadPurpose::Delivery, deadline).await {
                 Ok(read) => {
                     locks.scanned_bytes += read.bytes;
                     reader.keep(chunk.insert(Arc::new(read)), &self.read_ahead);
@@ -221,7 +222,7 @@ impl Locks<'_> {
             };
             match (chunk.get(offset), next) {
                 (Err(gap), _) => dispatcher.skip(gap),
-                (Ok(found), Next::Read(_)) => dispatcher.admit(offset, found.record.key()),
+                (Ok(found), Next::Read(_)) => dispatcher.admit(offset, found.arrival()),
                 (Ok(found), Next::Deliver { alone, .. }) => {
                     // An oversized record can fail its response, which must not cost other records a delivery.
                     let bytes = found.record.len_bytes();

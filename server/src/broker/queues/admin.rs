@@ -4,11 +4,12 @@ use super::Queues;
 use super::settle::{CALLS_IN_FLIGHT_MAX, check_range};
 use crate::broker::cluster::{Change, QUEUE_TOPICS_MAX, QueueChange, QueueOffsets};
 use crate::broker::replicas::Fetch;
+use crate::config::share_defaults;
 use crate::coordinator::GroupName;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{Image, Queue};
 use crate::partition::{FetchFrom, Freshness};
-use crate::queue::{InitialOffset, QueueSettings, SettingChanges, names};
+use crate::queue::{InitialOffset, QUEUE_EXTENSIONS_LEVEL, QueueSettings, SettingChanges, names};
 use futures::{StreamExt, stream};
 use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName, TopicPartition};
@@ -46,9 +47,68 @@ impl Queues {
         edit: QueueEdit,
         deadline: Instant,
     ) -> Result<Arc<Queue>, Error> {
+        self.submit(name, edit, Change::Queue, deadline).await
+    }
+
+    /// Creates a queue, and fails if a different one has its name.
+    pub(crate) async fn create(
+        &self,
+        name: &GroupName,
+        edit: QueueEdit,
+        deadline: Instant,
+    ) -> Result<Arc<Queue>, Error> {
+        self.cluster.check_caught_up()?;
+        let image = self.router.image();
+        if let Ok(queue) = image.queue(name.as_str()) {
+            unresolved_change(&image, name, &edit)?.check_is_new(&image)?;
+            return Ok(Arc::clone(queue));
+        }
+        let request = if image.has_level(QUEUE_EXTENSIONS_LEVEL) {
+            Change::CreateQueue
+        } else {
+            Change::Queue
+        };
+        self.submit(name, edit, request, deadline).await
+    }
+
+    /// Changes a queue for a Kafka client. A queue that this creates starts with the cluster's defaults for share groups.
+    pub(crate) async fn edit_share_group(
+        &self,
+        name: &GroupName,
+        mut edit: QueueEdit,
+        deadline: Instant,
+    ) -> Result<Arc<Queue>, Error> {
+        let image = self.router.image();
+        if !image.has_queue(name.as_str()) {
+            for (setting, value) in share_defaults::of(image.settings()) {
+                edit.settings.entry(setting).or_insert(Some(value));
+            }
+        }
+        self.edit(name, edit, deadline).await
+    }
+
+    /// Resolves the offsets of an edit, and sends it to the controller as the given kind of request.
+    async fn submit(
+        &self,
+        name: &GroupName,
+        edit: QueueEdit,
+        request: fn(QueueChange) -> Change,
+        deadline: Instant,
+    ) -> Result<Arc<Queue>, Error> {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
         let mut change = unresolved_change(&image, name, &edit)?;
+        if let Err(error) = self.require_extensions("a queue's delay") {
+            // A controller of the previous release does not know the setting, not even to restore its default.
+            if change
+                .settings
+                .remove(names::DELAY)
+                .flatten()
+                .is_some_and(|delay| delay.trim() != "0")
+            {
+                return Err(error);
+            }
+        }
         let planned = change.applied_to(&image)?;
         let current = image.queue(name.as_str()).ok();
         if current.is_none() {
@@ -79,8 +139,7 @@ impl Queues {
         if edit.validate_only {
             return change.applied_to(&image).map(Arc::new);
         }
-        let result =
-            Box::pin(self.cluster.change_and_propagate(Change::Queue(change), deadline)).await?;
+        let result = Box::pin(self.cluster.change_and_propagate(request(change), deadline)).await?;
         if self.router.image().revision() < result.revision {
             let message =
                 format!("queue {name} was changed, but this broker has not seen the change yet");

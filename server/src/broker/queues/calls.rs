@@ -1,10 +1,10 @@
-//! Inter-broker calls for queues. They need feature level 3.
+//! Inter-broker calls for queues. They need feature level 3, unless they name a later one.
 
 use super::acquire::{AcquireLimits, Acquired};
 use crate::broker::routing::{Call, Message, RetrySafety, plain_messages};
-use crate::queue::Disposition;
+use crate::queue::{CopySource, Disposition};
 use bytes::Bytes;
-use protocol::api::{QueuePartitionView, ReceiptStatus};
+use protocol::api::{DeadRecord, ProgressStatus, QueuePartitionView, QueueTiming, ReceiptStatus};
 use protocol::batch::RecordBatch;
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
@@ -160,7 +160,93 @@ impl Call for GetQueueStats {
     }
 }
 
+/// Requests what [`GetQueueStats`] does, with details. It needs feature level 4.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct GetQueueDetails {
+    pub(super) queue: Option<String>,
+}
+
+/// The state of a queue in one partition.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct PartitionDetails {
+    pub(super) queue_id: u64,
+    pub(crate) view: QueuePartitionView,
+    pub(crate) timing: QueueTiming,
+    pub(crate) progress: ProgressStatus,
+}
+
+impl Call for GetQueueDetails {
+    type Reply = Vec<PartitionDetails>;
+    const KIND: u8 = 101;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+/// Requests the first dead records from an offset of a partition. It needs feature level 4.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct ListDead {
+    pub(super) queue: String,
+    pub(super) from: u64,
+    pub(super) max: usize,
+}
+
+impl Call for ListDead {
+    type Reply = Vec<DeadRecord>;
+    const KIND: u8 = 102;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+/// Requests the whole progress of a queue in a partition. It needs feature level 4.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct ExportProgress {
+    pub(super) queue: String,
+}
+
+/// An encoded progress.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::broker) struct Exported(pub(super) Vec<u8>);
+
+impl Call for ExportProgress {
+    type Reply = Exported;
+    const KIND: u8 = 103;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+/// Replaces the progress of a queue in a partition with that of another cluster. It needs feature level 4.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct ImportProgress {
+    pub(super) queue: String,
+    pub(super) source: CopySource,
+    /// Whether the work of this cluster's workers may be undone.
+    pub(super) rewinds: bool,
+    pub(super) progress: Vec<u8>,
+}
+
+impl Call for ImportProgress {
+    type Reply = ();
+    const KIND: u8 = 104;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Idempotent
+    }
+}
+
 plain_messages!(
+    GetQueueDetails,
+    Vec<PartitionDetails>,
+    ListDead,
+    Vec<DeadRecord>,
+    ExportProgress,
+    Exported,
+    ImportProgress,
     Acquire,
     AwaitRecords,
     Settle,

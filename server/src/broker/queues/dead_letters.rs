@@ -5,16 +5,16 @@
 
 use super::Queues;
 use super::leader::QueueLeader;
-use super::reader::{Chunk, LogRecord};
-use crate::broker::replicas::{AppendOptions, Idempotence, NewRecord};
+use super::letter::{HEADER_PREFIX, Letter, Omission};
+use super::reader::LogRecord;
 use crate::broker::routing::NotServed;
 use crate::error::{Error, ErrorKind};
 use crate::queue::{DyingRecord, QueueSettings, names};
+use crate::tasks::blocking;
 use futures::future::join_all;
 use protocol::TopicName;
-use protocol::batch::{Compression, RecordRef};
-use raft::Acks;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::planted;
 use tokio::time::{Instant, sleep};
@@ -23,14 +23,10 @@ use tokio::time::{Instant, sleep};
 pub(super) const WRITERS_MAX: usize = 32;
 /// The maximum number of dead letters that one partition has in flight.
 const LETTERS_MAX: usize = 64;
-/// The maximum number of headers of a record that is copied to its dead letter.
-const HEADERS_MAX: usize = 4096;
-/// The maximum size of a record whose dead letter is compressed, which happens on the async runtime.
-const COMPRESSED_RECORD_BYTES_MAX: usize = 8 << 20;
+/// The size of a record above which its dead letter is encoded on a blocking thread.
+const INLINE_RECORD_BYTES_MAX: usize = 64 << 10;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-/// The prefix of the headers that describe the failure (KIP-1191).
-const HEADER_PREFIX: &str = "__dlq.errors.";
 
 impl Queues {
     /// Writes the dead letters of a leader. It never returns.
@@ -78,15 +74,19 @@ impl Queues {
         }
         leader.commit().wait(Instant::now() + WRITE_TIMEOUT).await?;
         let _writer = self.dead_letter_writers.acquire().await;
-        let deadline = Instant::now() + WRITE_TIMEOUT;
-        let chunk = &Chunk::read(self, &leader.target, first.offset, deadline).await?;
+        let log_start = leader.replica.watermark().log_start.get();
+        let chunk = if first.offset < log_start {
+            None
+        } else {
+            Some(self.inspect(leader, first.offset).await?)
+        };
+        let covered = chunk.as_ref().map_or(0..log_start, |chunk| chunk.offsets.clone());
         let settings = &leader.update(|dispatcher, _| Arc::clone(&dispatcher.settings));
         let mut writes = Vec::new();
-        for dying in dying.iter().filter(|it| chunk.offsets.contains(&it.offset)) {
+        for dying in dying.iter().filter(|it| covered.contains(&it.offset)) {
+            let record = chunk.as_ref().and_then(|chunk| chunk.get(dying.offset).ok());
             writes.push(async move {
-                // Compaction may have removed the record. Its dead letter still tells of the failure.
-                let record = chunk.get(dying.offset).ok();
-                self.write_letter(leader, settings, dying, record, deadline).await?;
+                self.write_letter(leader, settings, dying, record).await?;
                 leader.update(|dispatcher, _| dispatcher.mark_dead(dying.offset));
                 Ok(())
             });
@@ -94,75 +94,74 @@ impl Queues {
         join_all(writes).await.into_iter().collect()
     }
 
+    /// Writes one dead letter. If it cannot have its record, it still tells of the failure, and says what is missing.
     async fn write_letter(
         &self,
         leader: &QueueLeader,
         settings: &QueueSettings,
         dying: &DyingRecord,
         record: Option<&LogRecord>,
-        deadline: Instant,
     ) -> Result<(), Error> {
         let Some(topic) = &settings.dead_letter_topic else { return Ok(()) };
-        let record = record.filter(|_| settings.get(names::DEAD_LETTER_COPY));
-        match self.append_letter(leader, topic, dying, record, deadline).await {
-            Err(error) if error.kind == ErrorKind::RecordTooLarge && record.is_some() => {
-                self.append_letter(leader, topic, dying, None, deadline).await
+        let DyingRecord { offset, serial, .. } = dying;
+        let mut letter = Letter {
+            queue: leader.queue_name.clone(),
+            partition: leader.partition.clone(),
+            dying: dying.clone(),
+            idempotency_key: format!(
+                "{HEADER_PREFIX}{}/{}/{offset}/{serial}",
+                leader.group(),
+                leader.cursor
+            ),
+            timestamp: self.replicas.now_ms(),
+            record: if settings.get(names::DEAD_LETTER_COPY) {
+                record.cloned().ok_or(Omission::Removed)
+            } else {
+                Err(Omission::Disabled)
+            },
+        };
+        match self.append_letter(topic, &letter).await {
+            Err(error) if error.kind == ErrorKind::RecordTooLarge && letter.record.is_ok() => {
+                letter.record = Err(Omission::TooLarge);
+                self.append_letter(topic, &letter).await?;
             }
-            result => result,
+            // An earlier attempt has stored the letter, when its record was still there.
+            Err(error) if error.kind == ErrorKind::KeyReused => return Ok(()),
+            result => result?,
         }
+        if let Err(omission @ (Omission::Removed | Omission::TooLarge)) = letter.record {
+            self.incomplete_letters.fetch_add(1, Ordering::Relaxed);
+            let reason = omission.as_str();
+            tracing::debug!(
+                queue = letter.queue,
+                partition = leader.target.name,
+                offset,
+                reason,
+                "a dead letter lacks its record"
+            );
+        }
+        Ok(())
     }
 
-    async fn append_letter(
-        &self,
-        leader: &QueueLeader,
-        topic: &TopicName,
-        dying: &DyingRecord,
-        record: Option<&LogRecord>,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        let key = format!(
-            "{HEADER_PREFIX}{}/{}/{}/{}",
-            leader.group(),
-            leader.cursor,
-            dying.offset,
-            dying.serial
-        );
-        // The record may fit into a batch only when it is compressed.
-        let compression = record
-            .filter(|it| it.record.len_bytes() <= COMPRESSED_RECORD_BYTES_MAX)
-            .map_or(Compression::None, |it| it.batch.compression());
-        let mut append = self.replicas.append(
-            topic.clone(),
-            None,
-            compression,
-            Idempotence::Key(key.into_bytes()),
-        )?;
-        let (record, causes) = (record.map(|it| it.record.decode()), cause_headers(leader, dying));
-        let own: Vec<_> =
-            record.iter().flat_map(RecordRef::headers).take(HEADERS_MAX + 1).collect();
-        if own.len() > HEADERS_MAX {
-            let message = format!("the record has more than {HEADERS_MAX} headers");
-            return Err(Error::new(ErrorKind::RecordTooLarge, message));
-        }
-        let mut headers: Vec<_> = own.iter().map(|(name, value)| (&**name, *value)).collect();
-        headers.retain(|(name, _)| !name.starts_with(HEADER_PREFIX));
-        headers.extend(causes.iter().map(|(name, value)| (name.as_str(), Some(value.as_bytes()))));
-        let (key, value) = record.map(|it| (it.key, it.value)).unwrap_or_default();
-        append.push(NewRecord { key, value, ..NewRecord::default() }, &headers.iter().copied())?;
-        let result =
-            append.send(AppendOptions { acks: Acks::Quorum, expected_end: None, deadline }).await?;
-        result.common_error().cloned().map_or(Ok(()), Err)
+    async fn append_letter(&self, topic: &TopicName, letter: &Letter) -> Result<(), Error> {
+        let bytes = letter.record.as_ref().map_or(0, |it| it.record.len_bytes());
+        let batch = if bytes <= INLINE_RECORD_BYTES_MAX {
+            letter.encode()
+        } else {
+            let letter = letter.clone();
+            blocking(move || letter.encode())
+                .await
+                .map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+        };
+        let batch = batch.ok_or_else(|| {
+            Error::new(ErrorKind::RecordTooLarge, "no batch can hold the dead letter")
+        })?;
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        self.replicas.append_letter(topic, letter.partition_key(), batch, deadline).await
     }
-}
 
-fn cause_headers(leader: &QueueLeader, dying: &DyingRecord) -> [(String, String); 6] {
-    let headers = [
-        ("topic", leader.partition.topic.to_string()),
-        ("partition", leader.partition.partition.to_string()),
-        ("offset", dying.offset.to_string()),
-        ("group", leader.queue_name.clone()),
-        ("delivery.count", dying.deliveries.to_string()),
-        ("message", dying.cause.to_string()),
-    ];
-    headers.map(|(name, value)| (format!("{HEADER_PREFIX}{name}"), value))
+    /// Returns the number of dead letters that this node has written without their records, although the queue copies them.
+    pub(crate) fn incomplete_letters(&self) -> u64 {
+        self.incomplete_letters.load(Ordering::Relaxed)
+    }
 }

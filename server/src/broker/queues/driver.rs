@@ -23,7 +23,11 @@ impl Queues {
         let work = async {
             // Dropping first bounds the number of cursors in the partition's checkpoint.
             Box::pin(self.drop_old_cursors(&leader.replica)).await;
-            tokio::join!(replicate(&leader), self.write_dead_letters(&leader));
+            tokio::join!(
+                replicate(&leader),
+                self.write_dead_letters(&leader),
+                self.keep_schedule(&leader)
+            );
         };
         tokio::select! {
             biased;
@@ -65,10 +69,7 @@ fn take_update(leader: &QueueLeader) -> Option<(u64, QueueCommand)> {
         leader.has_dying.notify_one();
     }
     state.taken += 1;
-    Some((
-        state.taken,
-        QueueCommand::Update { cursor: leader.cursor, update: state.dispatcher.take_update() },
-    ))
+    Some((state.taken, state.dispatcher.take_update(leader.cursor)))
 }
 
 /// Proposes an update until it is committed. Later updates build on it, so it can be neither skipped nor appended in

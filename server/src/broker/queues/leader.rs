@@ -4,18 +4,19 @@ use super::reader::Reader;
 use crate::broker::routing::{NotServed, Target, outcome_unknown};
 use crate::metadata::{Image, Queue, Topic};
 use crate::partition::{Partition, PartitionTransactions, ReplicatedState};
-use crate::queue::{Dispatcher, Disposition, Holder};
+use crate::queue::{Dispatcher, Disposition, Holder, PartitionQueues, QUEUE_EXTENSIONS_LEVEL};
 use futures::future::select_all;
 use parking_lot::Mutex;
 use protocol::TopicPartition;
-use raft::{Group, GroupId, NodeId, Term};
+use raft::{Group, GroupId, NodeId, Offset, Term};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use storage::planted;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 /// The leader of a queue in one partition.
@@ -28,6 +29,7 @@ pub struct QueueLeader {
     pub(super) replica: Group,
     pub(super) term: Term,
     transactions: Arc<PartitionTransactions>,
+    queues: Arc<PartitionQueues>,
     log: Partition,
     /// A moment and its wall-clock time. Later times follow the monotonic clock, so a clock step ends no lock.
     origin: (Instant, i64),
@@ -40,6 +42,8 @@ pub struct QueueLeader {
     pub(super) changed: Notify,
     /// Wakes the writer of dead letters.
     pub(super) has_dying: Notify,
+    /// Wakes the task that reads scheduled records.
+    pub(super) should_scan: Notify,
     /// The number of updates that are committed.
     pub(super) committed: watch::Sender<u64>,
     /// Cancelled when the term or the cursor ends.
@@ -53,8 +57,25 @@ pub(super) struct State {
     /// The number of the last update that a request waits for.
     pub(super) awaited: u64,
     pub(super) dead_letter_error: Option<String>,
+    /// The end of the unread offsets that are known to have no scheduled record.
+    pub(super) unscheduled_below: u64,
+    /// The first ready records at the last count, by the offset at which they were looked for.
+    pub(super) first_ready: BTreeMap<u64, RecordTimes>,
+    /// A number that increases with every change of the progress.
+    pub(super) changes: u64,
     /// Whether the log start passes only superseded records, whose removal is no loss.
     is_compacted_only: bool,
+    /// A recent moment, and the time of the cluster at that moment.
+    wall_clock: (Instant, i64),
+    /// The size that the partition has recorded for the working copy.
+    recorded_bytes: usize,
+}
+
+/// The timestamp and the delivery time of a record.
+#[derive(Clone, Copy)]
+pub(super) struct RecordTimes {
+    pub(super) timestamp: i64,
+    pub(super) due_ms: Option<i64>,
 }
 
 /// Changes that are being replicated. They continue if this is dropped.
@@ -99,13 +120,19 @@ impl QueueLeader {
         if !replicated.queues.cursors().contains(&cursor.id) {
             dispatcher.announce();
         }
+        dispatcher.is_extended = image.has_level(QUEUE_EXTENSIONS_LEVEL);
         let transactions = Arc::clone(&replicated.transactions);
         let state = State {
             dispatcher,
             taken: 0,
             awaited: 0,
             dead_letter_error: None,
+            unscheduled_below: 0,
+            first_ready: BTreeMap::new(),
+            changes: 0,
             is_compacted_only: topic.settings.is_compacted_only(),
+            wall_clock: (Instant::now(), now_ms),
+            recorded_bytes: 0,
         };
         Some(Self {
             queue_name: queue.name.clone(),
@@ -117,12 +144,14 @@ impl QueueLeader {
             replica,
             term,
             transactions,
+            queues: Arc::clone(&replicated.queues),
             origin: (Instant::now(), now_ms),
             state: Mutex::new(state),
             reader: tokio::sync::Mutex::default(),
             was_too_slow: AtomicBool::new(false),
             changed: Notify::new(),
             has_dying: Notify::new(),
+            should_scan: Notify::new(),
             committed: watch::Sender::new(0),
             closed: CancellationToken::new(),
         })
@@ -171,12 +200,16 @@ impl QueueLeader {
     }
 
     async fn await_records(&self) {
-        // Every change that frees a record is replicated, and therefore publishes a watermark too.
+        // Every change that frees a record is replicated, and therefore publishes a watermark too. Only the passing of a
+        // delivery time is not.
         let mut watermarks = self.replica.watch_watermark();
         while !self.has_records() {
-            if !matches!(self.closed.run_until_cancelled(watermarks.changed()).await, Some(Ok(())))
-            {
-                return;
+            let due_in = self.update(|dispatcher, _| dispatcher.ms_until_due());
+            tokio::select! {
+                biased;
+                () = self.closed.cancelled() => return,
+                changed = watermarks.changed() => if changed.is_err() { return },
+                () = sleep(Duration::from_millis(due_in.unwrap_or(0))), if due_in.is_some() => {}
             }
         }
     }
@@ -186,10 +219,16 @@ impl QueueLeader {
     }
 
     /// Adopts the current settings.
-    pub(super) fn refresh(&self, queue: &Queue, topic: &Topic) {
+    pub(super) fn refresh(&self, image: &Image, queue: &Queue, topic: &Topic) {
         let mut state = self.state.lock();
+        state.dispatcher.is_extended = image.has_level(QUEUE_EXTENSIONS_LEVEL);
         state.dispatcher.settings = Arc::clone(&queue.settings);
         state.is_compacted_only = topic.settings.is_compacted_only();
+    }
+
+    /// Adopts the time that the brokers agree on, so that a corrected clock applies to delivery times.
+    pub(super) fn set_wall_clock(&self, now_ms: i64) {
+        self.state.lock().wall_clock = (Instant::now(), now_ms);
     }
 
     /// Brings the dispatcher up to the current time and log start, and runs `change` with it and the last stable offset.
@@ -197,12 +236,19 @@ impl QueueLeader {
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Dispatcher, u64) -> T) -> T {
         let watermark = self.replica.watermark();
         let end = self.transactions.last_stable_offset(&watermark);
-        let State { dispatcher, is_compacted_only, .. } = &mut *self.state.lock();
-        dispatcher.advance_to(self.now_ms());
+        let State { dispatcher, is_compacted_only, wall_clock, recorded_bytes, changes, .. } =
+            &mut *self.state.lock();
+        dispatcher.advance_to(time_now(self.origin), time_now(*wall_clock));
         dispatcher.trim(watermark.log_start.get(), !*is_compacted_only);
         let result = change(dispatcher, end);
+        let old_bytes = std::mem::replace(recorded_bytes, dispatcher.state_bytes());
+        dispatcher.other_bytes = self.queues.resize(old_bytes, *recorded_bytes);
         if dispatcher.has_changes() {
+            *changes += 1;
             self.changed.notify_one();
+        }
+        if dispatcher.waits_for_scan() {
+            self.should_scan.notify_one();
         }
         result
     }
@@ -220,10 +266,24 @@ impl QueueLeader {
         self.count_expired().await;
         let mut unread = self.update(|dispatcher, end| dispatcher.unread(end));
         unread.records = self.count_records(&unread.offsets).await;
+        unread.too_recent = self.count_too_recent(&unread.offsets).await;
         let log_start = self.replica.watermark().log_start.get();
         // After a trim, the count includes records that have expired.
         if log_start <= unread.offsets.start {
             self.state.lock().dispatcher.set_unread(unread);
+        }
+    }
+
+    /// Returns the number of unread records from the first one that the queue's delay still holds back.
+    async fn count_too_recent(&self, unread: &Range<u64>) -> u64 {
+        let delay_ms = self.state.lock().dispatcher.settings.delay_ms;
+        if delay_ms == 0 || unread.is_empty() {
+            return 0;
+        }
+        let since = self.wall_ms().saturating_sub_unsigned(delay_ms) + 1;
+        match Box::pin(self.log.first_since(since, Offset::new(unread.start))).await {
+            Ok(Some(first)) => self.count_records(&(first.get().min(unread.end)..unread.end)).await,
+            Ok(None) | Err(_) => 0,
         }
     }
 
@@ -247,13 +307,23 @@ impl QueueLeader {
         if planted!(SettleBeforeCommit) { PendingCommit { update: 0, ..commit } } else { commit }
     }
 
-    fn now_ms(&self) -> i64 {
-        let (instant, ms) = self.origin;
-        ms.saturating_add(i64::try_from(instant.elapsed().as_millis()).unwrap_or(i64::MAX))
+    pub(super) fn wall_ms(&self) -> i64 {
+        time_now(self.state.lock().wall_clock)
     }
 
     /// Returns the time that remains until `at_ms`.
     pub(super) fn time_until(&self, at_ms: i64) -> Duration {
-        Duration::from_millis(at_ms.saturating_sub(self.now_ms()).try_into().unwrap_or(0))
+        Duration::from_millis(at_ms.saturating_sub(time_now(self.origin)).try_into().unwrap_or(0))
     }
+}
+
+impl Drop for QueueLeader {
+    fn drop(&mut self) {
+        self.queues.resize(self.state.get_mut().recorded_bytes, 0);
+    }
+}
+
+/// Returns the current time of a clock that showed `ms` at `instant`.
+fn time_now((instant, ms): (Instant, i64)) -> i64 {
+    ms.saturating_add(i64::try_from(instant.elapsed().as_millis()).unwrap_or(i64::MAX))
 }

@@ -5,10 +5,13 @@
 //!   receive      ── gathers records from all brokers, with a long poll
 //!   settle       ── routes acknowledgements and redrives to their partitions
 //!   describe     ── the counts of all partitions
+//!   dead         ── lists dead records
+//!   transfer     ── exports and imports the progress, for backups and mirrors
 //!   leader       ── a queue in one partition that this node leads
 //!     ├── acquire, reader ── lock records and read them from the log
 //!     ├── driver          ── replicates changes, and ends locks and delays
-//!     └── dead_letters    ── writes failed records to the dead-letter topic
+//!     ├── schedule        ── reads scheduled records in the background
+//!     └── dead_letters    ── writes a `letter` for each failed record
 //!   sweep        ── starts and stops leaders, and drops the progress of deleted queues
 //!   calls        ── the calls between brokers
 //! ```
@@ -16,18 +19,26 @@
 mod acquire;
 mod admin;
 mod calls;
+mod dead;
 mod dead_letters;
 mod describe;
 mod driver;
 mod leader;
+mod letter;
 mod reader;
 mod receive;
+mod schedule;
 mod settle;
 mod sweep;
+mod transfer;
 
 pub use acquire::{AcquireLimits, Acquired, DeliveredRange, RECEIVE_BYTES_MAX};
 pub use admin::QueueEdit;
-pub(super) use calls::{Acquire, AwaitRecords, GetQueueStats, Redrive, Settle};
+pub(crate) use calls::PartitionDetails;
+pub(super) use calls::{
+    Acquire, AwaitRecords, ExportProgress, GetQueueDetails, GetQueueStats, ImportProgress,
+    ListDead, Redrive, Settle,
+};
 pub use leader::{PendingCommit, QueueLeader};
 pub use receive::Receive;
 
@@ -37,11 +48,12 @@ use super::replicas::Replicas;
 use super::routing::{Call, NotServed, Router, Serve, Target};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{Image, METADATA_GROUP, Placement, Queue};
-use crate::queue::{DEAD_RANGES_MAX, UNFINISHED_MAX};
+use crate::queue::{QUEUE_EXTENSIONS_LEVEL, SCHEDULE_BYTES_MAX};
 use crate::tasks::Tasks;
 use parking_lot::Mutex;
 use raft::{GroupId, NodeId, Role};
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage::MemoryPart;
@@ -68,6 +80,7 @@ pub struct Queues {
     read_ahead: Arc<Semaphore>,
     decompressions: Arc<Semaphore>,
     dead_letter_writers: Semaphore,
+    incomplete_letters: AtomicU64,
     tasks: Tasks,
 }
 
@@ -90,6 +103,7 @@ impl Queues {
             read_ahead: Arc::new(Semaphore::new(reader::READ_AHEAD_BYTES_MAX)),
             decompressions: Arc::new(Semaphore::new(reader::DECOMPRESSIONS_MAX)),
             dead_letter_writers: Semaphore::new(dead_letters::WRITERS_MAX),
+            incomplete_letters: AtomicU64::new(0),
             tasks,
         })
     }
@@ -120,7 +134,7 @@ impl Queues {
             )
         })?;
         if let Some(leader) = leaders.get(&(group, cursor.id)).filter(|it| it.term == term) {
-            leader.refresh(queue, topic);
+            leader.refresh(&image, queue, topic);
             return Ok(Arc::clone(leader));
         }
         let started = self.replicas.replicated(group).and_then(|state| {
@@ -139,6 +153,18 @@ impl Queues {
         leaders.insert((group, cursor.id), Arc::clone(&leader));
         self.tasks.spawn("queue", this.drive(Arc::clone(&leader)));
         Ok(leader)
+    }
+
+    /// Returns the leader of a queue in a partition, for a request that does not confirm the leadership by replicating.
+    fn current_leader(&self, name: &str, target: &Target) -> Result<Arc<QueueLeader>, NotServed> {
+        let leader = self.leader(name, target.group)?;
+        if leader.replica.has_quorum() { Ok(leader) } else { Err(NotServed::no_leader()) }
+    }
+
+    /// Checks that the cluster's feature level allows `feature`, which came after the queues themselves.
+    pub(crate) fn require_extensions(&self, feature: &str) -> Result<(), Error> {
+        let result = self.router.image().require_level(QUEUE_EXTENSIONS_LEVEL, feature);
+        result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
     }
 
     /// Returns the leaders of those of `groups` that this node leads, in the same order.
@@ -191,14 +217,20 @@ impl Queues {
     }
 
     pub(super) fn memory(&self) -> [MemoryPart; 2] {
-        let entries_max =
-            usize::try_from(UNFINISHED_MAX).expect("a small constant") + DEAD_RANGES_MAX;
         let replicated = self.replicas.all_replicated();
-        let usage = replicated.values().map(|state| state.queues.memory(entries_max));
+        let usage = replicated.values().map(|state| state.queues.memory());
         let (used, limit) = usage.fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
+        drop(replicated);
+        let leaders: Vec<_> = self.leaders.lock().values().cloned().collect();
+        let cached = leaders.iter().map(|leader| leader.state.lock().dispatcher.schedule_bytes());
+        let cached: Vec<usize> = cached.filter(|bytes| *bytes > 0).collect();
         let read_ahead = reader::READ_AHEAD_BYTES_MAX - self.read_ahead.available_permits();
         [
-            MemoryPart::new("queue_progress", used, limit),
+            MemoryPart::new(
+                "queue_progress",
+                used + cached.iter().sum::<usize>(),
+                limit + cached.len() * SCHEDULE_BYTES_MAX,
+            ),
             MemoryPart::new("queue_read_ahead", read_ahead, reader::READ_AHEAD_BYTES_MAX),
         ]
     }

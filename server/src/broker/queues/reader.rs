@@ -1,9 +1,11 @@
 //! Reads the committed records of a partition for a queue, and keeps the latest reads decoded for the next receivers.
 
 use super::Queues;
+use crate::broker::replicas::ReadPurpose;
 use crate::broker::routing::{NotServed, Target};
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::error::{Error, ErrorKind};
+use crate::queue::{Arrival, Slot, delivery_time};
 use crate::tasks::blocking;
 use protocol::batch::{BatchError, Compression, EncodedRecord, RecordBatch};
 use std::collections::VecDeque;
@@ -35,6 +37,15 @@ pub(super) struct LogRecord {
     pub(super) batch: Arc<RecordBatch>,
 }
 
+impl LogRecord {
+    pub(super) fn arrival(&self) -> Arrival<'_> {
+        let record = self.record.decode();
+        // A header that was stored without being validated is no schedule.
+        let due_ms = delivery_time(&record).unwrap_or(None);
+        Arrival { key: record.key, timestamp: self.record.timestamp, due_ms }
+    }
+}
+
 /// All committed records in a range of offsets.
 pub(super) struct Chunk {
     pub(super) offsets: Range<u64>,
@@ -49,10 +60,12 @@ impl Chunk {
         queues: &Queues,
         target: &Target,
         offset: u64,
+        purpose: ReadPurpose,
         deadline: Instant,
     ) -> Result<Self, NotServed> {
         let batches =
-            Box::pin(queues.replicas.read_committed(target, offset, READ_BYTES, deadline)).await?;
+            Box::pin(queues.replicas.read_committed(target, offset, READ_BYTES, purpose, deadline))
+                .await?;
         let failed = |reason: &dyn std::fmt::Display| {
             Error::new(
                 ErrorKind::PartitionBroken,
@@ -117,6 +130,13 @@ impl Chunk {
             }
         }
         Ok(chunk)
+    }
+
+    /// Returns the slots of the records that have a delivery time.
+    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.records
+            .iter()
+            .filter_map(|it| Some(Slot { due_ms: it.arrival().due_ms?, offset: it.offset }))
     }
 
     /// Returns the record at an offset of the chunk, or else the gap that starts there.

@@ -108,6 +108,15 @@ impl Queues {
         }
     }
 
+    /// Waits until the queue with the name of `queue` reads other topics, or no longer exists.
+    pub(crate) async fn topics_changed(&self, queue: &Queue) {
+        let is_unchanged = |current: &Arc<Queue>| {
+            current.id == queue.id && current.topics.keys().eq(queue.topics.keys())
+        };
+        let mut images = self.router.images();
+        drop(images.wait_for(|image| !image.queue(&queue.name).is_ok_and(is_unchanged)).await);
+    }
+
     fn sources(&self, queue: &Queue, first_broker: Option<NodeId>) -> Result<Sources, Error> {
         let image = self.router.image();
         image.queue(&queue.name)?;

@@ -24,12 +24,15 @@ impl Queues {
             sleep(SWEEP_INTERVAL).await;
             self.stop_old_leaders();
             let image = self.router.image();
+            let now_ms = self.cluster.now_ms();
             for queue in image.queues() {
                 for leader in
                     self.leaders_among(&queue.name, placements(&image, queue).map(|it| it.group))
                 {
                     // Retention does not notify queues.
+                    leader.set_wall_clock(now_ms);
                     leader.update(|_, _| ());
+                    leader.should_scan.notify_one();
                     if let Ok(mut reader) = leader.reader.try_lock() {
                         reader.evict_if_idle();
                     }

@@ -3,6 +3,7 @@
 //! readers in their own rack.
 
 use super::normalize::validate_batch;
+use super::request::Writer;
 use super::{
     AppendBatch, FetchBatches, Fetched, GetStableEnds, GetTail, Produced, READ_TIMEOUT, ReadSource,
     Replicas,
@@ -115,7 +116,7 @@ impl Replicas {
         let batch = validate_batch(&target.name, records, enlistment.is_some()).await?;
         super::check_acks(&batch, acks)?;
         let append = AppendBatch { batch, acks, expected_end: None };
-        self.append_local(target, append, observer, enlistment, deadline).await
+        self.append_local(target, append, Writer::Client, observer, enlistment, deadline).await
     }
 
     /// Reads partitions that this node leads up to their high watermarks, with markers and aborted records.

@@ -6,6 +6,7 @@
 //! | `compression.type` other than its codec | is recompressed |
 //! | `message.timestamp.type=LogAppendTime` | gets the leader's timestamp |
 //! | `message.timestamp.before.max.ms`, `…after.max.ms` | is rejected if a record's timestamp is out of bounds |
+//! | `retention.ms` | is rejected if a record would be removed before its delivery time |
 //!
 //! These settings cause a batch to be decompressed only if they need its individual records. Usually only the largest
 //! timestamp is checked. It is in the batch header, and retention uses it too.
@@ -13,12 +14,16 @@
 use super::Replicas;
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::error::{Error, ErrorKind};
-use crate::metadata::Settings;
 use crate::metadata::settings::{TimestampBounds, TimestampType};
+use crate::metadata::{Settings, Topic};
+use crate::queue::{DeliveryTimeBounds, QUEUE_EXTENSIONS_LEVEL, delivery_time};
 use crate::tasks::blocking;
 use bytes::Bytes;
+use memchr::memmem::Finder;
+use protocol::batch::DELIVER_AT_HEADER;
 use protocol::batch::{BatchError, Compression, RecordBatch, RecordRef};
 use raft::GroupId;
+use std::sync::LazyLock;
 use tokio::sync::Semaphore;
 
 /// The size above which a batch is decoded on a blocking thread rather than on the async runtime.
@@ -142,6 +147,51 @@ pub(super) async fn normalize_batch(
 }
 
 impl Replicas {
+    /// Returns whether the delivery times in a batch have to be checked. A compressed batch would have to be decompressed
+    /// once more, so it is checked only if a queue reads its topic.
+    pub(super) fn may_be_scheduled(&self, topic: &Topic, batch: &RecordBatch) -> bool {
+        static HEADER_NAME: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(DELIVER_AT_HEADER));
+        if batch.compression() == Compression::None {
+            return HEADER_NAME.find(batch.bytes()).is_some();
+        }
+        self.router.image().queues().any(|queue| queue.topics.contains_key(&topic.id))
+    }
+
+    /// Rejects a batch with a delivery time that no queue could keep.
+    pub(super) async fn check_delivery_times(
+        &self,
+        name: &str,
+        topic: &Topic,
+        batch: RecordBatch,
+    ) -> Result<(), Error> {
+        let bounds = DeliveryTimeBounds {
+            now_ms: self.now_ms(),
+            retention_ms: topic.settings.retention().ms,
+        };
+        let supported =
+            self.router.image().require_level(QUEUE_EXTENSIONS_LEVEL, "a delivery time");
+        let is_plain = batch.compression() == Compression::None
+            && batch.bytes().len() <= INLINE_DECODE_BYTES_MAX;
+        let name = name.to_owned();
+        let check = move || {
+            let to_error = |error: BatchError| invalid_batch(&name, &error);
+            let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(to_error)?;
+            for (index, record) in records.iter().enumerate() {
+                let record = record.map_err(to_error)?;
+                bounds.check(&name, index, &record)?;
+                if let (Err(message), Ok(Some(_))) = (&supported, delivery_time(&record)) {
+                    return Err(Error::new(ErrorKind::PolicyViolation, message.clone()));
+                }
+            }
+            Ok(())
+        };
+        if is_plain {
+            return check();
+        }
+        let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
+        blocking(check).await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+    }
+
     /// Returns the index and the error of each record that made a partition reject `batch` with `error` (KIP-467).
     ///
     /// The result is empty if the error is not about individual records. The batch is decoded a second time here, so
@@ -158,6 +208,8 @@ impl Replicas {
         }
         let Ok(batch) = RecordBatch::stored(batch) else { return Vec::new() };
         let required = BatchRequirements::new(settings, batch.compression(), self.now_ms());
+        let bounds =
+            DeliveryTimeBounds { now_ms: self.now_ms(), retention_ms: settings.retention().ms };
         let name = self.router.name_of(group);
         let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
         let invalid = blocking(move || {
@@ -165,7 +217,10 @@ impl Replicas {
             let numbered = records.iter().map_while(Result::ok).enumerate();
             numbered
                 .filter_map(|(index, record)| {
-                    Some((index, required.check(&name, index, &record).err()?))
+                    let checked = required
+                        .check(&name, index, &record)
+                        .and(bounds.check(&name, index, &record));
+                    Some((index, checked.err()?))
                 })
                 .take(INVALID_RECORDS_MAX)
                 .collect()

@@ -86,3 +86,18 @@ pub(crate) enum ReadSource {
 
 /// The batches that a fetch found.
 pub use crate::partition::PartitionFetchResult as Fetched;
+
+/// Why records are read. Only those for a client count as a topic's traffic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::broker) enum ReadPurpose {
+    Delivery,
+    Bookkeeping,
+}
+
+/// Who appends a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Writer {
+    Client,
+    /// A queue, whose dead letter must not be refused for what its record already had.
+    DeadLetters,
+}

@@ -2,13 +2,14 @@
 
 use super::leader_local::LocalAppendResult;
 use super::normalize::{normalize_batch, validate_batch};
+use super::request::{ReadPurpose, Writer};
 use super::{
     AppendBatch, Durability, FetchBatches, Fetched, GetStableEnds, GetTail, Produced, ReadBatches,
     Replicas, TrimLog,
 };
 use crate::broker::routing::{NotServed, Serve, Target, outcome_unknown, stopped_error};
 use crate::error::{Error, ErrorKind, ExpectedProducerState};
-use crate::metadata::settings::TimestampType;
+use crate::metadata::settings::{BATCH_BYTES_MAX, TimestampType};
 use crate::metadata::{METADATA_GROUP, Topic};
 use crate::partition::{
     BatchAppend, Enlistment, FetchFrom, Freshness, LogEnds, Partition, PartitionFetchParams,
@@ -36,7 +37,7 @@ impl Serve<AppendBatch> for Replicas {
         call: AppendBatch,
         deadline: Instant,
     ) -> Result<Produced, NotServed> {
-        Ok(self.append_local(target, call, None, None, deadline).await?.produced)
+        Ok(self.append_local(target, call, Writer::Client, None, None, deadline).await?.produced)
     }
 }
 
@@ -46,6 +47,7 @@ impl Replicas {
         &self,
         target: &Target,
         call: AppendBatch,
+        writer: Writer,
         observer: Option<Arc<dyn ProposalObserver>>,
         enlistment: Option<Enlistment<'_>>,
         deadline: Instant,
@@ -61,7 +63,15 @@ impl Replicas {
         }
         let batch = normalize_batch(&target.name, batch, settings, self.now_ms()).await?;
         let batch_bytes_max = settings.batch_bytes_max();
-        super::check_batch_size(&target.name, batch.bytes().len(), batch_bytes_max)?;
+        if writer == Writer::Client {
+            super::check_batch_size(&target.name, batch.bytes().len(), batch_bytes_max)?;
+            if self.may_be_scheduled(&topic, &batch) {
+                Box::pin(self.check_delivery_times(&target.name, &topic, batch.clone())).await?;
+            }
+        } else {
+            let bytes_max = usize::try_from(BATCH_BYTES_MAX).unwrap_or(usize::MAX);
+            super::check_batch_size(&target.name, batch.bytes().len(), bytes_max)?;
+        }
         self.copies.admit_writer(&target.name, topic.id, deadline).await?;
         if partition.has_unfinished_copy() {
             // Boxed because every append carries this future, and almost none gets here.
@@ -201,11 +211,16 @@ impl Replicas {
         target: &Target,
         offset: u64,
         bytes_max: u64,
+        purpose: ReadPurpose,
         deadline: Instant,
     ) -> Result<Vec<RecordBatch>, NotServed> {
         let (from, freshness) = (FetchFrom::Offset(offset), Freshness::Leader);
         let call = FetchBatches { from, bytes_max, bytes_min: 1, wait: Duration::ZERO, freshness };
-        Ok(self.read_log(target, call, ReadView::COMMITTED, deadline).await?.fetched.batches)
+        Ok(self
+            .read_for(purpose, target, call, ReadView::COMMITTED, deadline)
+            .await?
+            .fetched
+            .batches)
     }
 
     /// Reads a partition that this node leads.
@@ -216,10 +231,23 @@ impl Replicas {
         view: ReadView,
         deadline: Instant,
     ) -> Result<PartitionRead, NotServed> {
+        self.read_for(ReadPurpose::Delivery, target, call, view, deadline).await
+    }
+
+    async fn read_for(
+        &self,
+        purpose: ReadPurpose,
+        target: &Target,
+        call: FetchBatches,
+        view: ReadView,
+        deadline: Instant,
+    ) -> Result<PartitionRead, NotServed> {
         let (partition, topic) = self.partition(target)?;
         match partition.read(fetch_params(call, &topic, deadline), view).await {
             Ok(found) => {
-                self.traffic.record_fetched(topic.id, &found.batches);
+                if purpose == ReadPurpose::Delivery {
+                    self.traffic.record_fetched(topic.id, &found.batches);
+                }
                 Ok(found)
             }
             Err(PartitionReadError::Damaged(reason)) => {

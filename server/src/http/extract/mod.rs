@@ -6,6 +6,7 @@ pub(super) mod document;
 use crate::coordinator::{GroupName, MemberId};
 use crate::error::{Error, ErrorKind};
 use axum::extract::{FromRequestParts, Query, RawPathParams};
+use axum::http::Method;
 use axum::http::request::Parts;
 use protocol::{PartitionId, TopicName};
 use serde::de::DeserializeOwned;
@@ -129,7 +130,11 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
     type Rejection = Error;
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
         let Query(value) = Query::try_from_uri(&parts.uri).map_err(|rejection| {
-            Error::new(ErrorKind::InvalidRequest, format!("query: {}", rejection.body_text()))
+            let text = rejection.body_text();
+            let reason = text.trim_start_matches("Failed to deserialize query string: ");
+            let is_misplaced = parts.method == Method::POST && reason.contains("unknown field");
+            let hint = if is_misplaced { "; other options belong in the JSON body" } else { "" };
+            Error::new(ErrorKind::InvalidRequest, format!("query: {reason}{hint}"))
         })?;
         Ok(Self(value))
     }

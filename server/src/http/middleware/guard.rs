@@ -187,8 +187,18 @@ fn check_header_limits(state: &HttpState, headers: &HeaderMap) -> Result<(), Err
 
 /// Returns the error for an unknown path.
 pub(in crate::http) async fn not_found(request: Request) -> Error {
-    let message = format!("no route {}; GET /openapi.json lists all of them", request.uri().path());
-    Error::new(ErrorKind::NotFound, message)
+    let path = request.uri().path();
+    let in_queue = path.strip_prefix("/v1/queues/").and_then(|rest| rest.split_once('/'));
+    let hint = match in_queue {
+        Some((_, "records" | "messages" | "send")) => {
+            "a queue reads topics: write with POST /v1/topics/{topic}/records, and read with POST /v1/queues/{queue}/receive"
+        }
+        Some((_, "purge")) => {
+            r#"POST /v1/queues/{queue}/reset with {"to": "latest"} skips all records of a queue"#
+        }
+        _ => "GET /openapi.json lists all of them",
+    };
+    Error::new(ErrorKind::NotFound, format!("no route {path}; {hint}"))
 }
 
 /// Returns the error for a method that the path does not support. `Allow` lists the supported methods.

@@ -115,6 +115,7 @@ fn parse_raw_record(
         topic: None,
         partition: None,
         timestamp,
+        deliver_at: None,
         key,
         value: Some(body),
         headers: &record_headers,

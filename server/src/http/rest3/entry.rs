@@ -174,6 +174,7 @@ impl Entry {
             topic: None,
             partition: self.partition_id,
             timestamp: Some(timestamp),
+            deliver_at: None,
             key: key.as_deref(),
             value: value.as_deref(),
             headers: &headers,

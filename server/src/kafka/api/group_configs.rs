@@ -60,7 +60,7 @@ pub(super) async fn alter(
     }
     authorize_topics(client, &image, name, &changes)?;
     let edit = QueueEdit { creates: true, settings: changes, validate_only, ..Default::default() };
-    let result = Box::pin(client.broker().queues().edit(&group, edit, deadline)).await;
+    let result = Box::pin(client.broker().queues().edit_share_group(&group, edit, deadline)).await;
     result.map(drop).map_err(|error| admin_error(&error))
 }
 

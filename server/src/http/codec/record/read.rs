@@ -7,6 +7,7 @@ use crate::broker::{Append, NewRecord};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::strict_json::{self, StrictObjects};
 use base64::Engine;
+use protocol::batch::DELIVER_AT_HEADER;
 use protocol::{canonical, timestamp};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -22,6 +23,8 @@ pub(in crate::http) struct IncomingRecord<'a> {
     pub(in crate::http) partition: Option<u32>,
     /// The timestamp that the record specifies, in milliseconds.
     pub(in crate::http) timestamp: Option<i64>,
+    /// The time before which no queue delivers the record, in milliseconds.
+    pub(in crate::http) deliver_at: Option<i64>,
     /// The key of the record.
     pub(in crate::http) key: Option<&'a [u8]>,
     /// The value of the record.
@@ -34,7 +37,13 @@ impl IncomingRecord<'_> {
     /// Adds the record to a request's append.
     pub(in crate::http) fn push_into(&self, append: &mut Append<'_>) -> Result<(), Error> {
         let Self { partition, timestamp, key, value, headers, .. } = *self;
-        append.push(NewRecord { partition, timestamp, key, value }, &headers.iter())
+        let record = NewRecord { partition, timestamp, key, value };
+        let Some(deliver_at) = self.deliver_at else { return append.push(record, &headers.iter()) };
+        let deliver_at = deliver_at.to_string();
+        let mut headers: Vec<_> =
+            headers.iter().filter(|(name, _)| *name != DELIVER_AT_HEADER).collect();
+        headers.push((DELIVER_AT_HEADER, Some(deliver_at.as_bytes())));
+        append.push(record, &headers.iter().copied())
     }
 }
 
@@ -49,6 +58,8 @@ struct RawJsonRecord<'a> {
     partition: Option<u32>,
     #[serde(borrow, default)]
     timestamp: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    deliver_at: Option<&'a RawValue>,
     #[serde(borrow, default)]
     headers: Headers<'a>,
     #[serde(default)]
@@ -197,8 +208,8 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
             );
             return Err(add_context(Error::new(ErrorKind::NotConvertible, message)));
         }
-        let timestamp =
-            raw.timestamp.map(|raw| parse_timestamp(raw.get())).transpose().map_err(add_context)?;
+        let timestamp = parse_time("timestamp", raw.timestamp).map_err(add_context)?;
+        let deliver_at = parse_time("deliver_at", raw.deliver_at).map_err(add_context)?;
         let key = decode_bytes(raw.key, key_conversion, self.depth_max, &mut self.key)
             .map_err(|error| add_context(error.into_error("key")))?;
         let value = decode_bytes(json_value, value_conversion, self.depth_max, &mut self.value)
@@ -214,6 +225,7 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
             topic: raw.topic,
             partition: raw.partition,
             timestamp,
+            deliver_at,
             key,
             value,
             headers: &raw.headers,
@@ -316,12 +328,13 @@ pub(in crate::http) fn json_bytes(json: &RawValue, depth_max: usize) -> Result<V
     Ok(bytes.to_vec())
 }
 
-/// Parses a timestamp given as milliseconds or as text.
-fn parse_timestamp(json: &str) -> Result<i64, Error> {
+/// Parses an optional field that has a time as milliseconds or as text.
+fn parse_time(field: &str, json: Option<&RawValue>) -> Result<Option<i64>, Error> {
+    let Some(json) = json.map(RawValue::get) else { return Ok(None) };
     // Unescape the string, because some JSON libraries escape the plus sign of a time zone offset.
     let text = serde_json::from_str(json).unwrap_or_else(|_number| json.to_owned());
-    timestamp::parse(&text).map_err(|reason| {
-        Error::new(ErrorKind::InvalidRequest, format!("timestamp {json}: {reason}"))
+    timestamp::parse(&text).map(Some).map_err(|reason| {
+        Error::new(ErrorKind::InvalidRequest, format!("{field} {json}: {reason}"))
     })
 }
 

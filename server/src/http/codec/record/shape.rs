@@ -32,6 +32,9 @@ pub(in crate::http) struct Record {
     /// Milliseconds since the Unix epoch, or an RFC 3339 string. Defaults to the time of arrival.
     #[serde(default)]
     timestamp: Option<i64>,
+    /// The time before which no queue delivers the record, in the same forms. It is stored as the header `ottla-deliver-at`.
+    #[serde(default)]
+    deliver_at: Option<i64>,
     /// The target partition. By default it is derived from the key, and the records without a key share one partition.
     #[serde(default)]
     partition: Option<u32>,

@@ -10,7 +10,7 @@ use crate::http::extract::document::JsonBody;
 use crate::http::extract::{QueryParams, QueuePath};
 use crate::http::native::topic::TimeParams;
 use crate::http::state::HttpState;
-use crate::queue::{QUEUE_SETTINGS, QueueSettings, SettingChanges};
+use crate::queue::{QUEUE_SETTINGS, QueueSettings, SettingChanges, names};
 use crate::security::Operation;
 use axum::Json;
 use axum::extract::State;
@@ -29,6 +29,14 @@ pub(super) struct QueueDefinition {
     /// All topics that the queue reads. Any other topic is removed, with its progress. `PUT` requires this field.
     #[schema(max_items = 100)]
     topics: Option<Vec<String>>,
+    /// Topics to add, whatever else the queue reads. `PATCH` accepts this field instead of `topics`.
+    #[schema(max_items = 100)]
+    add_topics: Option<Vec<String>>,
+    /// Topics to remove, with their progress. `PATCH` accepts this field instead of `topics`.
+    #[schema(max_items = 100)]
+    remove_topics: Option<Vec<String>>,
+    /// Makes `PUT` fail with 409 if the queue exists with other topics or settings.
+    create_only: Option<bool>,
     /// Where the queue starts in the topics that it does not read yet. Defaults to `earliest`.
     start: Option<QueueStart>,
     /// Partitions to reset in the same step.
@@ -48,6 +56,9 @@ pub(super) struct QueueDefinition {
     /// The upper bound of the back-off, in milliseconds. Defaults to 3600000.
     #[schema(maximum = 604_800_000)]
     backoff_max_ms: Option<u64>,
+    /// How long after its timestamp a record is first delivered, in milliseconds. Defaults to 0.
+    #[schema(maximum = 31_622_400_000_u64)]
+    delay_ms: Option<u64>,
     /// An existing topic that gets a copy of each dead record. An empty name means none, which is the default.
     #[serde(default, deserialize_with = "null_as_empty")]
     dead_letter_topic: Option<String>,
@@ -75,6 +86,7 @@ impl QueueDefinition {
             dead_letter_topic: self.dead_letter_topic.clone(),
             order_by_key: self.order_by_key,
         });
+        changes.insert(names::DELAY.to_owned(), self.delay_ms.map(|it| it.to_string()));
         changes.retain(|_, value| value.is_some());
         for (name, value) in self.overrides.iter().flatten() {
             let value = value.clone().map(|SettingText(text)| text);
@@ -96,7 +108,13 @@ impl QueueDefinition {
         name: &GroupName,
         defaults: SettingChanges,
     ) -> Result<QueueEdit, Error> {
-        let topics = self.topics.iter().flatten().map(|topic| TopicName::new(topic));
+        if self.topics.is_some() && (self.add_topics.is_some() || self.remove_topics.is_some()) {
+            let message = "topics lists all topics, so it cannot be combined with add_topics or remove_topics";
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+        let removed = self.remove_topics.as_deref().unwrap_or_default();
+        let topics =
+            self.topics.iter().chain(&self.add_topics).flatten().map(|topic| TopicName::new(topic));
         let mut edit = QueueEdit {
             settings: defaults,
             subscribe: topics.collect::<Result<_, _>>()?,
@@ -112,8 +130,11 @@ impl QueueDefinition {
         if let Some(queue) = current {
             principal.check_queue_topics(&image, queue)?;
             let names = queue.topics.keys().filter_map(|id| Some(image.topic_of(*id)?.0.clone()));
+            let is_removed = |topic: &TopicName| {
+                self.topics.is_some() || removed.iter().any(|it| it == topic.as_str())
+            };
             edit.unsubscribe = names
-                .filter(|topic| self.topics.is_some() && !edit.subscribe.contains(topic))
+                .filter(|topic| is_removed(topic) && !edit.subscribe.contains(topic))
                 .collect();
         }
         let settings = current.map(|queue| Arc::clone(&queue.settings)).unwrap_or_default();
@@ -156,7 +177,12 @@ pub(super) async fn declare(
         ..definition.authorized_edit(&state, &principal, &name, defaults)?
     };
     let existed = state.broker.cluster().metadata().has_queue(name.as_str());
-    let queue = state.broker.queues().edit(&name, edit, state.deadline(query.timeout_ms)?).await?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    let queue = if definition.create_only == Some(true) {
+        Box::pin(state.broker.queues().create(&name, edit, deadline)).await?
+    } else {
+        Box::pin(state.broker.queues().edit(&name, edit, deadline)).await?
+    };
     let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
     Ok((status, Json(principal.describe_queue(&state, &queue).await)))
 }
@@ -174,6 +200,10 @@ pub(super) async fn alter(
     QueryParams(query): QueryParams<TimeParams>,
     JsonBody(definition): JsonBody<QueueDefinition>,
 ) -> Result<Json<QueueView>, Error> {
+    if definition.create_only == Some(true) {
+        let message = "PATCH changes an existing queue; create_only needs PUT";
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
+    }
     let edit = definition.authorized_edit(&state, &principal, &name, SettingChanges::new())?;
     let queue = state.broker.queues().edit(&name, edit, state.deadline(query.timeout_ms)?).await?;
     Ok(Json(principal.describe_queue(&state, &queue).await))

@@ -7,10 +7,14 @@
 //!   page        renders those records within the response budget
 //!   settle      acknowledges, releases, rejects and extends deliveries
 //!   replay      redrives dead records, and resets a queue
+//!   dead        lists dead records
+//!   progress    exports and imports the progress, for backups and mirrors
 //! ```
 
+mod dead;
 mod definition;
 mod page;
+mod progress;
 mod queue;
 mod receive;
 mod replay;
@@ -32,4 +36,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(settle::extend))
         .routes(routes!(replay::redrive))
         .routes(routes!(replay::reset))
+        .routes(routes!(dead::list))
+        .routes(routes!(progress::status))
+        .routes(routes!(progress::export, progress::import))
 }

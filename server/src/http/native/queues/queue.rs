@@ -11,7 +11,7 @@ use crate::security::ResourceKind;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use protocol::api::{QueueSummary, QueueView};
+use protocol::api::{QueueSummary, QueueTiming, QueueView};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -19,10 +19,23 @@ use utoipa::ToSchema;
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct QueueList {
     /// The queues, sorted by name.
-    queues: Vec<QueueSummary>,
+    queues: Vec<QueueEntry>,
     /// The open transactions in the topics of the queues.
     #[serde(flatten)]
     held_back: HeldBack,
+}
+
+/// A queue in a list.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct QueueEntry {
+    /// The settings and the totals.
+    #[serde(flatten)]
+    summary: QueueSummary,
+    /// The age of its oldest ready record.
+    #[serde(flatten)]
+    timing: QueueTiming,
+    /// How long after its timestamp a record is first delivered, in milliseconds.
+    delay_ms: u64,
 }
 
 /// A queue, with the open transactions whose records it neither counts nor delivers yet.
@@ -31,6 +44,11 @@ pub(super) struct QueueDescription {
     /// The settings, the totals and the partitions.
     #[serde(flatten)]
     view: QueueView,
+    /// The age of its oldest ready record.
+    #[serde(flatten)]
+    timing: QueueTiming,
+    /// How long after its timestamp a record is first delivered, in milliseconds.
+    delay_ms: u64,
     /// The open transactions in the queue's topics.
     #[serde(flatten)]
     held_back: HeldBack,
@@ -38,9 +56,14 @@ pub(super) struct QueueDescription {
 
 impl QueueDescription {
     pub(super) async fn of(state: &HttpState, principal: &RequestPrincipal, queue: &Queue) -> Self {
-        let view = principal.describe_queue(state, queue).await;
+        let (view, details) = principal.describe_queue_with_details(state, queue).await;
         let held_back = HeldBack::of_topics(state, principal, &view.summary.topics).await;
-        Self { view, held_back }
+        Self {
+            view,
+            timing: details.iter().map(|it| it.timing).sum(),
+            delay_ms: queue.settings.delay_ms,
+            held_back,
+        }
     }
 }
 
@@ -56,12 +79,17 @@ pub(super) async fn list(
     if !principal.sees_any(ResourceKind::Group) {
         return Ok(Json(QueueList { queues: Vec::new(), held_back: HeldBack::default() }));
     }
-    let mut queues = state.broker.queues().list().await?;
-    queues.retain(|queue| principal.sees(ResourceKind::Group, &queue.name));
-    for queue in &mut queues {
-        queue.topics.retain(|topic| principal.sees(ResourceKind::Topic, topic));
+    let image = state.broker.cluster().metadata();
+    let mut queues = Vec::new();
+    for (mut summary, timing) in state.broker.queues().list_with_timing().await? {
+        if principal.sees(ResourceKind::Group, &summary.name) {
+            summary.topics.retain(|topic| principal.sees(ResourceKind::Topic, topic));
+            let delay_ms = image.queue(&summary.name).map_or(0, |queue| queue.settings.delay_ms);
+            queues.push(QueueEntry { summary, timing, delay_ms });
+        }
     }
-    let topics: Vec<String> = queues.iter().flat_map(|queue| queue.topics.clone()).collect();
+    let topics: Vec<String> =
+        queues.iter().flat_map(|queue| queue.summary.topics.clone()).collect();
     let held_back = HeldBack::of_topics(&state, &principal, &topics).await;
     Ok(Json(QueueList { queues, held_back }))
 }

@@ -3,6 +3,7 @@
 use super::page::QueuePage;
 use super::settle::parse_receipts;
 use crate::broker::{Queues, RECEIVE_BYTES_MAX, Receive};
+use crate::coordinator::GroupName;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
 use crate::http::codec::record::shape::TopicRecord;
@@ -16,7 +17,7 @@ use crate::metadata::Queue;
 use crate::queue::Disposition;
 use axum::extract::State;
 use axum::response::Response;
-use futures::future::join;
+use futures::future::{BoxFuture, join};
 use protocol::api::ReceiptStatus;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -129,16 +130,24 @@ pub(super) async fn receive(
     let mut page = QueuePage::new(&budget, &state.limits)?;
 
     let acknowledging = queues.settle(&queue, &receipts, &Disposition::Acknowledge, deadline);
-    let receiving = async {
-        let acquired = queues.receive(&queue, parameters, state.stopping.cancelled()).await?;
-        if acquired.is_empty() && state.stopping.is_cancelled() {
-            return Err(HttpState::shutting_down_error());
+    // The acknowledgements share a replication round with the receive, unless they decide what it gets.
+    let acks;
+    let mut result;
+    if queue.settings.order_by_key {
+        acks = acknowledging.await;
+        result = fill(&state, &principal, &name, parameters, query.decode, &mut page).await;
+    } else {
+        (acks, result) = join(
+            acknowledging,
+            fill(&state, &principal, &name, parameters, query.decode, &mut page),
+        )
+        .await;
+        if result.is_ok() && page.records == 0 && !receipts.is_empty() && parameters.wait.is_zero()
+        {
+            // The locks that the acknowledgements have ended may have been the limit.
+            result = fill(&state, &principal, &name, parameters, query.decode, &mut page).await;
         }
-        let filled = page.fill(&state, &acquired, query.decode).await;
-        return_omitted(queues, &queue, &page).await;
-        filled
-    };
-    let (acks, result) = join(acknowledging, receiving).await;
+    }
     // An error would deny that the acknowledgements took effect. If it persists, the next request reports it.
     if receipts.is_empty() {
         result?;
@@ -152,6 +161,38 @@ pub(super) async fn receive(
     let body = page.finish(&acks?, &held_back);
     state.metrics.record_fetch(records, body.len());
     Ok(json(body))
+}
+
+/// Receives records into `page`. A long poll starts again when the queue's topics change, because the caller must be
+/// authorized for the new ones.
+fn fill<'a>(
+    state: &'a HttpState,
+    principal: &'a RequestPrincipal,
+    name: &'a GroupName,
+    mut parameters: Receive,
+    decode: Option<Decode>,
+    page: &'a mut QueuePage,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        let queues = state.broker.queues();
+        let wait_until = Instant::now() + parameters.wait;
+        loop {
+            let queue = principal.readable_queue(state, name.as_str())?;
+            let interrupted = async {
+                state.stopping.run_until_cancelled(queues.topics_changed(&queue)).await;
+            };
+            let acquired = queues.receive(&queue, parameters, interrupted).await?;
+            if acquired.is_empty() && state.stopping.is_cancelled() {
+                return Err(HttpState::shutting_down_error());
+            }
+            parameters.wait = wait_until.saturating_duration_since(Instant::now());
+            if !acquired.is_empty() || parameters.wait.is_zero() {
+                let filled = page.fill(state, &acquired, decode).await;
+                return_omitted(queues, &queue, page).await;
+                return filled;
+            }
+        }
+    })
 }
 
 async fn find_held_back(

@@ -1,7 +1,7 @@
 //! `POST /v1/queues/{queue}/ack`, `release`, `reject` and `extend`: what a worker does with the records that it holds.
 
 use crate::coordinator::GroupName;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
 use crate::http::extract::document::JsonBody;
 use crate::http::extract::{QueryParams, QueuePath};
@@ -33,6 +33,9 @@ pub(super) struct QueueRelease {
     /// The delay before the next delivery, in milliseconds. Defaults to the queue's back-off.
     #[schema(maximum = 604_800_000)]
     delay_ms: Option<u64>,
+    /// With false, the delivery does not count toward `deliveries_max`, and the record is ready at once. Use it for records
+    /// that the worker has not tried to process, for example when it shuts down. Defaults to true.
+    count_delivery: Option<bool>,
 }
 
 /// The deliveries to reject.
@@ -86,7 +89,7 @@ pub(super) async fn acknowledge(
 
 /// Releases records for another delivery.
 ///
-/// The delivery counts as failed, so a record dies if it was its last.
+/// By default the delivery counts as failed, so a record dies if it was its last.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/release", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueRelease,
@@ -97,9 +100,19 @@ pub(super) async fn release(
     principal: RequestPrincipal,
     QueuePath(name): QueuePath,
     QueryParams(query): QueryParams<TimeParams>,
-    JsonBody(QueueRelease { receipts, delay_ms }): JsonBody<QueueRelease>,
+    JsonBody(QueueRelease { receipts, delay_ms, count_delivery }): JsonBody<QueueRelease>,
 ) -> Result<Json<ReceiptResults>, Error> {
-    settle(&state, &principal, &name, &query, &receipts, &Disposition::Release { delay_ms }).await
+    let disposition = match (count_delivery, delay_ms) {
+        (Some(false), None | Some(0)) => Disposition::Unlock,
+        (Some(false), Some(_)) => {
+            return Err(Error::new(
+                ErrorKind::InvalidRequest,
+                "delay_ms cannot be combined with count_delivery=false",
+            ));
+        }
+        (Some(true) | None, _) => Disposition::Release { delay_ms },
+    };
+    settle(&state, &principal, &name, &query, &receipts, &disposition).await
 }
 
 /// Rejects records, which die without further deliveries.

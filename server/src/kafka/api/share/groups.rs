@@ -3,20 +3,27 @@
 use super::heartbeat::assignment;
 use super::{EDIT_TIMEOUT, ShareError, authorize, coordinator_error, error_fields, on_coordinator};
 use crate::coordinator::GroupName;
+use crate::coordinator::share::ShareGroups;
 use crate::kafka::api::topics::distinct;
 use crate::kafka::state::Client;
+use crate::queue::names;
 use crate::security::{Operation, ResourceKind};
 use protocol::TopicName;
 use protocol::kafka::ErrorCode;
 use protocol::kafka::consumer_group_describe::{Assignment, TopicPartitions};
 use protocol::kafka::list_groups::ListedGroup;
 use protocol::kafka::share_group_describe::{DescribedGroup, Member, Request, Response};
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 
 /// The group type and the protocol type of a share group.
 const SHARE: &str = "share";
 /// The name of Kafka's assignor for share groups.
 const ASSIGNOR: &str = "simple";
+/// How long a member may need to find a new coordinator.
+const REDISCOVERY_TIME: Duration = Duration::from_secs(3);
+/// How long a request waits for the members of a previous coordinator. The client retries if that is not enough.
+const REJOIN_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Handles a `ShareGroupDescribe` request.
 pub(in crate::kafka) async fn describe(client: &Client, _: i16, request: Request) -> Response {
@@ -97,10 +104,29 @@ pub(in crate::kafka) async fn delete(client: &Client, name: &GroupName) -> Resul
 /// Checks that this node coordinates a share group, and that the group has no members.
 pub(super) async fn check_empty(client: &Client, name: &GroupName) -> Result<(), ShareError> {
     client.broker().cluster().check_caught_up().map_err(coordinator_error)?;
-    if on_coordinator(client, name, |groups, _| groups.get(name).is_none()).await? {
-        return Ok(());
+    let queue = client.broker().queues().get(name.as_str()).ok();
+    let rejoin_time = queue.map(|queue| {
+        Duration::from_millis(queue.settings.get(names::HEARTBEAT_INTERVAL)) + REDISCOVERY_TIME
+    });
+    let deadline = Instant::now() + REJOIN_WAIT_MAX;
+    loop {
+        let inspect =
+            |groups: &mut ShareGroups, _| (groups.get(name).is_some(), groups.taken_over_at);
+        let (has_members, taken_over_at) = on_coordinator(client, name, inspect).await?;
+        if has_members {
+            let message = format!("share group {name} has members; stop them first");
+            return Err((ErrorCode::NON_EMPTY_GROUP, message));
+        }
+        // A new coordinator knows that the group is empty only once its members have had the time to send a heartbeat.
+        let known_at =
+            taken_over_at.zip(rejoin_time).map(|(at, time)| Instant::from_std(at) + time);
+        let Some(known_at) = known_at.filter(|at| *at > Instant::now()) else { return Ok(()) };
+        if known_at > deadline {
+            let message = format!("the new coordinator of share group {name} awaits its members");
+            return Err((ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, message));
+        }
+        sleep_until(known_at).await;
     }
-    Err((ErrorCode::NON_EMPTY_GROUP, format!("share group {name} has members; stop them first")))
 }
 
 fn state(has_members: bool) -> String {

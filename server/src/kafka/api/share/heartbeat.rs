@@ -134,7 +134,7 @@ async fn subscribe_queue(
     }
     let edit = QueueEdit { creates: true, subscribe, ..QueueEdit::default() };
     let deadline = Instant::now() + EDIT_TIMEOUT;
-    let edit = Box::pin(client.broker().queues().edit(name, edit, deadline));
+    let edit = Box::pin(client.broker().queues().edit_share_group(name, edit, deadline));
     let result = timeout_at(deadline, edit).await.unwrap_or_else(|_elapsed| {
         Err(Error::new(ErrorKind::NotReady, format!("the topics of queue {name} are not ready")))
     });

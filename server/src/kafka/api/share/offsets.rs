@@ -182,7 +182,7 @@ async fn try_delete(
 }
 
 async fn apply(client: &Client, name: &GroupName, edit: QueueEdit) -> Result<(), ShareError> {
-    let edit = client.broker().queues().edit(name, edit, Instant::now() + EDIT_TIMEOUT);
+    let edit = client.broker().queues().edit_share_group(name, edit, Instant::now() + EDIT_TIMEOUT);
     Box::pin(edit).await.map(drop).map_err(coordinator_error)
 }
 

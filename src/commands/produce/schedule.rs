@@ -1,0 +1,45 @@
+//! The flags of `ottla produce` that keep queues from delivering records before a time.
+
+use crate::cli::duration;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use client::Client;
+use protocol::timestamp;
+use server::queue::QUEUE_EXTENSIONS_LEVEL;
+use std::time::Duration;
+
+/// The delivery time of the records, if they have one.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+#[group(multiple = false)]
+pub(super) struct Schedule {
+    /// Queues deliver the records no earlier than this (RFC 3339, or milliseconds since 1970)
+    #[arg(long, value_name = "TIME", value_parser = timestamp::parse)]
+    deliver_at: Option<i64>,
+    /// Queues deliver each record no earlier than this long after it was read, such as 1h
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    delay: Option<Duration>,
+}
+
+impl Schedule {
+    /// Returns the delivery time of the records that are read at `now_ms`.
+    pub(super) fn delivery_time(self, now_ms: i64) -> Option<i64> {
+        let delay_ms = self.delay.map(|delay| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX));
+        self.deliver_at.or(delay_ms.map(|delay_ms| now_ms.saturating_add(delay_ms)))
+    }
+
+    /// Fails if the cluster would ignore the delivery time.
+    pub(super) async fn check_supported(self, client: &Client) -> Result<(), Failure> {
+        if self.deliver_at.is_none() && self.delay.is_none() {
+            return Ok(());
+        }
+        let level = client.cluster().await?.feature_level;
+        if level >= QUEUE_EXTENSIONS_LEVEL {
+            return Ok(());
+        }
+        let message = format!(
+            "scheduled delivery needs feature level {QUEUE_EXTENSIONS_LEVEL}, but the cluster is at level {level}"
+        );
+        Err(Failure::new(Exit::Conflict, message)
+            .hint("upgrade all nodes, then run `ottla cluster finalize`"))
+    }
+}
