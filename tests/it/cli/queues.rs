@@ -36,10 +36,13 @@ async fn a_script_receives_retries_and_redrives_records() {
         let receipt = site.receive_offset(offset).await;
         site.run_ok(&format!("queue {action} q {receipt}")).await;
     }
-    assert_eq!(
-        words_of(&site, "queue list").await,
-        "QUEUE READY LOCKED DELAYED DEAD TOPICS q 1 0 1 1 t"
-    );
+    for command in ["queue list", "top --once --interval 1ms"] {
+        let text = words_of(&site, command).await;
+        let table = "QUEUE READY LOCKED DELAYED DEAD TOPICS OLDEST READY q 1 0 1 1 t ";
+        assert!(text.contains(table) && text.ends_with('s'), "{text}");
+    }
+    let dead = words_of(&site, "queue dead q").await;
+    assert!(dead.contains("REASON t 0 0 2 ") && dead.ends_with(" rejected: bad"), "{dead}");
     let text = words_of(&site, "queue describe q").await;
     assert!(text.contains("lock_ms 3600000") && text.contains("t 0 1 4 1 0 1 1"), "{text}");
     for (flags, count) in [("-t t -p 0 -o 3", 0), ("-t t -p 0", 1), ("", 0)] {
@@ -63,6 +66,29 @@ async fn group_and_topic_commands_point_to_the_queue() {
     let site = Site::start(1, &[]).await;
     site.create_work_queue().await;
     site.run_failing("group describe q", 3, "q is a queue").await;
+    site.run_failing("produce q", 3, "q is a queue; use one of the topics that it reads: t").await;
+    for (line, hint) in [
+        ("queue send q", "ottla produce TOPIC"),
+        ("queue purge q", "ottla queue reset"),
+        ("acl allow u read --queue q", "use --group"),
+    ] {
+        site.run_failing(line, 2, hint).await;
+    }
+    for (line, hint) in [
+        ("POST /v1/queues/q/records", "POST /v1/topics/{topic}/records"),
+        ("POST /v1/queues/q/receive?wait_ms=1", "belong in the JSON body"),
+    ] {
+        let (_, error) = site.send(line, json!({})).await;
+        assert!(error["message"].as_str().unwrap().contains(hint), "{error}");
+    }
+
+    site.run_ok("topic create u -p 1").await;
+    site.produce("u", 0, "a=1").await;
+    site.run_ok("queue alter q --add-topic u --order-by-key").await;
+    let warning = site.run_ok("topic add-partitions t -p 2").await.stderr;
+    assert!(warning.contains("queue q is ordered by key"), "{warning}");
+    let warning = site.run_ok("topic delete t").await.stderr;
+    assert!(warning.contains("queue q reads t, where it has 4 unfinished records"), "{warning}");
     let warning = site.run_ok("topic delete dead").await.stderr;
     assert!(warning.contains("dead is the dead-letter topic of queue q"), "{warning}");
 }
@@ -71,7 +97,11 @@ async fn group_and_topic_commands_point_to_the_queue() {
 async fn a_mistake_gets_a_clear_error_and_changes_nothing() {
     let site = Site::start(1, &[]).await;
     site.create_work_queue().await;
-    let before = site.get("/v1/queues").await;
+    let definition = async || {
+        let view = site.get("/v1/queues/q").await;
+        ["topics", "overrides", "counts"].map(|field| view[field].clone())
+    };
+    let before = definition().await;
     for (line, code, cause) in [
         ("create q -t dead", 5, "already exists"),
         ("create other -t missing", 3, "ottla topic create"),
@@ -88,7 +118,10 @@ async fn a_mistake_gets_a_clear_error_and_changes_nothing() {
         site.run_failing(&format!("queue {line}"), code, cause).await;
     }
     site.run_ok("queue create q -t dead --if-not-exists").await;
-    assert_eq!(site.get("/v1/queues").await, before);
+    let request = json!({"topics": ["dead"], "create_only": true});
+    assert_eq!(site.send("PUT /v1/queues/q", request).await.0, 409);
+    assert_eq!(definition().await, before);
+    assert_eq!(site.get("/v1/queues").await["queues"].as_array().unwrap().len(), 1);
 
     site.run_ok("topic create u -p 1").await;
     let view = site
@@ -119,4 +152,68 @@ async fn an_exported_queue_is_applied_idempotently() {
     source.run_ok(&format!("queue ack q {receipt}")).await;
     assert_eq!(source.run_ok(&apply).await.plan, ["~ queue q: 1 start offset"]);
     source.receive_offset(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_concurrent_changes_to_a_queue_none_is_lost() {
+    let site = Site::start(1, &[]).await;
+    let topics = ["a", "b", "c", "d"];
+    for topic in topics {
+        site.run_ok(&format!("topic create {topic} -p 1")).await;
+    }
+    let create =
+        |topic| site.send("PUT /v1/queues/q", json!({"topics": [topic], "create_only": true}));
+    let responses = futures::future::join_all(topics.map(create)).await;
+    let created: Vec<_> = responses.iter().filter(|(status, _)| *status != 409).collect();
+    assert_eq!(created.len(), 1, "{responses:?}");
+    assert_eq!(site.get("/v1/queues/q").await["topics"], created[0].1["topics"]);
+
+    let lines = topics.map(|topic| format!("queue alter q --add-topic {topic}"));
+    futures::future::join_all(lines.iter().map(|line| site.run_ok(line))).await;
+    assert_eq!(site.get("/v1/queues/q").await["topics"], json!(topics));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_script_schedules_records_and_gives_one_back() {
+    let site = Site::start(1, &[]).await;
+    let (_dir, dir) = backup_dir();
+    let file = format!("{dir}/job");
+    std::fs::write(&file, "job\n").unwrap();
+    site.run_ok("topic create t -p 1").await;
+    site.run_ok("queue create q -t t --lock 1h").await;
+    site.run_ok("queue create late -t t --delay 1h").await;
+    site.run_failing("queue alter late --delay 8d", 1, "would lose every record").await;
+    site.run_failing(&format!("produce t {file} --delay 8d"), 1, "retention").await;
+    site.run_ok(&format!("produce t {file} --delay 1h")).await;
+    site.run_ok(&format!("produce t {file} --deliver-at 2020-01-01T00:00:00Z")).await;
+
+    let receipt = site.receive_offset(1).await;
+    site.run_ok(&format!("queue release q {receipt} --no-count")).await;
+    assert_eq!(site.run_ok("queue receive q --wait 5m").await.result["delivery_count"], 1);
+    assert_eq!(site.run_ok("queue describe q").await.result["scheduled"], 1);
+    assert_eq!(stdout_of(&site, "queue receive late").await, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_restored_under_another_name_repeats_no_job() {
+    let site = Site::start(1, &[]).await;
+    let (_dir, location) = backup_dir();
+    site.create_work_queue().await;
+    site.commit("g", ("t", 0), 2).await;
+    site.run_ok(&format!("backup create {location}")).await;
+    let saved = site.partition("t", 0).await;
+    site.produce("t", 0, "e=five").await;
+
+    let restore = format!("backup restore {location} --topic t --as");
+    site.run_failing(&format!("{restore} old --topic dead"), 2, "a single --topic").await;
+    site.produce("dead", 0, "other=record").await;
+    site.run_failing(&format!("{restore} dead"), 5, "does not match").await;
+    for records in [4, 0] {
+        assert_eq!(site.run_ok(&format!("{restore} old")).await.result["records"], records);
+        assert_eq!(site.partition("old", 0).await, saved);
+    }
+    site.wait_for_end_offset("t", 0, 5).await;
+    assert_eq!(site.get("/v1/queues/q").await["topics"], json!(["t"]));
+    assert!(!words_of(&site, "group describe g").await.contains(" old "));
+    assert!(site.try_produce("old").await.is_success());
 }

@@ -1,5 +1,6 @@
 //! Backups with restores to a point in time, and a mirror that is finally promoted.
 
+use super::Feature;
 use super::copier::COPIER;
 use super::model::{At, Log, Page, Write};
 use super::world::{INPUTS, OUTPUT, World, agree, read};
@@ -52,6 +53,10 @@ impl World {
         let flag = until.map(|until| format!("--until {until}")).unwrap_or_default();
         target.run_ok(&format!("backup restore {} {flag}", dir.path().display())).await;
         self.check_copy(target, until).await;
+        if self.has(Feature::Queues) {
+            self.drain_copied_queue(target, until.is_none() && !self.model.has_open_transaction())
+                .await;
+        }
     }
 
     pub async fn mirror(&mut self) {
@@ -69,6 +74,9 @@ impl World {
         let target = self.mirrored.as_ref().unwrap();
         target.run_ok(&format!("mirror promote --from {}", self.source.address())).await;
         self.check_copy(target, None).await;
+        if self.has(Feature::Queues) {
+            self.drain_copied_queue(target, true).await;
+        }
         for (at, log) in &self.model.logs {
             for (group, offset) in &log.offsets {
                 let copied = committed_offset(target, group, *at).await;

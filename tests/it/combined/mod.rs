@@ -32,6 +32,8 @@ enum Feature {
     Idempotence,
     Groups,
     Queues,
+    OrderByKey,
+    Schedules,
     Compaction,
     RetentionBySize,
     RetentionByTime,
@@ -44,11 +46,13 @@ enum Feature {
     Mirrors,
 }
 
-const FEATURES: [Feature; 14] = [
+const FEATURES: [Feature; 16] = [
     Feature::Transactions,
     Feature::Idempotence,
     Feature::Groups,
     Feature::Queues,
+    Feature::OrderByKey,
+    Feature::Schedules,
     Feature::Compaction,
     Feature::RetentionBySize,
     Feature::RetentionByTime,
@@ -74,6 +78,7 @@ enum Step {
     Receive,
     Settle,
     Redrive,
+    ResetQueue,
     Trim,
     AddPartition,
     Recreate,
@@ -97,6 +102,7 @@ const STEPS: &[(Step, u32, &[Feature])] = &[
     (Step::Receive, 8, &[Feature::Queues]),
     (Step::Settle, 8, &[Feature::Queues]),
     (Step::Redrive, 2, &[Feature::Queues]),
+    (Step::ResetQueue, 1, &[Feature::Queues]),
     (Step::Trim, 4, &[Feature::Trims]),
     (Step::AddPartition, 1, &[Feature::AddedPartitions]),
     (Step::Recreate, 1, &[Feature::RecreatedTopics]),
@@ -160,6 +166,7 @@ impl World {
             Step::Receive => self.receive().await,
             Step::Settle => self.settle().await,
             Step::Redrive => self.redrive().await,
+            Step::ResetQueue => self.reset_queue().await,
             Step::Trim => self.trim().await,
             Step::AddPartition => self.add_partition().await,
             Step::Recreate => self.recreate().await,
@@ -186,6 +193,7 @@ impl World {
         }
         if self.has(Feature::Queues) {
             self.drain_queue().await;
+            self.check_letters().await;
         }
         if self.has(Feature::Compaction) && self.has(Feature::Transactions) {
             self.churn(RESIDUE_TRANSACTIONS).await;

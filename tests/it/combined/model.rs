@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// An upper bound on what a record's batch and marker add to its value.
-const RECORD_OVERHEAD_BYTES: u64 = 200;
+const RECORD_OVERHEAD_BYTES: u64 = 250;
 
 /// A topic's name and a partition.
 pub type At = (&'static str, usize);
@@ -34,6 +34,8 @@ pub struct Write {
     pub sent_at: Instant,
     /// The number of the copier's output for this record.
     pub output: Option<i64>,
+    /// The delivery time, in milliseconds since the Unix epoch.
+    pub due_ms: Option<i64>,
     pub job: Job,
     pub deliveries: u64,
 }
@@ -42,7 +44,10 @@ pub struct Write {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Job {
     Ready,
-    Locked { receipt: String },
+    Locked {
+        receipt: String,
+    },
+    /// It waits for a delay or a delivery time that outlasts the run.
     Delayed,
     Acknowledged,
     Dead,
@@ -67,6 +72,8 @@ pub struct Log {
     pub epoch_ends: BTreeMap<u64, u64>,
     /// The offsets of the jobs that may have been removed before a decision or a redrive reached them.
     pub finished_late: BTreeSet<u64>,
+    /// The offsets of the jobs that were ever rejected.
+    pub rejected: BTreeSet<u64>,
 }
 
 /// The result of a committed read of a whole partition.
@@ -170,7 +177,20 @@ impl Log {
 }
 
 impl Write {
+    /// Returns the state in which a queue first finds the record.
+    pub fn first_job(&self) -> Job {
+        if self.due_ms.is_some_and(|due_ms| due_ms > now_ms() + 600_000) {
+            Job::Delayed
+        } else {
+            Job::Ready
+        }
+    }
+
     pub fn bytes_max(&self) -> u64 {
         self.value.as_ref().map_or(0, String::len) as u64 + RECORD_OVERHEAD_BYTES
     }
+}
+
+pub fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
 }

@@ -1,7 +1,9 @@
 //! The workers of a queue that reads both inputs.
 
-use super::model::{At, Fate, Job, Log, Write};
-use super::world::{INPUTS, OUTPUT, World, agree};
+use super::Feature;
+use super::model::{At, Fate, Job, Log, Write, now_ms};
+use super::world::{INPUTS, OUTPUT, World, agree, read};
+use crate::copies::site::Site;
 use crate::queues::worker::HOUR_MS;
 use rand::RngExt;
 use serde_json::{Value, json};
@@ -13,7 +15,7 @@ impl World {
     /// Creates the queue, or adds a recreated topic to it. Its locks and delays outlast the run.
     pub async fn declare_queue(&mut self) {
         self.call("PUT topics/dead", json!({ "partitions": 1 })).await;
-        let settings = json!({ "topics": INPUTS, "lock_ms": HOUR_MS, "deliveries_max": 100, "dead_letter_topic": "dead" });
+        let settings = json!({ "topics": INPUTS, "lock_ms": HOUR_MS, "deliveries_max": 100, "order_by_key": self.has(Feature::OrderByKey), "dead_letter_topic": "dead" });
         self.call(&format!("PUT queues/{QUEUE}"), settings).await;
     }
 
@@ -35,8 +37,12 @@ impl World {
         ));
         for record in records {
             let at = self.model.locate(record);
+            if self.has(Feature::OrderByKey) {
+                assert_in_order(at, self.model.log(at), record);
+            }
             let write = self.model.log(at).identify(at, record);
             assert_eq!(write.job, Job::Ready, "{write:?} of {at:?} is delivered");
+            assert!(write.due_ms <= Some(now_ms()), "{write:?} of {at:?} is delivered early");
             write.deliveries += 1;
             assert_eq!(record["delivery_count"], write.deliveries, "{write:?} of {at:?}");
             write.job = Job::Locked { receipt: record["receipt"].as_str().unwrap().to_owned() };
@@ -48,7 +54,8 @@ impl World {
             let job = match self.rng.random_range(0..10) {
                 0..4 => Job::Acknowledged,
                 4 => Job::Ready,
-                5 => Job::Delayed,
+                // A delayed job would hold back its key until after the run.
+                5 if !self.has(Feature::OrderByKey) => Job::Delayed,
                 6 => Job::Dead,
                 _ => continue,
             };
@@ -92,6 +99,7 @@ impl World {
         } else {
             log.finished_late.insert(offset);
         }
+        log.rejected.extend((job == Job::Dead && result == "ok").then_some(offset));
         log.writes.iter_mut().find(|write| write.offset == offset).unwrap().job = job;
     }
 
@@ -110,6 +118,94 @@ impl World {
                 }
             }
         }
+    }
+
+    pub async fn reset_queue(&mut self) {
+        // A reset discards the jobs that still await their letters.
+        self.check_queue().await;
+        self.note("reset the queue");
+        self.call(&format!("POST queues/{QUEUE}/reset"), json!({ "to": "earliest" })).await;
+        for log in self.model.logs.values_mut() {
+            log.finished_late = log
+                .writes
+                .iter()
+                .filter(|it| log.may_have_expired(it))
+                .map(|it| it.offset)
+                .collect();
+            for write in &mut log.writes {
+                write.job = write.first_job();
+                write.deliveries = 0;
+            }
+        }
+    }
+
+    /// Checks that each rejected job has a letter, which has the whole record or says why not.
+    pub async fn check_letters(&self) {
+        self.check_queue().await;
+        let letters = read(&self.source, ("dead", 0)).await.unwrap().records;
+        let has_header = |letter: &Value, name: &str, value: String| {
+            let header = json!({ "name": format!("__dlq.errors.{name}"), "value": value });
+            letter["headers"].as_array().unwrap().contains(&header)
+        };
+        for (at, log) in &self.model.logs {
+            for write in log.writes.iter().filter(|write| log.rejected.contains(&write.offset)) {
+                let is_removable = log.may_be_compacted(write) || log.may_have_expired(write);
+                let is_its_letter = |letter: &Value| {
+                    let is_whole = letter["key"] == write.key
+                        && letter["value"].as_str() == write.value.as_deref();
+                    has_header(letter, "topic", at.0.to_owned())
+                        && has_header(letter, "partition", at.1.to_string())
+                        && has_header(letter, "offset", write.offset.to_string())
+                        && (is_whole
+                            || (is_removable
+                                && has_header(letter, "record.omitted", "removed".to_owned())))
+                };
+                assert!(letters.iter().any(is_its_letter), "{write:?} of {at:?} has no letter");
+            }
+        }
+    }
+
+    /// Runs the workers of a copy, which must get each job that is unfinished in the source, and no other.
+    pub async fn drain_copied_queue(&self, target: &Site, is_complete: bool) {
+        let mut model = self.model.clone();
+        let mut receipts = json!([]);
+        agree("the workers of a copy finish every job", async || {
+            loop {
+                let request = json!({ "max": 1000, "ack": receipts });
+                let response =
+                    target.call(&format!("POST /v1/queues/{QUEUE}/receive"), request).await;
+                let records = response["records"].as_array().unwrap();
+                receipts = records.iter().map(|it| it["receipt"].clone()).collect();
+                // A mirror writes tombstones of its own.
+                for record in records.iter().filter(|it| !it["value"].is_null()) {
+                    let at = model.locate(record);
+                    let write = model.log(at).identify(at, record);
+                    let is_unfinished = matches!(write.job, Job::Ready | Job::Locked { .. });
+                    assert!(
+                        is_unfinished && write.due_ms <= Some(now_ms()),
+                        "a copy delivers {write:?} of {at:?}"
+                    );
+                    assert_eq!(
+                        record["delivery_count"],
+                        write.deliveries + 1,
+                        "{write:?} of {at:?}"
+                    );
+                    write.job = Job::Acknowledged;
+                }
+                if records.is_empty() {
+                    break;
+                }
+            }
+            for (at, log) in model.logs.iter().filter(|(at, _)| is_complete && **at != OUTPUT) {
+                if let Some(write) =
+                    log.required().find(|it| matches!(it.job, Job::Ready | Job::Locked { .. }))
+                {
+                    return Err(format!("{write:?} of {at:?} is not delivered"));
+                }
+            }
+            Ok(())
+        })
+        .await;
     }
 
     pub async fn drain_queue(&mut self) {
@@ -131,6 +227,9 @@ impl World {
     pub async fn check_queue(&self) {
         agree("the counts of the queue", async || {
             let view = self.source.get(&format!("/v1/queues/{QUEUE}")).await;
+            let dead =
+                self.source.get(&format!("/v1/queues/{QUEUE}/dead?max=1000")).await["records"]
+                    .take();
             for (at, log) in self.model.logs.iter().filter(|(at, _)| **at != OUTPUT) {
                 let is_partition = |it: &&Value| it["topic"] == at.0 && it["partition"] == at.1;
                 let mut partitions = view["partitions"].as_array().unwrap().iter();
@@ -139,6 +238,16 @@ impl World {
                 let topic = self.source.get(&format!("/v1/topics/{}", at.0)).await;
                 let start =
                     topic["partitions"][at.1]["log_start_offset"].as_u64().ok_or("no leader")?;
+                let listed = dead.as_array().unwrap().iter().filter(is_partition);
+                let is_rejected = |it: &Value| {
+                    it["reason"] == "rejected"
+                        && log.rejected.contains(&it["offset"].as_u64().unwrap())
+                };
+                if partition["counts"]["dead"] != listed.clone().count()
+                    || !listed.into_iter().all(is_rejected)
+                {
+                    return Err(format!("{dead} are not the dead jobs of {partition}"));
+                }
                 for (name, expected) in expected_counts(log, start) {
                     if !expected.contains(&partition["counts"][name].as_u64().unwrap()) {
                         return Err(format!(
@@ -151,6 +260,18 @@ impl World {
         })
         .await;
     }
+}
+
+/// Checks that no job with the key of a delivered `record` is locked, or is earlier and ready. A scheduled job takes its
+/// place in the order when the queue finds it due.
+fn assert_in_order(at: At, log: &Log, record: &Value) {
+    let has_key = |write: &&Write| record["key"] == write.key;
+    let locked = log.writes.iter().filter(has_key).find(|it| matches!(it.job, Job::Locked { .. }));
+    let is_overtaken = |it: &&Write| {
+        it.job == Job::Ready && it.due_ms.is_none() && Some(it.offset) < record["offset"].as_u64()
+    };
+    let other = locked.or(log.required().filter(has_key).find(is_overtaken));
+    assert!(other.is_none(), "{record} of {at:?} is delivered despite {other:?}");
 }
 
 /// Predicts a queue's counts in a log that starts at `start`. They are exact unless compaction or retention is involved.

@@ -1,6 +1,7 @@
 //! Plain, idempotent and transactional producers.
 
-use super::model::{At, Fate, Job, Write};
+use super::Feature;
+use super::model::{At, Fate, Job, Write, now_ms};
 use super::world::{OUTPUT, World};
 use crate::harness::transactions::TransactionalProducer;
 use crate::kafka::Connection;
@@ -9,7 +10,7 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 const PRODUCERS: usize = 3;
 const KEYS: u32 = 5;
@@ -37,12 +38,7 @@ struct SentRequest {
 
 impl Writers {
     pub fn new() -> Self {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        Self {
-            clock: now.as_millis().try_into().unwrap(),
-            producers: BTreeMap::new(),
-            requests: Vec::new(),
-        }
+        Self { clock: now_ms(), producers: BTreeMap::new(), requests: Vec::new() }
     }
 
     pub fn forget_topic(&mut self, topic: &str) {
@@ -67,6 +63,7 @@ impl Writers {
             fate: Fate::Committed,
             sent_at: Instant::now(),
             output: None,
+            due_ms: None,
             job: Job::Ready,
             deliveries: 0,
         }
@@ -74,7 +71,7 @@ impl Writers {
 }
 
 pub fn as_json(write: &Write) -> Value {
-    json!({ "key": write.key, "value": write.value, "timestamp": write.timestamp })
+    json!({ "key": write.key, "value": write.value, "timestamp": write.timestamp, "deliver_at": write.due_ms })
 }
 
 impl World {
@@ -88,6 +85,11 @@ impl World {
                 self.writers.draft(&format!("k{}", self.rng.random_range(0..KEYS)), padding);
             if cleanup.is_compacted && self.rng.random_bool(0.15) {
                 write.value = None;
+            }
+            if self.has(Feature::Schedules) && self.rng.random_bool(0.3) {
+                let ahead_ms = [-1000, 100, 700, if cleanup.age.is_none() { 3_600_000 } else { 0 }];
+                write.due_ms = Some(now_ms() + ahead_ms.choose(&mut self.rng).unwrap());
+                write.job = write.first_job();
             }
             batch.push(write);
         }
@@ -157,12 +159,13 @@ impl World {
         for write in &mut batch {
             write.transaction = Some(transaction);
             write.fate = Fate::Open;
-            records.push(Record {
+            let record = Record {
                 key: Some(write.key.clone().into()),
                 value: write.value.clone().map(Into::into),
                 timestamp: write.timestamp,
                 ..Record::default()
-            });
+            };
+            records.push(write.due_ms.into_iter().fold(record, Record::deliver_at));
         }
         let first = producer.client.produce_records(at.0, at.1.try_into().unwrap(), &records).await;
         self.record(at, first, batch);

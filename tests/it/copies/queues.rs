@@ -1,8 +1,8 @@
-//! Queues in backups and mirrors: a copy resumes at the first unfinished record, and is not rewound.
+//! Queues in backups and mirrors: a copy has the progress of its source, and the work of its own workers is not undone.
 
 use super::site::{Site, backup_dir};
 use crate::harness::eventually;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 async fn finish(site: &Site, offset: u64) {
     let receipt = site.receive_offset(offset).await;
@@ -42,7 +42,7 @@ async fn a_restored_queue_resumes_at_its_first_unfinished_record() {
     finish(&target, 1).await;
     assert!(target.run_ok(&restore).await.plan_contains("keeps its later start offsets"));
 
-    let (receipt, rewind) = (target.receive_offset(2).await, format!("{restore} --rewind-groups"));
+    let (receipt, rewind) = (target.receive_offset(3).await, format!("{restore} --rewind-groups"));
     target.run_failing(&rewind, 5, "has locked records").await;
     target.run_ok(&format!("queue ack q {receipt}")).await;
     target.run_ok(&rewind).await;
@@ -50,7 +50,7 @@ async fn a_restored_queue_resumes_at_its_first_unfinished_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mirror_neither_rewinds_a_queue_nor_resets_it_needlessly() {
+async fn a_mirror_neither_undoes_work_in_the_target_nor_changes_a_queue_needlessly() {
     let (source, target) = Site::pair().await;
     source.create_work_queue().await;
     finish(&source, 0).await;
@@ -68,11 +68,12 @@ async fn a_mirror_neither_rewinds_a_queue_nor_resets_it_needlessly() {
     assert!(target.run_ok(&once).await.plan_contains("locked records"));
     assert_eq!(settings(&target).await, settings(&source).await);
     target.run_ok(&format!("queue release q {receipt}")).await;
-    assert!(target.run_ok(&once).await.plan_contains("~ queue q: 1 start offset"));
+    assert!(target.run_ok(&once).await.plan_contains("~ queue q: the progress in 1 partition"));
 
+    finish(&target, 2).await;
     source.run_ok("queue reset q --to earliest --execute").await;
     assert!(target.run_ok(&once).await.plan_contains("ahead of the source"));
-    target.receive_offset(2).await;
+    target.receive_offset(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -108,4 +109,88 @@ async fn a_target_without_queues_gets_the_records_and_a_warning() {
     }
     assert_eq!(target.partition("t", 0).await.end, 4);
     target.run_failing("queue describe q", 5, "feature level 3").await;
+}
+
+/// Returns the counts of the queue `q`, and the reasons of its dead records.
+async fn progress(site: &Site) -> (Value, Vec<Value>) {
+    let dead = site.get("/v1/queues/q/dead").await["records"].take();
+    (site.get("/v1/queues/q").await["counts"].take(), serde_json::from_value(dead).unwrap())
+}
+
+async fn settle(site: &Site, decision: &str, jobs: &[Value], mut body: Value) {
+    body["receipts"] = jobs.iter().map(|job| job["receipt"].clone()).collect();
+    site.call(&format!("POST /v1/queues/q/{decision}"), body).await;
+}
+
+async fn receive_all(site: &Site) -> Vec<Value> {
+    let mut response =
+        site.call("POST /v1/queues/q/receive", json!({ "max": 1000, "lock_ms": 3_600_000 })).await;
+    serde_json::from_value(response["records"].take()).unwrap()
+}
+
+/// Creates a queue with one dead, one delayed, 98 acknowledged and one scheduled job.
+async fn work(site: &Site) {
+    site.run_ok("topic create t -p 1").await;
+    site.call("PUT /v1/queues/q", json!({ "topics": ["t"] })).await;
+    let mut records = vec![json!({ "value": "job" }); 101];
+    records[100]["deliver_at"] = (jiff::Timestamp::now().as_millisecond() + 86_400_000).into();
+    site.call("POST /v1/topics/t/records", json!({ "records": records })).await;
+    let jobs = receive_all(site).await;
+    settle(site, "reject", &jobs[..1], json!({ "reason": "bad" })).await;
+    settle(site, "release", &jobs[1..2], json!({ "delay_ms": 86_400_000 })).await;
+    settle(site, "ack", &jobs[2..], json!({})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_has_the_whole_progress_of_a_queue() {
+    let (source, target) = Site::pair().await;
+    let (_dir, path) = backup_dir();
+    work(&source).await;
+    source.run_ok(&format!("backup create {path}")).await;
+    target.run_ok(&format!("backup restore {path}")).await;
+    assert_eq!(progress(&target).await, progress(&source).await);
+    assert_eq!(receive_all(&target).await, [] as [Value; 0]);
+    target.run_ok("queue redrive q").await;
+    assert_eq!(receive_all(&target).await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_finished_job_runs_again_after_a_failover_or_a_failback() {
+    let (source, target) = Site::pair().await;
+    work(&source).await;
+    let once = source.mirror_command("--once");
+    for change in ["queue describe q", "queue redrive q", "queue reset q --to earliest --execute"] {
+        source.run_ok(change).await;
+        target.run_ok(&once).await;
+        assert_eq!(progress(&target).await, progress(&source).await, "{change}");
+    }
+    let forced = target.run_ok("mirror promote --force --dry-run").await;
+    assert!(forced.stderr.contains("queue q: up to 101 jobs may run again"), "{forced:?}");
+
+    target.call("PUT /v1/queues/own", json!({ "topics": ["t"] })).await;
+    source.run_ok("queue delete q --yes").await;
+    assert!(target.run_ok(&once).await.plan_contains("- queue q"));
+    assert_eq!(target.get("/v1/queues").await["queues"].as_array().unwrap().len(), 1);
+    target.call("DELETE /v1/queues/own", Value::Null).await;
+
+    source.call("PUT /v1/queues/q", json!({ "topics": ["t"] })).await;
+    settle(&source, "ack", &receive_all(&source).await[2..], json!({})).await;
+    let promoted = target.run_ok(&format!("mirror promote --from {}", source.address())).await;
+    assert!(
+        promoted.stderr.contains("2 jobs that workers of the source had not finished"),
+        "{promoted:?}"
+    );
+    let jobs = receive_all(&target).await;
+    assert_eq!(
+        jobs.iter().map(|job| job["delivery_count"].clone()).collect::<Value>(),
+        json!([2, 2])
+    );
+    settle(&target, "ack", &jobs[1..], json!({})).await;
+    settle(&target, "reject", &jobs[..1], json!({})).await;
+
+    // The locks that the source's workers left behind must end before its queue can follow.
+    source.run_ok("queue reset q --to earliest --execute").await;
+    settle(&source, "ack", &receive_all(&source).await, json!({})).await;
+    source.run_ok(&target.mirror_command("--once")).await;
+    assert_eq!(progress(&source).await, progress(&target).await);
 }

@@ -72,7 +72,7 @@ async fn a_dead_letter_waits_for_its_topic_without_blocking_the_queue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_record_too_large_for_the_dead_letter_topic_leaves_only_its_cause_there() {
+async fn a_dead_letter_may_exceed_the_size_limit_of_its_topic() {
     let (cluster, worker) = start(json!({"dead_letter_topic": "dead"})).await;
     worker.call("PATCH topics/dead/config", json!({"max.message.bytes": 2048})).await;
     worker.produce(&[&"x".repeat(10_000)]).await;
@@ -81,7 +81,7 @@ async fn a_record_too_large_for_the_dead_letter_topic_leaves_only_its_cause_ther
         assert_eq!(held[0]["value"].as_str().unwrap().len(), 10_000);
         worker.settle("reject", &held).await;
         let letters = worker.dead_letters(deaths).await;
-        assert_eq!(each(&letters, "value"), json!(vec![Value::Null; deaths]));
+        assert_eq!(each(&letters, "value"), json!(vec!["x".repeat(10_000); deaths]));
         assert_eq!(headers(&letters[deaths - 1])["__dlq.errors.offset"], "0");
         worker.call("POST queues/q/redrive", Value::Null).await;
     }

@@ -15,7 +15,12 @@ async fn an_invalid_request_names_its_mistake_and_changes_nothing() {
     let foreign =
         worker.call("POST queues/other/receive", Value::Null).await["records"][0]["receipt"].take();
     let valid = worker.receive(1).await[0]["receipt"].take();
-    let before = worker.describe().await;
+    let describe = async || {
+        let mut view = worker.describe().await;
+        view["oldest_ready_age_ms"].take();
+        view
+    };
+    let before = describe().await;
     let at = |topic: &str| json!({"topic": topic, "partition": 0, "offset": 0});
     for (action, body, reason) in [
         ("ack", json!({"receipts": [valid, "x"]}), "\"x\" is not a receipt"),
@@ -57,12 +62,12 @@ async fn an_invalid_request_names_its_mistake_and_changes_nothing() {
     }
     worker.assert_rejected("PUT queues/q", json!({}), "topics is missing").await;
     worker.assert_rejected("PATCH queues/new", json!({}), "no queue new").await;
-    assert_eq!(worker.describe().await, before);
+    assert_eq!(describe().await, before);
 
-    for number in 3..=16 {
+    for number in 3..=256 {
         worker.call(&format!("PUT queues/q{number}"), json!({"topics": ["t"]})).await;
     }
-    worker.assert_rejected("PUT queues/q17", json!({"topics": ["t"]}), "the limit is 16").await;
+    worker.assert_rejected("PUT queues/q257", json!({"topics": ["t"]}), "the limit is 256").await;
     cluster.stop().await;
 }
 

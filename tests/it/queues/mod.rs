@@ -6,4 +6,6 @@ mod delivery;
 mod failures;
 mod limits;
 mod logs;
+mod operators;
+mod schedules;
 pub mod worker;

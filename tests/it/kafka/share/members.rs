@@ -67,6 +67,49 @@ async fn a_new_coordinator_takes_over_a_member_that_repeats_its_subscription() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_coordinator_awaits_the_members_before_it_deletes_a_group() {
+    let (mut cluster, mut member) = start(1, &["a"]).await;
+    assert_eq!(member.set("share.session.timeout.ms", "600000").await, ErrorCode::NONE);
+    assert_eq!(member.set("share.heartbeat.interval.ms", "60000").await, ErrorCode::NONE);
+    cluster.stop_node(0).await;
+    cluster.start_node(0).await;
+    let mut member = ShareConsumer::connect(&cluster, 0, "m").await;
+    let request = api::delete_groups::Request { groups_names: vec!["q".into()] };
+    let retried = [ErrorCode::NOT_COORDINATOR, ErrorCode::COORDINATOR_NOT_AVAILABLE];
+    eventually("the coordinator awaits the members", async || {
+        let code = ErrorCode(member.connection.call(2, &request).await.results[0].error_code);
+        assert!(retried.contains(&code) || code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+        (!retried.contains(&code)).then_some(())
+    })
+    .await;
+    assert_eq!(member.heartbeat(1, Some(&["t"])).await.error_code, 0);
+    let code = member.connection.call(2, &request).await.results[0].error_code;
+    assert_eq!(ErrorCode(code), ErrorCode::NON_EMPTY_GROUP);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_share_group_gets_the_defaults_of_the_cluster() {
+    let (cluster, mut member) = start(1, &["a"]).await;
+    let client = cluster.client(0);
+    for (value, status) in [
+        ("share.colour=red", 400),
+        ("errors.deadletterqueue.topic.name=t", 400),
+        ("group.share.record.lock.duration.ms=1m,share.auto.offset.reset=earliest", 200),
+    ] {
+        let change = json!({ "new-share-group-settings": value });
+        let request = client.request(Method::PATCH, "/v1/cluster/config").json(&change);
+        assert_eq!(request.send().await.unwrap().status(), status, "{value}");
+    }
+    member.group = "new".into();
+    assert_eq!(member.heartbeat(0, Some(&["t"])).await.error_code, 0);
+    assert_eq!(member.offsets().await, [(0, 1)]);
+    assert_eq!(client.json("/v1/queues/new").await["config"]["lock_ms"], 60_000);
+    assert_eq!(client.json("/v1/queues/q").await["config"]["lock_ms"], 30_000);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_name_belongs_to_either_a_queue_or_a_consumer_group() {
     let (cluster, mut member) = start(1, &["a"]).await;
     let (kafka, wrong_type) = (&mut member.connection, ErrorCode::GROUP_ID_NOT_FOUND);
