@@ -9,7 +9,7 @@ use std::io::{self, BufWriter};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::history::queue::{Action, Delivery, QueueStep};
+use crate::history::queue::{Action, Delivery, QueueNote, QueueStep};
 use crate::history::transaction::Step;
 use crate::history::{Detail, Event, Header, Key, Kind, Micro, Operation, Process, Writer};
 use crate::index::OpKind;
@@ -99,8 +99,7 @@ impl Recorder {
     pub fn record(&self, process: Process, kind: Kind, operation: Operation, detail: Detail) {
         let mut inner = self.lock();
         inner.counts.record(kind, &operation, &detail);
-        let time = u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        let mut event = Event { index: 0, time, process, kind, operation, detail };
+        let mut event = Event { index: 0, time: self.time(), process, kind, operation, detail };
         let written = inner.writer.as_mut().map(|writer| writer.append(&mut event));
         if let Some(Err(error)) = written {
             inner.failure.get_or_insert(error);
@@ -136,6 +135,15 @@ impl Recorder {
         self.record(Process::Observer, Kind::Info, Operation::Queue(step), Detail::default());
     }
 
+    /// Writes one note of the `queues` workload.
+    pub(crate) fn record_queue_note(&self, note: &QueueNote) {
+        let mut inner = self.lock();
+        let written = inner.writer.as_mut().map(|writer| writer.append_note(self.time(), note));
+        if let Some(Err(error)) = written {
+            inner.failure.get_or_insert(error);
+        }
+    }
+
     /// Returns the number of confirmed decisions so far in the `queues` workload.
     pub(crate) fn decisions(&self) -> u64 {
         self.lock().counts.decisions
@@ -144,6 +152,10 @@ impl Recorder {
     /// Returns the deliveries whose locks may have been extended, and are not known to be released.
     pub(crate) fn long_locks(&self) -> Vec<Delivery> {
         self.lock().counts.long_locks.iter().cloned().collect()
+    }
+
+    fn time(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

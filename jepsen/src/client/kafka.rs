@@ -5,6 +5,7 @@
 
 mod connection;
 mod group;
+mod share;
 mod transaction;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use protocol::kafka::{ErrorCode, fetch, init_producer_id, list_offsets, produce}
 use super::{Appended, Failure, FetchOptions, FetchedPage, ReportedState};
 use crate::history::{Key, ProducerStamp};
 pub(super) use connection::Connections;
+pub(crate) use share::ShareConsumer;
 pub(crate) use transaction::DelayedEnd;
 pub use transaction::{Session, TransactionClient};
 

@@ -1,13 +1,15 @@
 //! The HTTP requests of the `queues` workload.
 
-use protocol::api::{QueuePartitionView, QueueView, ReceiptStatus};
+use std::collections::BTreeMap;
+
+use protocol::api::{ClusterView, QueuePartitionView, QueueView, ReceiptStatus};
 use reqwest::Method;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 use super::http::PendingRequest;
-use super::{AppendBody, Client, Failure, classify_no_response, classify_response};
+use super::{AppendBody, Client, Failure, ShareConsumer, classify_no_response, classify_response};
 use crate::cluster::error_chain;
 use crate::history::Key;
 use crate::history::queue::{
@@ -20,7 +22,11 @@ const VALUE_BYTES: usize = 2000;
 const LOCK_MS: u64 = 1500;
 const BACKOFF_MS: u64 = 20;
 /// How long a receive waits for a record.
-const WAIT_MS: u64 = 200;
+pub(super) const WAIT_MS: u16 = 200;
+/// The feature level that has schedules and uncounted releases.
+const SCHEDULES_LEVEL: u32 = 4;
+/// A `min.insync.replicas` that no partition reaches. A size limit would not stop dead letters, which may exceed it.
+const IN_SYNC_UNREACHABLE: &str = "6";
 
 #[derive(Deserialize)]
 struct Records<T> {
@@ -39,6 +45,11 @@ struct ReceivedRecord {
 #[derive(Deserialize)]
 struct SettleBody {
     results: Vec<ReceiptStatus>,
+}
+
+#[derive(Deserialize)]
+struct RedriveBody {
+    redriven: u64,
 }
 
 #[derive(Deserialize)]
@@ -100,15 +111,27 @@ impl Client {
         send::<IgnoredAny>(request.json(&body)).await.map(drop)
     }
 
-    /// Appends jobs as one batch, and returns their places.
+    /// Returns whether the cluster has schedules and uncounted releases.
+    pub(crate) async fn has_schedules(&self, node: u8) -> Result<bool, Failure> {
+        let view: ClusterView = send(self.request_to(Method::GET, node, "cluster")).await?;
+        Ok(view.feature_level >= SCHEDULES_LEVEL)
+    }
+
+    /// Appends jobs as one batch, and returns their places. `due_ms` has the delivery times of the scheduled ones.
     pub(crate) async fn append_jobs(
         &self,
         node: u8,
         partition: u32,
         jobs: &[u64],
+        due_ms: &BTreeMap<u64, i64>,
     ) -> Result<Vec<Position>, Failure> {
-        let record =
-            |job: &u64| json!({"key": key_of(*job), "value": format!("{job:<VALUE_BYTES$}")});
+        let record = |job: &u64| {
+            let value = format!("{job:<VALUE_BYTES$}");
+            match due_ms.get(job) {
+                Some(due_ms) => json!({"key": key_of(*job), "value": value, "deliver_at": due_ms}),
+                None => json!({"key": key_of(*job), "value": value}),
+            }
+        };
         let records: Vec<Value> = jobs.iter().map(record).collect();
         let [topic, _] = self.queue_topics();
         let path = self.with_timeout(&format!("topics/{topic}/partitions/{partition}/records"));
@@ -148,6 +171,31 @@ impl Client {
         Ok(send::<SettleBody>(request).await?.results)
     }
 
+    /// Releases a delivery without counting it.
+    pub(crate) async fn release_uncounted(
+        &self,
+        node: u8,
+        delivery: &Delivery,
+    ) -> Result<Vec<ReceiptStatus>, Failure> {
+        let body = json!({"receipts": [delivery.receipt], "count_delivery": false});
+        let request = self.queue_request(Method::POST, node, &self.with_timeout("/release"));
+        Ok(send::<SettleBody>(request.json(&body)).await?.results)
+    }
+
+    /// Redrives one record, and returns whether it was dead.
+    pub(crate) async fn redrive(&self, node: u8, at: Position) -> Result<bool, Failure> {
+        let [topic, _] = self.queue_topics();
+        let body = json!({"topic": topic, "partition": at.partition, "offset": at.offset});
+        let request = self.queue_request(Method::POST, node, &self.with_timeout("/redrive"));
+        Ok(send::<RedriveBody>(request.json(&body)).await?.redriven > 0)
+    }
+
+    /// Returns a share consumer of the queue, if this client uses the Kafka protocol.
+    pub(crate) fn share_consumer(&self, member: String) -> Option<ShareConsumer> {
+        let [queue, _] = self.queue_topics();
+        Some(ShareConsumer::new(self.kafka.clone()?, queue, member))
+    }
+
     pub(crate) async fn trim_jobs(&self, node: u8, end: Position) -> Result<(), Failure> {
         let [topic, _] = self.queue_topics();
         Self { topic, ..self.clone() }.trim(node, Key(end.partition), end.offset).await
@@ -156,8 +204,8 @@ impl Client {
     /// Makes the dead-letter topic reject all writes, or accept them again.
     pub async fn block_dead_letters(&self, node: u8, is_blocked: bool) -> Result<(), Failure> {
         let [_, topic] = self.queue_topics();
-        let bytes_max = if is_blocked { "1" } else { "1048576" };
-        Self { topic, ..self.clone() }.set(node, "max.message.bytes", bytes_max).await
+        let in_sync_min = if is_blocked { IN_SYNC_UNREACHABLE } else { "1" };
+        Self { topic, ..self.clone() }.set(node, "min.insync.replicas", in_sync_min).await
     }
 
     /// Returns the state of the queue in all partitions, in their order.
@@ -188,7 +236,7 @@ impl Client {
     }
 }
 
-fn parse_job(value: &str) -> u64 {
+pub(super) fn parse_job(value: &str) -> u64 {
     value.trim_end().parse().unwrap_or(0)
 }
 

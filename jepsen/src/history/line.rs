@@ -10,7 +10,18 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::event::{Attempt, Detail, Event, Kind, Process, ProducerStamp, ReadMode};
+use super::queue::QueueNote;
 use super::{Fault, InvalidRecord, Key, Operation};
+
+/// The field `f` of a [`QueueNote`].
+const QUEUE_NOTE: &str = "queue-note";
+
+/// The contents of a line after the header.
+#[expect(clippy::large_enum_variant, reason = "almost all entries are events")]
+pub(crate) enum Entry {
+    Event(Event),
+    Note { index: u64, time: u64, note: QueueNote },
+}
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -89,11 +100,26 @@ pub(super) fn to_line(event: &Event) -> serde_json::Result<Vec<u8>> {
     })
 }
 
-/// Parses one line as an event.
-pub(super) fn from_line(text: &str) -> serde_json::Result<Event> {
+/// Serializes a note, without a trailing newline.
+pub(super) fn note_to_line(index: u64, time: u64, note: &QueueNote) -> serde_json::Result<Vec<u8>> {
+    serde_json::to_vec(&serde_json::json!({
+        "i": index,
+        "t": time,
+        "p": Process::Observer,
+        "type": Kind::Info,
+        "f": QUEUE_NOTE,
+        "v": note,
+    }))
+}
+
+/// Parses one line.
+pub(super) fn from_line(text: &str) -> serde_json::Result<Entry> {
     let line: Line<'_> = serde_json::from_str(text)?;
+    if line.p == Process::Observer && line.f == QUEUE_NOTE {
+        return Ok(Entry::Note { index: line.i, time: line.t, note: parse(line.v)? });
+    }
     let operation = operation_of(line.p, &line.f, line.v)?;
-    Ok(Event {
+    Ok(Entry::Event(Event {
         index: line.i,
         time: line.t,
         process: line.p,
@@ -116,7 +142,7 @@ pub(super) fn from_line(text: &str) -> serde_json::Result<Event> {
             seek_to_beginning: line.seek_to_beginning,
             aliens: line.aliens,
         },
-    })
+    }))
 }
 
 fn value_of(operation: &Operation) -> serde_json::Result<Option<Box<RawValue>>> {

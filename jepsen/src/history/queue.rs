@@ -16,6 +16,8 @@ pub const DELIVERIES_MAX: u16 = 4;
 pub const LONG_LOCK_MS: u64 = 12 * 3_600_000;
 /// The number of record keys.
 const KEYS: u64 = 5;
+/// The start of the receipts that the harness makes up for share consumers. No HTTP receipt has a colon.
+pub(crate) const SHARE_RECEIPT_PREFIX: &str = "share:";
 
 /// Returns the record key of a job. Jobs with even numbers have none, so they are not ordered.
 pub fn key_of(job: u64) -> Option<u64> {
@@ -48,6 +50,13 @@ pub struct Delivery {
     pub count: u16,
     /// The receipt, which identifies the delivery.
     pub receipt: String,
+}
+
+impl Delivery {
+    /// Returns whether a Kafka share consumer got the delivery.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.receipt.starts_with(SHARE_RECEIPT_PREFIX)
+    }
 }
 
 /// What a worker does with a delivery.
@@ -116,4 +125,21 @@ pub enum QueueStep {
     ClockShifted(u64),
     /// The harness drained the queue.
     Final(FinalState),
+}
+
+/// A fact about schedules, uncounted releases or redrives. Programs match [`QueueStep`] and
+/// [`Operation`](super::Operation) exhaustively, so a note is a line of its own kind, which only the index reads.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum QueueNote {
+    /// A producer is about to append a job with a delivery time, in milliseconds since the Unix epoch.
+    Scheduling { job: u64, due_ms: i64 },
+    /// A worker had received these records when the harness's wall clock showed this time.
+    Arrived { records: Vec<Position>, wall_ms: i64 },
+    /// The releases of this delivery do not count it.
+    Uncounting(Delivery),
+    /// A client is about to redrive one record.
+    Redriving(Position),
+    /// A redrive found the record dead.
+    Redriven(Position),
 }

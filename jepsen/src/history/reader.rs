@@ -11,7 +11,7 @@
 
 use std::io::{self, BufRead};
 
-use super::line::from_line;
+use super::line::{Entry, from_line};
 use super::{Event, Header};
 
 /// The maximum length of a line. A longer line indicates that the file is not a history.
@@ -130,7 +130,7 @@ impl<R: BufRead> Reader<R> {
         Ok(read > 0)
     }
 
-    fn mark_torn(&mut self) -> Option<Result<Event, ReaderError>> {
+    fn mark_torn(&mut self) -> Option<Result<Entry, ReaderError>> {
         self.done = true;
         self.tail = Tail::Torn { bytes: u64::try_from(self.buffer.len()).unwrap_or(u64::MAX) };
         None
@@ -139,12 +139,9 @@ impl<R: BufRead> Reader<R> {
     fn at_end(&mut self) -> bool {
         self.input.fill_buf().is_ok_and(<[u8]>::is_empty)
     }
-}
 
-impl<R: BufRead> Iterator for Reader<R> {
-    type Item = Result<Event, ReaderError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
+    /// Returns the next event or note.
+    pub(crate) fn next_entry(&mut self) -> Option<Result<Entry, ReaderError>> {
         if self.done {
             return None;
         }
@@ -165,8 +162,8 @@ impl<R: BufRead> Iterator for Reader<R> {
         }
         let parsed =
             std::str::from_utf8(&self.buffer).map_err(serde::de::Error::custom).and_then(from_line);
-        let event = match parsed {
-            Ok(event) => event,
+        let entry = match parsed {
+            Ok(entry) => entry,
             // After a power loss, the last line may have the right length but the wrong contents.
             Err(_) if self.at_end() => return self.mark_torn(),
             Err(source) => {
@@ -174,14 +171,29 @@ impl<R: BufRead> Iterator for Reader<R> {
                 return Some(Err(ReaderError::Line { line: self.line, source }));
             }
         };
-        let (line, index, time) = (self.line, event.index, event.time);
+        let (Entry::Event(Event { index, time, .. }) | Entry::Note { index, time, .. }) = entry;
+        let line = self.line;
         let out_of_order =
             self.last.filter(|(last, previous_time)| index <= *last || time < *previous_time);
         if let Some((last_index, last_time)) = out_of_order {
             self.done = true;
             return Some(Err(ReaderError::Order { line, index, time, last_index, last_time }));
         }
-        self.last = Some((event.index, event.time));
-        Some(Ok(event))
+        self.last = Some((index, time));
+        Some(Ok(entry))
+    }
+}
+
+impl<R: BufRead> Iterator for Reader<R> {
+    type Item = Result<Event, ReaderError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            match self.next_entry()? {
+                Ok(Entry::Event(event)) => return Some(Ok(event)),
+                Ok(Entry::Note { .. }) => {}
+                Err(error) => return Some(Err(error)),
+            }
+        }
     }
 }

@@ -2,7 +2,8 @@
 
 use std::io::{self, Write};
 
-use super::line::to_line;
+use super::line::{note_to_line, to_line};
+use super::queue::QueueNote;
 use super::{Event, Header};
 
 /// Writes a history to `out`, which should be buffered. The data is not durable until the caller flushes and syncs
@@ -25,6 +26,14 @@ impl<W: Write> Writer<W> {
         event.index = self.next;
         self.next += 1;
         let mut line = to_line(event)?;
+        line.push(b'\n');
+        self.out.write_all(&line)
+    }
+
+    /// Appends a note, which takes the next index.
+    pub(crate) fn append_note(&mut self, time: u64, note: &QueueNote) -> io::Result<()> {
+        let mut line = note_to_line(self.next, time, note)?;
+        self.next += 1;
         line.push(b'\n');
         self.out.write_all(&line)
     }

@@ -8,6 +8,7 @@ use super::{
     GroupBody, GroupOp, Index, IndexedSend, Mark, MarkKind, MetadataBody, MetadataOp, Op, OpId,
     OpKind, Reading, ReplicaCopy, SendDetail, Source,
 };
+use crate::history::queue::QueueNote;
 use crate::history::{
     Detail, Event, Header, Key, Membership, Micro, Operation, Outcome, Process, ReadMode, Replica,
     Tail,
@@ -72,6 +73,10 @@ impl Builder {
             (Process::Client(process), _) => self.client_event(process, event),
             (Process::Nemesis | Process::Observer, _) => {}
         }
+    }
+
+    pub(super) fn note(&mut self, index: u64, note: QueueNote) {
+        self.index.queue_notes.push((event_index(index), note));
     }
 
     fn client_event(&mut self, process: u32, event: &Event) {

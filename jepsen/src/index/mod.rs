@@ -30,10 +30,10 @@ pub use names::Names;
 pub use op::{IndexedSend, Mark, MarkKind, Op, OpId, OpKind, SendDetail};
 pub use reading::Reading;
 
-use crate::history::queue::QueueStep;
+use crate::history::queue::{QueueNote, QueueStep};
 use crate::history::transaction::Step;
 use crate::history::{
-    Fault, Header, InvalidRecord, Key, Outcome, Reader, ReaderError, State, Tail,
+    Entry, Fault, Header, InvalidRecord, Key, Outcome, Reader, ReaderError, State, Tail,
 };
 
 /// A compact in-memory form of a history.
@@ -80,14 +80,18 @@ pub struct Index {
     group_polls: Vec<(OpId, u32, u32)>,
     transaction_steps: Vec<(u32, Step)>,
     queue_steps: Vec<(u32, QueueStep)>,
+    queue_notes: Vec<(u32, QueueNote)>,
 }
 
 impl Index {
     /// Reads a history to its end.
     pub fn read<R: BufRead>(mut reader: Reader<R>) -> Result<Index, ReaderError> {
         let mut builder = Builder::new(reader.header().clone());
-        for event in reader.by_ref() {
-            builder.event(&event?);
+        while let Some(entry) = reader.next_entry() {
+            match entry? {
+                Entry::Event(event) => builder.event(&event),
+                Entry::Note { index, note, .. } => builder.note(index, note),
+            }
         }
         Ok(builder.finish(reader.tail()))
     }
@@ -154,6 +158,11 @@ impl Index {
     /// Returns the steps of the `queues` workload, each with its event index.
     pub fn queue_steps(&self) -> &[(u32, QueueStep)] {
         &self.queue_steps
+    }
+
+    /// Returns the notes of the `queues` workload, each with its event index.
+    pub(crate) fn queue_notes(&self) -> &[(u32, QueueNote)] {
+        &self.queue_notes
     }
 
     /// Returns the first value that was observed at an offset of a partition.

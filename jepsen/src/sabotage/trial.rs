@@ -450,6 +450,7 @@ pub const TRIALS: &[Trial] = &[
     queues("dead-before-dead-letter", &[], &[Symptom::Anomaly(Name::LostJob)]),
     queues("deliveries-forgotten", RESTARTS, &[Symptom::Anomaly(Name::WrongDeliveryCount)]),
     queues("locks-forgotten", RESTARTS, &[Symptom::Anomaly(Name::BrokenLock)]),
+    queues("delivered-early", &[], &[Symptom::Anomaly(Name::BrokenLock)]),
 ];
 
 impl fmt::Display for Trial {
@@ -502,8 +503,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`, they are detected
     /// by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 30] = [
-        Bug::DeliveredEarly,
+    const DETECTED_ELSEWHERE: [Bug; 29] = [
         Bug::RewindPastCommit,
         Bug::ReplacedUnfenced,
         Bug::MemberUnchecked,

@@ -74,7 +74,7 @@ impl Load {
             transactions::start(config.seed, (http, kafka), source, recorder, (&mut tasks, &stop))?;
         }
         if config.workload == Workload::Queues {
-            queues::start(config.seed, http, source, recorder, (&mut tasks, &stop))?;
+            queues::start(config.seed, (http, kafka), source, recorder, (&mut tasks, &stop))?;
         }
         Ok(Self { stop, tasks, values })
     }

@@ -1,6 +1,6 @@
 //! The checks of a drained queue: every record is acknowledged, dead-lettered or expired, and the totals agree.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use protocol::api::QueuePartitionView;
 
@@ -16,14 +16,21 @@ struct Observed {
     dead_letters: u64,
     expired_min: u64,
     expired_max: u64,
+    /// A record ends once more after each redrive.
+    redrives_min: u64,
+    redrives_max: u64,
 }
 
 impl Checker<'_> {
     pub(super) fn check_final_state(&mut self, records: &Records<'_>) {
         let Some((event, state)) = records.end else { return };
-        let mut dead = BTreeSet::new();
+        let mut letters: BTreeMap<Position, u64> = BTreeMap::new();
         for letter in &state.dead_letters {
-            let is_repeated = !dead.insert(letter.at);
+            let count = letters.entry(letter.at).or_default();
+            *count += 1;
+            let is_redriven =
+                records.all.get(&letter.at).is_some_and(|it| it.redriven_from.is_some());
+            let is_repeated = *count > 1 && !is_redriven;
             let defect = defect_of(letter, records).or(is_repeated.then_some("is a duplicate"));
             if let Some(defect) = defect {
                 let what = format!("the dead letter of {} {defect}", letter.at);
@@ -31,7 +38,7 @@ impl Checker<'_> {
             }
         }
         for view in &state.partitions {
-            let observed = self.check_records(event, view, records, &dead);
+            let observed = self.check_records(event, view, records, &letters);
             self.check_totals(event, view, &observed);
         }
     }
@@ -41,7 +48,7 @@ impl Checker<'_> {
         event: u32,
         view: &QueuePartitionView,
         records: &Records<'_>,
-        dead: &BTreeSet<Position>,
+        letters: &BTreeMap<Position, u64>,
     ) -> Observed {
         let position = |offset| Position { partition: view.partition, offset };
         for (at, record) in records.all.range(position(view.end_offset)..=position(u64::MAX)) {
@@ -56,9 +63,12 @@ impl Checker<'_> {
             let may_be_acknowledged = record.possible_from(Action::Acknowledge).is_some();
             observed.acknowledged_min += u64::from(is_acknowledged(at, record, records));
             observed.acknowledged_max += u64::from(may_be_acknowledged);
-            observed.dead_letters += u64::from(dead.contains(&at));
+            let deaths = letters.get(&at).copied().unwrap_or(0);
+            observed.dead_letters += deaths;
+            observed.redrives_min += record.redrives;
+            observed.redrives_max += record.redriven_from.map_or(0, |_| deaths);
             observed.expired_max += u64::from(is_trimmed);
-            if may_be_acknowledged || dead.contains(&at) {
+            if may_be_acknowledged || deaths > record.redrives {
                 continue;
             }
             if is_trimmed {
@@ -68,7 +78,9 @@ impl Checker<'_> {
             } else {
                 let events =
                     [record.produced, record.received.last().map(|it| it.ended), Some(event)];
-                let what = format!("{at} was neither acknowledged, dead-lettered nor trimmed");
+                let since = if record.redrives > 0 { " after its redrive" } else { "" };
+                let what =
+                    format!("{at} was neither acknowledged, dead-lettered nor trimmed{since}");
                 self.report(Name::LostJob, &events, what);
             }
         }
@@ -89,7 +101,9 @@ impl Checker<'_> {
             .contains(&counts.acknowledged_total)
             && (observed.expired_min..=observed.expired_max).contains(&counts.expired_total)
             && counts.dead_total <= observed.dead_letters + counts.dying + counts.expired_total
-            && (ended..=ended + counts.expired_total + counts.backlog()).contains(end_offset);
+            && ended <= end_offset + observed.redrives_max
+            && end_offset + observed.redrives_min
+                <= ended + counts.expired_total + counts.backlog();
         if !is_consistent {
             let what = format!(
                 "partition {partition} has {end_offset} records and {counts:?}, but {observed:?}"
@@ -108,8 +122,12 @@ fn is_acknowledged(at: Position, record: &Record<'_>, records: &Records<'_>) -> 
 /// Returns what is wrong with a dead letter, if anything.
 fn defect_of(letter: &DeadLetter, records: &Records<'_>) -> Option<&'static str> {
     let record = records.all.get(&letter.at)?;
-    let delivered = record.received.iter().map(|it| it.delivery.count).max().unwrap_or(1);
-    if is_acknowledged(letter.at, record, records) {
+    // After a redrive, the letter may belong to any series of deliveries.
+    let counts = record.received.iter().map(|it| it.delivery.count);
+    let delivered = counts.max().filter(|_| record.redriven_from.is_none()).unwrap_or(1);
+    let acknowledged = record.certain_from(Action::Acknowledge);
+    let was_redriven = acknowledged.is_some_and(|event| record.may_be_redriven_at(event));
+    if is_acknowledged(letter.at, record, records) && !was_redriven {
         Some("belongs to an acknowledged record")
     } else if !(delivered..=DELIVERIES_MAX).contains(&letter.count) {
         Some("has a wrong delivery count")

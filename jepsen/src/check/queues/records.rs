@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::api::ReceiptStatus;
 
 use crate::check::anomaly::{Evidence, Findings, Name};
-use crate::history::queue::{Action, Delivery, FinalState, Position, QueueStep};
+use crate::history::queue::{Action, Delivery, FinalState, Position, QueueNote, QueueStep};
 use crate::index::Index;
 
 /// The name of the harness's clock fault, and the size of its jump.
@@ -37,10 +37,23 @@ pub(super) struct Record<'a> {
     pub(super) jobs: BTreeSet<u64>,
     /// The deliveries, in the order of their responses.
     pub(super) received: Vec<Received<'a>>,
+    /// The wall-clock time by which a worker had first received it.
+    pub(super) arrived_ms: Option<i64>,
+    /// The deliveries that a worker has tried to release without counting them.
+    pub(super) uncounted: BTreeSet<&'a Delivery>,
+    /// The event from which a redrive may have taken effect.
+    pub(super) redriven_from: Option<u32>,
+    /// The number of redrives that found it dead.
+    pub(super) redrives: u64,
     decisions: Vec<Decision<'a>>,
 }
 
 impl Record<'_> {
+    /// Returns whether a redrive may have started a new series of deliveries before an event.
+    pub(super) fn may_be_redriven_at(&self, event: u32) -> bool {
+        self.redriven_from.is_some_and(|from| from < event)
+    }
+
     fn events(&self, action: Action, status: Option<ReceiptStatus>) -> Vec<(u32, &Delivery)> {
         let matching =
             self.decisions.iter().filter(|it| (it.action, it.status) == (action, status));
@@ -75,6 +88,8 @@ pub(super) struct Records<'a> {
     /// The final state, if it is the last step.
     pub(super) end: Option<(u32, &'a FinalState)>,
     trims: Vec<(u32, Position)>,
+    /// The delivery times of the scheduled jobs.
+    schedule: BTreeMap<u64, i64>,
 }
 
 impl<'a> Records<'a> {
@@ -116,6 +131,31 @@ impl<'a> Records<'a> {
         }
     }
 
+    pub(super) fn add_note(&mut self, event: u32, note: &'a QueueNote) {
+        match note {
+            QueueNote::Scheduling { job, due_ms } => {
+                self.schedule.insert(*job, *due_ms);
+            }
+            QueueNote::Arrived { records, wall_ms } => {
+                for at in records {
+                    self.all.entry(*at).or_default().arrived_ms.get_or_insert(*wall_ms);
+                }
+            }
+            QueueNote::Uncounting(delivery) => {
+                self.all.entry(delivery.at).or_default().uncounted.insert(delivery);
+            }
+            QueueNote::Redriving(at) => {
+                self.all.entry(*at).or_default().redriven_from.get_or_insert(event);
+            }
+            QueueNote::Redriven(at) => self.all.entry(*at).or_default().redrives += 1,
+        }
+    }
+
+    /// Returns the delivery time of a record, if it has one.
+    pub(super) fn due_ms(&self, record: &Record<'_>) -> Option<i64> {
+        self.schedule.get(record.jobs.first()?).copied()
+    }
+
     fn with_job(&mut self, at: Position, job: u64) -> &mut Record<'a> {
         let record = self.all.entry(at).or_default();
         record.jobs.insert(job);
@@ -138,6 +178,8 @@ pub(super) struct Checker<'a> {
     index: &'a Index,
     /// The largest shift of a wall clock during the history.
     pub(super) clock_shift_ms: u64,
+    /// The event up to which all wall clocks agreed.
+    pub(super) clocks_agree_until: u32,
     pub(super) findings: Findings,
 }
 
@@ -146,9 +188,13 @@ impl<'a> Checker<'a> {
         let simulated = index.queue_steps().iter().filter_map(|(_, step)| {
             if let QueueStep::ClockShifted(ms) = step { Some(*ms) } else { None }
         });
-        let has_jump = index.faults.iter().any(|(_, _, fault)| fault.name == CLOCK_JUMP.0);
-        let clock_shift_ms = simulated.chain(has_jump.then_some(CLOCK_JUMP.1)).max().unwrap_or(0);
-        Self { index, clock_shift_ms, findings: Findings::default() }
+        let simulated_ms = simulated.max().unwrap_or(0);
+        let jump = index.faults.iter().find(|(_, _, fault)| fault.name == CLOCK_JUMP.0);
+        let clock_shift_ms = simulated_ms.max(jump.map_or(0, |_| CLOCK_JUMP.1));
+        // The simulation does not record when it shifted a clock.
+        let clocks_agree_until =
+            if simulated_ms > 0 { 0 } else { jump.map_or(u32::MAX, |(event, ..)| *event) };
+        Self { index, clock_shift_ms, clocks_agree_until, findings: Findings::default() }
     }
 
     pub(super) fn report(&mut self, name: Name, events: &[Option<u32>], what: String) {

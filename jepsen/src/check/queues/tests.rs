@@ -1,3 +1,5 @@
+mod notes;
+
 use protocol::api::{QueueCounts, QueuePartitionView};
 
 use super::*;
@@ -145,6 +147,18 @@ fn delivery_counts_rise_strictly_up_to_the_limit() {
         assert_eq!(anomalies(&[receive(0, 2), receive(0, count)]), [Name::WrongDeliveryCount]);
     }
     assert_eq!(anomalies(&[receive_during(1, receive(0, 1))]), [Name::WrongDeliveryCount]);
+}
+
+#[test]
+fn only_the_last_delivery_of_a_share_consumer_may_be_repeated() {
+    let shared = |count| {
+        let delivery = Delivery { receipt: "share:1".to_owned(), ..delivery(0, count) };
+        vec![QueueStep::Receiving(3), QueueStep::Received(3, vec![delivery])]
+    };
+    let last = || receive(0, DELIVERIES_MAX);
+    assert_eq!(anomalies(&[shared(DELIVERIES_MAX), last()]), []);
+    assert_eq!(anomalies(&[last(), last()]), [Name::WrongDeliveryCount]);
+    assert_eq!(anomalies(&[shared(1), receive(0, 1)]), [Name::WrongDeliveryCount]);
 }
 
 #[test]

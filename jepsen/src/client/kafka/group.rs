@@ -16,7 +16,7 @@ use std::time::Duration;
 use protocol::kafka::consumer::{assigned_partitions, encode_assignment, encode_subscription};
 use protocol::kafka::{
     ErrorCode, Request, find_coordinator, heartbeat, join_group, leave_group, metadata,
-    offset_commit, offset_fetch, sync_group,
+    offset_commit, offset_fetch, share_group_heartbeat, sync_group,
 };
 
 use super::super::{Failure, MemberAssignment};
@@ -40,7 +40,7 @@ const REBALANCE_TIMEOUT: Duration = Duration::from_secs(3);
 const JOINS_MAX: u32 = 5;
 
 /// A request that must be sent to the group coordinator.
-trait CoordinatorRequest: Request {
+pub(super) trait CoordinatorRequest: Request {
     /// The API version that the client uses.
     const VERSION: i16;
     /// Returns the ID of the request's group.
@@ -71,6 +71,7 @@ to_coordinator! {
     join_group 8 |it| if it.error_code == ErrorCode::MEMBER_ID_REQUIRED.0 { 0 } else { it.error_code };
     sync_group 5 |it| it.error_code;
     heartbeat 4 |it| it.error_code;
+    share_group_heartbeat 1 |it| it.error_code;
     leave_group 5 |it| {
         it.members.iter().map(|member| member.error_code).fold(it.error_code, first_error)
     };
@@ -116,7 +117,7 @@ impl KafkaClient {
 
     /// Sends a request to the coordinator, which may hold it for up to `wait`. An unknown coordinator is discovered
     /// through node `first`.
-    async fn call_coordinator<R: CoordinatorRequest>(
+    pub(super) async fn call_coordinator<R: CoordinatorRequest>(
         &self,
         first: u8,
         request: &R,

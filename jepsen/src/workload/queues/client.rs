@@ -1,11 +1,13 @@
 //! A client of the queue that records its requests in the history.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use protocol::api::ReceiptStatus;
 
-use crate::client::Client;
-use crate::history::queue::{Action, Delivery, Position, QueueStep};
+use crate::client::{Client, ShareConsumer};
+use crate::history::queue::{Action, Delivery, Position, QueueNote, QueueStep};
 use crate::recorder::Recorder;
 
 /// A client of the `queues` workload. Each method sends at most one request.
@@ -24,7 +26,21 @@ impl QueueClient {
 
     /// Appends jobs, and returns the place of the last one if they were acknowledged.
     pub async fn produce(&self, node: u8, partition: u32, jobs: &[u64]) -> Option<Position> {
-        let positions = self.http.append_jobs(node, partition, jobs).await.ok()?;
+        self.produce_scheduled(node, partition, jobs, &BTreeMap::new()).await
+    }
+
+    /// Appends jobs like [`Self::produce`]. Those in `due_ms` get a delivery time.
+    pub(super) async fn produce_scheduled(
+        &self,
+        node: u8,
+        partition: u32,
+        jobs: &[u64],
+        due_ms: &BTreeMap<u64, i64>,
+    ) -> Option<Position> {
+        for (&job, &due_ms) in due_ms {
+            self.note(&QueueNote::Scheduling { job, due_ms });
+        }
+        let positions = self.http.append_jobs(node, partition, jobs, due_ms).await.ok()?;
         let last = positions.last().copied();
         self.record(QueueStep::Produced(jobs.iter().copied().zip(positions).collect()));
         last
@@ -34,10 +50,29 @@ impl QueueClient {
     pub async fn receive(&self, node: u8, max: usize) -> Vec<Delivery> {
         self.record(QueueStep::Receiving(self.id));
         let deliveries = self.http.receive(node, max).await.unwrap_or_default();
-        if !deliveries.is_empty() {
-            self.record(QueueStep::Received(self.id, deliveries.clone()));
-        }
+        self.record_received(&deliveries);
         deliveries
+    }
+
+    /// Receives like [`Self::receive`], through a share consumer.
+    pub(super) async fn receive_shared(
+        &self,
+        consumer: &mut ShareConsumer,
+        node: u8,
+        max: usize,
+    ) -> Vec<Delivery> {
+        self.record(QueueStep::Receiving(self.id));
+        let deliveries = consumer.fetch(node, max).await.unwrap_or_default();
+        self.record_received(&deliveries);
+        deliveries
+    }
+
+    fn record_received(&self, deliveries: &[Delivery]) {
+        if !deliveries.is_empty() {
+            self.record(QueueStep::Received(self.id, deliveries.to_vec()));
+            let records = deliveries.iter().map(|delivery| delivery.at).collect();
+            self.note(&QueueNote::Arrived { records, wall_ms: wall_ms() });
+        }
     }
 
     /// Sends a decision, and returns the deliveries for which its outcome is unknown.
@@ -60,6 +95,34 @@ impl QueueClient {
         unknown
     }
 
+    /// Sends the decision of a share consumer.
+    pub(super) async fn settle_shared(
+        &self,
+        consumer: &mut ShareConsumer,
+        action: Action,
+        delivery: Delivery,
+    ) {
+        self.record(QueueStep::Settling(action, delivery.clone()));
+        let status = consumer.settle(action, &delivery).await;
+        self.record(QueueStep::Settled(action, delivery, status));
+    }
+
+    /// Releases a delivery without counting it.
+    pub(super) async fn release_uncounted(&self, node: u8, delivery: Delivery) {
+        self.note(&QueueNote::Uncounting(delivery.clone()));
+        self.record(QueueStep::Settling(Action::Release, delivery.clone()));
+        let mut statuses = self.http.release_uncounted(node, &delivery).await.unwrap_or_default();
+        let status = statuses.pop().unwrap_or(ReceiptStatus::Unknown);
+        self.record(QueueStep::Settled(Action::Release, delivery, status));
+    }
+
+    pub(super) async fn redrive(&self, node: u8, at: Position) {
+        self.note(&QueueNote::Redriving(at));
+        if self.http.redrive(node, at).await == Ok(true) {
+            self.note(&QueueNote::Redriven(at));
+        }
+    }
+
     /// Removes the records before `end`.
     pub(super) async fn trim(&self, node: u8, end: Position) {
         self.record(QueueStep::Trimming(end));
@@ -69,4 +132,14 @@ impl QueueClient {
     pub(super) fn record(&self, step: QueueStep) {
         self.recorder.record_queue_step(step);
     }
+
+    fn note(&self, note: &QueueNote) {
+        self.recorder.record_queue_note(note);
+    }
+}
+
+/// Returns the time in milliseconds since the Unix epoch. The brokers run on this machine, and read the same clock.
+pub(super) fn wall_ms() -> i64 {
+    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
 }

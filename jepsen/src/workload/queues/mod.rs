@@ -1,7 +1,7 @@
 //! The clients of the `queues` workload.
 //!
 //! ```text
-//!   producers ─► topic ─► queue ─► workers and holders
+//!   producers ─► topic ─► queue ─► workers, share consumers, holders and a redriver
 //!                           └────► dead-letter topic, which a blocker closes from time to time
 //! ```
 //!
@@ -11,8 +11,10 @@
 mod client;
 mod final_state;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -27,8 +29,9 @@ use tokio::time::{Instant, sleep};
 pub use self::client::QueueClient;
 pub use final_state::{create_queue, drain_queue};
 
+use self::client::wall_ms;
 use super::pace::{OperationSchedule, seeded_rng};
-use crate::client::Client;
+use crate::client::{Client, ShareConsumer};
 use crate::history::queue::{Action, Delivery, PARTITIONS};
 use crate::recorder::Recorder;
 
@@ -42,7 +45,9 @@ const RECORDS_MAX: usize = 4;
 const PAUSE_MS_MAX: u64 = 4000;
 /// How long the dead-letter topic rejects writes.
 const BLOCK_TIME: Duration = Duration::from_millis(700);
-/// The only partition that is trimmed. In the others, no lost record can pass for an expired one.
+/// How far ahead a job is scheduled, in milliseconds.
+const SCHEDULE_MS: Range<i64> = 0..5000;
+/// The only partition that is trimmed, and that has no redrives. In the others, no lost record can pass for an expired one.
 const TRIMMED_PARTITION: u32 = PARTITIONS - 1;
 /// One job in this many fails in every delivery.
 const POISON_PERIOD: u64 = 17;
@@ -53,6 +58,10 @@ const RNG_STREAM_FIRST: u64 = 1 << 41;
 enum Role {
     Producer,
     Worker,
+    /// A worker that uses the Kafka protocol.
+    ShareConsumer,
+    /// Finishes records, and redrives them after a while.
+    Redriver,
     /// Extends its locks, and releases the records after a while.
     Holder,
     /// Makes the dead-letter topic reject writes for a while.
@@ -60,8 +69,14 @@ enum Role {
 }
 
 /// The number of clients in each role.
-const CLIENTS: [(Role, usize); 4] =
-    [(Role::Producer, 2), (Role::Worker, 5), (Role::Holder, 2), (Role::Blocker, 1)];
+const CLIENTS: [(Role, usize); 6] = [
+    (Role::Producer, 2),
+    (Role::Worker, 5),
+    (Role::Holder, 2),
+    (Role::Blocker, 1),
+    (Role::ShareConsumer, 2),
+    (Role::Redriver, 1),
+];
 
 /// The task of one client.
 struct ClientTask {
@@ -70,12 +85,16 @@ struct ClientTask {
     pace: OperationSchedule,
     /// The number of the next job of any producer.
     jobs: Arc<AtomicU64>,
+    /// Whether the cluster is known to have schedules and uncounted releases.
+    has_schedules: bool,
+    /// Present only in the role [`Role::ShareConsumer`].
+    consumer: Option<ShareConsumer>,
 }
 
 /// Starts the clients in `tasks`.
 pub(super) fn start(
     seed: u64,
-    http: &Client,
+    (http, kafka): (&Client, &Client),
     source: Option<IpAddr>,
     recorder: &Arc<Recorder>,
     (tasks, stop): (&mut JoinSet<()>, &watch::Sender<bool>),
@@ -83,13 +102,16 @@ pub(super) fn start(
     let jobs = Arc::new(AtomicU64::new(1));
     let roles = CLIENTS.into_iter().flat_map(|(role, count)| std::iter::repeat_n(role, count));
     for (id, role) in (1..).zip(roles) {
-        let http = http.with_new_connections(source)?;
+        let template = if role == Role::ShareConsumer { kafka } else { http };
+        let http = template.with_new_connections(source)?;
         let interval = if role == Role::Producer { PRODUCER_INTERVAL } else { INTERVAL };
         let task = ClientTask {
+            consumer: http.share_consumer(format!("member-{id}")),
             client: QueueClient { id, http, recorder: Arc::clone(recorder) },
             rng: seeded_rng(seed, RNG_STREAM_FIRST + u64::from(id)),
             pace: OperationSchedule { interval, next: Instant::now(), stop: stop.subscribe() },
             jobs: Arc::clone(&jobs),
+            has_schedules: false,
         };
         tasks.spawn(task.run(role));
     }
@@ -103,9 +125,15 @@ impl ClientTask {
             match role {
                 Role::Producer => Box::pin(self.produce(node)).await,
                 Role::Worker => Box::pin(self.work(node)).await,
+                Role::ShareConsumer => Box::pin(self.consume(node)).await,
+                Role::Redriver => Box::pin(self.redrive(node)).await,
                 Role::Holder => Box::pin(self.hold(node)).await,
                 Role::Blocker => Box::pin(self.block(node)).await,
             }
+        }
+        let node = self.node();
+        if let Some(consumer) = &mut self.consumer {
+            Box::pin(consumer.leave(node)).await;
         }
     }
 
@@ -117,12 +145,25 @@ impl ClientTask {
         sleep(Duration::from_millis(self.rng.random_range(0..PAUSE_MS_MAX))).await;
     }
 
+    async fn has_schedules(&mut self, node: u8) -> bool {
+        if !self.has_schedules {
+            self.has_schedules = self.client.http.has_schedules(node).await == Ok(true);
+        }
+        self.has_schedules
+    }
+
     async fn produce(&mut self, node: u8) {
         let partition = self.rng.random_range(0..PARTITIONS);
         let count = self.rng.random_range(1..=RECORDS_MAX);
         let jobs: Vec<u64> =
             (0..count).map(|_| self.jobs.fetch_add(1, Ordering::Relaxed)).collect();
-        if let Some(last) = self.client.produce(node, partition, &jobs).await
+        let mut due_ms = BTreeMap::new();
+        for job in &jobs {
+            if self.rng.random_ratio(1, 6) && self.has_schedules(node).await {
+                due_ms.insert(*job, wall_ms() + self.rng.random_range(SCHEDULE_MS));
+            }
+        }
+        if let Some(last) = self.client.produce_scheduled(node, partition, &jobs, &due_ms).await
             && partition == TRIMMED_PARTITION
             && self.rng.random_ratio(1, 15)
         {
@@ -138,14 +179,41 @@ impl ClientTask {
             self.pause().await;
         }
         for delivery in deliveries {
-            let action = match self.rng.random_range(0..20) {
-                0 => continue,
-                _ if delivery.job.is_multiple_of(POISON_PERIOD) => Action::Release,
-                1..3 => Action::Reject,
-                3..6 => Action::Release,
-                _ => Action::Acknowledge,
-            };
-            self.settle(action, vec![delivery]).await;
+            if self.rng.random_ratio(1, 12) && self.has_schedules(node).await {
+                self.client.release_uncounted(node, delivery).await;
+            } else if let Some(action) = decide(&mut self.rng, &delivery) {
+                self.settle(action, vec![delivery]).await;
+            }
+        }
+    }
+
+    /// Works in a share session, which sometimes ends while it holds records.
+    async fn consume(&mut self, node: u8) {
+        let Some(consumer) = &mut self.consumer else { return };
+        let max = self.rng.random_range(1..=RECORDS_MAX);
+        let deliveries = self.client.receive_shared(consumer, node, max).await;
+        if self.rng.random_ratio(1, 15) {
+            return consumer.disconnect().await;
+        }
+        for delivery in deliveries {
+            if let Some(action) = decide(&mut self.rng, &delivery) {
+                self.client.settle_shared(consumer, action, delivery).await;
+            }
+        }
+    }
+
+    /// Rejects records and redrives them. Sometimes it acknowledges them instead, and the redrive must do nothing.
+    async fn redrive(&mut self, node: u8) {
+        let deliveries = self.client.receive(node, RECORDS_MAX).await;
+        if deliveries.is_empty() {
+            return;
+        }
+        let action = if self.rng.random_ratio(1, 5) { Action::Acknowledge } else { Action::Reject };
+        self.settle(action, deliveries.clone()).await;
+        self.pause().await;
+        for delivery in deliveries.iter().filter(|it| it.at.partition != TRIMMED_PARTITION) {
+            let node = self.node();
+            self.client.redrive(node, delivery.at).await;
         }
     }
 
@@ -175,5 +243,16 @@ impl ClientTask {
             let node = self.node();
             deliveries = self.client.settle(node, action, &deliveries).await;
         }
+    }
+}
+
+/// Returns a worker's decision, or `None` if it forgets the record.
+fn decide(rng: &mut ChaCha8Rng, delivery: &Delivery) -> Option<Action> {
+    match rng.random_range(0..20) {
+        0 => None,
+        _ if delivery.job.is_multiple_of(POISON_PERIOD) => Some(Action::Release),
+        1..3 => Some(Action::Reject),
+        3..6 => Some(Action::Release),
+        _ => Some(Action::Acknowledge),
     }
 }
