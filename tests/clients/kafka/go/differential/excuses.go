@@ -7,6 +7,13 @@ type Excuse struct {
 
 const markerEpoch = "a marker has the epoch of its transaction and not the next one, because the coordinator does the fencing"
 
+const (
+	emptyPartition = "Ottla lists each partition that the request names, also without records"
+	earlyStart     = "Ottla fixes the start offset when the topic is added to the group, and Kafka after the first fetch"
+	strictLimit    = "Ottla never exceeds the record limit, and Kafka completes the batch"
+	wholeRetries   = "Kafka delivers smaller portions as a batch nears the delivery limit, and Ottla only isolates the last delivery"
+)
+
 // meant are differences by intention; docs/reference/kafka-compatibility.md tells users of those that they notice.
 var meant = []Excuse{
 	{"api_versions/*: ApiKeys[*]", "there", "nothing",
@@ -46,6 +53,7 @@ var meant = []Excuse{
 	{"describe_configs/a group: *.Configs[share.isolation.level].Value", "*", "\"read_committed\"",
 		"queues read committed records only"},
 	{"describe_configs/a group: *.Configs[share.retry.*]", "nothing", "there", "Kafka has no back-off"},
+	{"describe_configs/a group: *.Configs[share.delivery.delay.ms]", "nothing", "there", "Kafka has no delayed delivery"},
 	{"describe_configs/a group: *.Configs[share.order.by.key.enable]", "nothing", "there", "Kafka has no ordering by key"},
 	{"describe_configs/a group: *.Configs[errors.deadletterqueue.*]", "nothing", "there", "Kafka 4.3 has no dead letters"},
 	{"describe_configs/a group: *.Configs[streams.*]", "there", "nothing", "there are no streams groups"},
@@ -133,13 +141,36 @@ var meant = []Excuse{
 		"a group is of one kind at a time"},
 	{"consumer_groups/*: *.AssignorName", "\"uniform\"", "\"sticky\"", "that is what it is called here"},
 	{"consumer_groups/*: *.SubscribedTopicRegex", "\"\"", "null", "nothing is told in two ways"},
-	{"consumer_groups/committing what it does not read, version 9: *.ErrorCode", "no error", "UNKNOWN_MEMBER_ID",
-		"a member that lost a partition must not take back the one that has it now"},
 	{"consumer_groups/committing in an old epoch, version 9: *.ErrorCode", "no error", "STALE_MEMBER_EPOCH",
 		"the coordinator does not record the epoch in which each partition was assigned"},
 	{"static_consumers/another of the same name *: ErrorCode", "*", "no error",
 		"a consumer that crashed and is started again need not wait until its former session ends"},
 	{"static_consumers/*: ErrorCode", "*", "*", "the same"},
+
+	{"share_*: *.CurrentLeader.*", "*", "-1", "clients read the leader only after an error that says it has moved"},
+	{"share_members/living: Assignment", "null", "nothing", "every response has the assignment, in case one was lost"},
+	{"share_members/described*: *.GroupEpoch", "*", "*", "Kafka also raises the epoch when it stores a group's state, and keeps it without members"},
+	{"share_members/a consumer joins: MemberID", "null", "*", "clients do not read it after an error"},
+	{"share_members/an unknown group: ErrorCode", "GROUP_ID_NOT_FOUND", "UNKNOWN_MEMBER_ID", "a consumer joins again after this error"},
+	{"share_members/an unknown member leaves: ErrorCode", "UNKNOWN_MEMBER_ID", "no error",
+		"members are not replicated, so a new coordinator may not know the one that leaves"},
+	{"share_members/no group: ErrorCode", "INVALID_REQUEST", "INVALID_GROUP_ID", "the error is more specific"},
+	{"share_sessions/* without a group: ErrorCode", "INVALID_REQUEST", "INVALID_GROUP_ID", "the error is more specific"},
+	{"share_sessions/an unknown topic: ErrorCode", "UNKNOWN_SERVER_ERROR", "no error", "Ottla reports the error for the partition"},
+	{"share_sessions/while all records are locked: Topics[0]", "nothing", "there", emptyPartition},
+	{"share_records/after the last delivery: Topics[0]", "nothing", "there", emptyPartition},
+	{"share_records/beyond the end: *.ErrorCode", "INVALID_REQUEST", "INVALID_RECORD_STATE", "the member does not hold that record"},
+	{"share_records/a finished record above the start: *.ErrorCode", "INVALID_RECORD_STATE", "no error",
+		"Ottla stores nothing about finished records, and treats them as Kafka treats those below the start offset"},
+	{"share_records/a limit within a batch: *.Records", "\"8=i 9=j 10=k \"", "\"8=i 9=j \"", strictLimit},
+	{"share_records/a limit within a batch: *.LastOffset", "10", "9", strictLimit},
+	{"share_retries/delivery 4: *.Records", "\"0=a 1=b 2=c 3=d \"", "\"0=a * 7=h \"", wholeRetries},
+	{"share_retries/delivery 4: *.LastOffset", "3", "7", wholeRetries},
+	{"share_offsets/before the first fetch: *.StartOffset", "-1", "0", earlyStart},
+	{"share_offsets/before the first fetch: *.Lag", "-1", "0", earlyStart},
+	{"share_offsets/of *: *.LeaderEpoch", "some", "-1", "a partition without a start offset has no epoch"},
+	{"share_offsets/deleting a topic that it does not read: *.ErrorCode", "UNKNOWN_TOPIC_OR_PARTITION", "no error",
+		"a deletion that is repeated after a lost response succeeds"},
 }
 
 // open are faults of Ottla that are not mended yet. What is mended is taken from here: the step fails otherwise.

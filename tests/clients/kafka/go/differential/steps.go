@@ -43,6 +43,11 @@ var steps = []Step{
 	{"implicit_transactions", implicitTransactions},
 	{"fencing", fencing},
 	{"list_transactions", listTransactions},
+	{"share_members", shareMembers},
+	{"share_sessions", shareSessions},
+	{"share_records", shareRecords},
+	{"share_retries", shareRetries},
+	{"share_offsets", shareOffsets},
 }
 
 // nowhere is a topic that there never is.
