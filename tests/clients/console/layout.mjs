@@ -23,9 +23,16 @@ const TABLES = [
     [`groups/${GROUP}`, 'Offsets'],
     ['queues', 'Queues'],
     [`queues/${QUEUE}`, 'Partitions of the queue'],
+    [`queues/${QUEUE}`, 'Dead records'],
+    [`topics/${TOPIC}/consumers`, 'Queues'],
     ['transactions', 'Transactional ids'],
     [`topics/${TOPIC}/partitions`, 'Blocked partitions'],
 ];
+
+/** @param {Page} page */
+async function checkWidth(page) {
+    assert(await page.evaluate(() => globalThis.document.documentElement.scrollWidth <= globalThis.innerWidth), page.url());
+}
 
 /** Checks that a wide screen shows all columns of a table, and a narrow one at least two.
  * @param {Page} page @param {string} label @param {number} width */
@@ -34,7 +41,7 @@ async function checkTable(page, label, width) {
     const ends = await row.evaluate((it) => [...it.children].map((cell) => cell.getBoundingClientRect().right).filter(Boolean));
     const end = width > 1000 ? ends.at(-1) : ends[1];
     assert(end <= width, `${label} at ${width} px: the columns end at ${ends.join(', ')}`);
-    assert(await page.evaluate(() => globalThis.document.documentElement.scrollWidth <= globalThis.innerWidth), page.url());
+    await checkWidth(page);
 }
 
 /** @param {Page} page @param {string} base */
@@ -58,6 +65,9 @@ export async function layout(browser, ottla, inspect) {
     try {
         for (const topic of [TOPIC, 'short']) await api(`${base}/v1/topics/${topic}`, 'PUT', { partitions: 1 });
         await api(`${base}/v1/queues/${QUEUE}`, 'PUT', { topics: [TOPIC], lock_ms: 90_000 });
+        await api(`${base}/v1/topics/${TOPIC}/records`, 'POST', { records: [{ value: 'dead' }, { value: 'ready' }] });
+        const [{ receipt }] = (await api(`${base}/v1/queues/${QUEUE}/receive`, 'POST', { wait_ms: 30_000 })).records;
+        await api(`${base}/v1/queues/${QUEUE}/reject`, 'POST', { receipts: [receipt], reason: longName('reason') });
         const names = { member_id: longName('member'), client_id: longName('client'), instance_id: longName('instance') };
         await api(`${base}/v1/groups/${GROUP}/members`, 'POST', { topics: [TOPIC], session_timeout_ms: 300_000, ...names });
         await producer.connect();
@@ -68,6 +78,8 @@ export async function layout(browser, ottla, inspect) {
             await page.route(/\/v1\/cluster\/health(\/topics)?$/, (route) => route.continue({ url: `${route.request().url()}?transaction_age_ms=0` }));
             await page.goto(`${base}/#/overview`);
             await page.getByText('1 partition blocked by an old open transaction').waitFor();
+            await page.getByRole('link', { name: QUEUE }).waitFor();
+            await checkWidth(page);
             await inspect(page, `blocked overview at ${width} px`);
             for (const [route, label] of TABLES) {
                 await page.goto(`${base}/#/${route}`);

@@ -10,10 +10,15 @@ export async function restrictedUser(browser, base, adminPassword) {
     const asAdmin = async (method, path, data) => {
         const headers = { authorization: `Basic ${btoa(`admin:${adminPassword}`)}` };
         const response = await page.request.fetch(`${base}/v1/${path}`, { method, headers, data });
-        assert(response.ok(), await response.text());
+        const text = await response.text();
+        assert(response.ok(), text);
+        return text === '' ? null : JSON.parse(text);
     };
     for (const topic of ['orders-eu', 'salaries']) await asAdmin('PUT', `topics/${topic}`, {});
     await asAdmin('POST', 'topics/orders-eu/records', { records: [{ value: 'an order' }] });
+    await asAdmin('PUT', 'queues/invoices', { topics: ['orders-eu'] });
+    const [{ receipt }] = (await asAdmin('POST', 'queues/invoices/receive', { wait_ms: 30_000 })).records;
+    await asAdmin('POST', 'queues/invoices/reject', { receipts: [receipt], reason: 'no address' });
     await asAdmin('PUT', 'users/reader', { password: PASSWORD });
     const acl = { principal: 'User:reader', host: '*', permission: 'allow', resource: 'topic', name: 'orders-', is_prefix: true };
     await asAdmin('POST', 'acls', { add: [{ ...acl, operation: 'read' }] });
@@ -21,7 +26,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     const denied = [];
     page.on('response', (response) => response.status() === 403 && denied.push(response.url()));
     const expectOnlyReading = async (place) => {
-        const changes = page.getByRole('button', { name: /New|Delete|Produce|Drain|Decommission|Change|Balance/ });
+        const changes = page.getByRole('button', { name: /New|Delete|Produce|Drain|Decommission|Change|Balance|Redrive/ });
         assert.deepEqual(await changes.allInnerTexts(), [], `${place} offers changes`);
         assert.deepEqual(await page.locator('.bad').allInnerTexts(), [], `${place} shows errors`);
     };
@@ -42,6 +47,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     await expectOnlyReading('the topic');
     for (const [path, text] of [
         ['groups', 'no consumer groups that you have permission to see'],
+        ['queues', 'There are no queues to show'],
         ['brokers', 'serves this page'],
         ['security', 'requires the permission Describe on the cluster'],
         ['topics/salaries', 'requires the permission Describe on this topic'],
@@ -51,6 +57,16 @@ export async function restrictedUser(browser, base, adminPassword) {
         await page.getByText(text).waitFor();
         await expectOnlyReading(path);
     }
+
+    const queueAcl = { ...acl, resource: 'group', name: 'invoices', is_prefix: false };
+    await asAdmin('POST', 'acls', { add: [{ ...queueAcl, operation: 'describe' }] });
+    await page.goto(`${base}/#/topics/orders-eu/consumers`);
+    await page.getByRole('region', { name: 'Queues' }).getByRole('link', { name: 'invoices' }).click();
+    await page.getByText('Listing the dead records requires Read').waitFor();
+    await expectOnlyReading('the queue');
+    await asAdmin('POST', 'acls', { add: [{ ...queueAcl, operation: 'read' }] });
+    await page.reload();
+    await page.getByRole('row', { name: /rejected: no address/ }).waitFor();
     assert.deepEqual(denied, []);
 
     await asAdmin('POST', 'acls', { add: [{ ...acl, operation: 'write' }] });

@@ -46,6 +46,7 @@ const PRELOADED: &[&str] = &[
     "health.js",
     "json.js",
     "permissions.js",
+    "queues.js",
     "pages/overview.js",
     "vendor/preact.js",
     "vendor/hooks.js",
@@ -58,10 +59,11 @@ macro_rules! files {
 
 const SOURCES: &[(&str, &[u8])] = files! {
     "activity.js" "api.js" "chart.js" "events.js" "export.js" "format.js" "health.js" "html.js" "icon.svg" "json.js" "live.js"
-    "main.js" "parts.js" "permissions.js" "route.js" "style.css" "table.js" "value.js"
-    "pages/api.js" "pages/brokers.js" "pages/gaps.js" "pages/group.js" "pages/groups.js" "pages/held-back.js" "pages/moves.js" "pages/overview.js"
+    "main.js" "parts.js" "permissions.js" "queues.js" "route.js" "style.css" "table.js" "value.js"
+    "pages/api.js" "pages/brokers.js" "pages/dead-records.js" "pages/gaps.js" "pages/group.js" "pages/groups.js"
+    "pages/held-back.js" "pages/moves.js" "pages/overview.js"
     "pages/produce.js" "pages/queues.js" "pages/record-list.js" "pages/records.js" "pages/search.js" "pages/security.js" "pages/settings.js"
-    "pages/tail.js" "pages/timeline.js" "pages/topic.js" "pages/topics.js" "pages/transactions.js" "pages/window.js"
+    "pages/tail.js" "pages/timeline.js" "pages/topic.js" "pages/topic-queues.js" "pages/topics.js" "pages/transactions.js" "pages/window.js"
     "vendor/hooks.js" "vendor/htm.js" "vendor/preact.js"
 };
 

@@ -46,7 +46,8 @@ export function useLive(url, everyMs, soonMs = everyMs) {
                 if (ended.signal.aborted) return;
                 failures += 1;
                 wait = Math.min(PATIENCE_MAX, everyMs * 2 ** (failures - 1));
-                setState((before) => ({ ...before, url, error: /** @type {Error} */ (error) }));
+                // The answer of another URL must not pass for this one's.
+                setState((before) => ({ ...before, url, data: before.url === url ? before.data : null, error: /** @type {Error} */ (error) }));
             }
             timer = setTimeout(round, wait);
         };

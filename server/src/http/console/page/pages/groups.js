@@ -53,7 +53,8 @@ function Groups({ route, cluster, health, may }) {
             rows.length === 0
                 ? html`<${Empty} live=${groups}>${filter === '' ? none : `No group has ${filter} in its name.`}</${Empty}>`
                 : html`<${Table} label="Consumer groups" columns=${columns} rows=${rows} keyOf=${(it) => it.group} />`
-        }`;
+        }
+        <p class="faint">Share groups are listed as <a class="inline" href=${href(['queues'], { filter })}>queues</a>.</p>`;
 }
 
 export default function Page({ route, cluster, health, may }) {

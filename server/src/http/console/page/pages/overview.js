@@ -9,9 +9,10 @@ import { BrokerHealth, BrokerLinks, isLagIncomplete, lacksQuorum, Problem, Unkno
 import { html } from '../html.js';
 import { useLive } from '../live.js';
 import { Empty, Failure, Pill } from '../parts.js';
+import { amountOf, oldestReady, QueueLink, useQueues } from '../queues.js';
 import { href } from '../route.js';
 
-/** Groups and events that are shown here. */
+/** Groups, queues and events that are shown here. */
 const SHOWN = 8;
 /** The number of recent events in which notable events and outages are looked for. */
 const EVENTS_MAX = 1000;
@@ -90,6 +91,28 @@ function Behind({ activity, cluster, health }) {
         ${rows.length > 0 && html`<ul>${rows}</ul>`}${note && html`<p class="faint">${note}</p>`}</section>`;
 }
 
+/** Lists the queues with records that wait for a worker, the longest wait first. Delayed records are not overdue. */
+function QueuesBehind() {
+    const { queues, error } = useQueues();
+    if (queues.length === 0 && !error) return null;
+    const behind = queues
+        .filter((it) => it.counts.ready > 0)
+        .sort((a, b) => (b.oldest_ready_age_ms ?? 0) - (a.oldest_ready_age_ms ?? 0) || b.counts.ready - a.counts.ready);
+    const rows = behind.slice(0, SHOWN).map(
+        (it) => html`<li class="head" key=${it.name}><${QueueLink} name=${it.name} />
+            <span class="end">${amountOf(it, it.counts.ready, 'ready record')}
+                ${typeof it.oldest_ready_age_ms === 'number' && html`<span class="faint">${oldestReady(it)}</span>`}</span></li>`,
+    );
+    let note = '';
+    if (error) note = `The backlog of queues is unknown: ${error.message}`;
+    else if (queues.some((it) => it.unavailable_partitions)) note = 'The backlog in unavailable partitions is unknown.';
+    else if (rows.length === 0) note = 'All queues are caught up.';
+    return html`<section class="card" aria-label="Lagging queues"><h2>Lagging queues</h2>
+        ${rows.length > 0 && html`<ul>${rows}</ul>`}
+        ${behind.length > SHOWN && html`<a href="#/queues">${plural(behind.length - SHOWN, 'more queue')}</a>`}
+        ${note && html`<p class="faint">${note}</p>`}</section>`;
+}
+
 function Events({ events }) {
     const last = notable(events.data?.events ?? []).slice(-SHOWN).reverse();
     const item = (/** @type {import('../events.js').Event} */ event) =>
@@ -119,6 +142,7 @@ export default function Overview({ cluster, health }) {
             <div class="stack">
                 ${cluster && html`<${Brokers} cluster=${cluster} activity=${activity.data} events=${events.data?.events ?? []} />`}
                 ${activity.data && html`<${Behind} activity=${activity.data} cluster=${cluster} health=${health} />`}
+                <${QueuesBehind} />
             </div>
             <${Events} events=${events} />
         </div>`;

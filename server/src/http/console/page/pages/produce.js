@@ -39,6 +39,7 @@ export function Produce({ topic, record, partitions, close }) {
     const [valueKind, setValueKind] = useState(record ? kindOf(record.value, record.value_encoding) : 'text');
     const before = lines(record?.headers);
     const [headers, setHeaders] = useState(before);
+    const [deliverAt, setDeliverAt] = useState('');
     const run = async () => {
         /** @type {{ [name: string]: unknown }} */
         const made = {
@@ -50,6 +51,7 @@ export function Produce({ topic, record, partitions, close }) {
         if (keyKind === 'base64') made.key_encoding = 'base64';
         if (valueKind === 'base64') made.value_encoding = 'base64';
         if (partition !== '') made.partition = Number(partition);
+        if (deliverAt !== '') made.deliver_at = new Date(deliverAt).toISOString();
         const answer = await call('POST', `v1/topics/${path(to)}/records`, { body: { records: [made] } });
         const [written] = answer.offsets;
         if (written.message) throw new Error(written.message);
@@ -67,5 +69,7 @@ export function Produce({ topic, record, partitions, close }) {
         <${Field} label="Value" rows="8" value=${value} set=${setValue} disabled=${valueKind === 'none'} autofocus />
         <${Field} label="Value format (null deletes the key from a compacted topic)" value=${valueKind} set=${setValueKind} options=${KINDS} />
         <${Field} label="Headers (one name: value per line)" rows="2" value=${headers} set=${setHeaders} />
+        <${Field} label="Delivery time for queues (local time; empty for at once)" type="datetime-local" step="1" max="9999-12-31T23:59:59"
+            value=${deliverAt} set=${setDeliverAt} />
     </${Action}>`;
 }

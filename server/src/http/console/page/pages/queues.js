@@ -1,5 +1,5 @@
 // @ts-check
-/** Work queues: the list, and one queue with its partitions. */
+/** Work queues: the list, and one queue with its partitions and dead records. */
 
 import { call, mayWrite, path } from '../api.js';
 import { ago, count, duration, plural } from '../format.js';
@@ -7,27 +7,20 @@ import { html, useState } from '../html.js';
 import { useLive } from '../live.js';
 import { Action, Empty, Failure, Filter, Pill } from '../parts.js';
 import { usePermissions } from '../permissions.js';
+import { amount, oldestReady, QueueLink } from '../queues.js';
 import { change, href } from '../route.js';
 import { Table } from '../table.js';
+import { DeadRecords } from './dead-records.js';
 import { HeldBack } from './held-back.js';
 
-/** @typedef {{ counts: Record<string, number>, unavailable_partitions?: number }} Counted
- * @typedef {{ lock_ms: number, deliveries_max: number, locks_max: number, backoff_ms: number, backoff_max_ms: number,
- *     dead_letter_topic?: string, order_by_key: boolean }} Config
- * @typedef {Counted & { name: string, topics: string[], config: Config }} Summary
+/** @typedef {import('../queues.js').Counted} Counted
+ * @typedef {import('../queues.js').Summary} Summary
  * @typedef {Counted & { topic: string, partition: number, leader: number, oldest_timestamp: number | null, at_limit: boolean,
  *     dead_letter_error: string | null }} Partition
  * @typedef {Summary & { partitions: Partition[] }} Queue */
 
 const REFRESH_MS = 3000;
 const STATES = { ready: 'Ready', locked: 'Locked', delayed: 'Delayed', dead: 'Dead' };
-
-/** Formats a count, which is a lower bound while partitions are unavailable.
- * @param {Counted} of @param {string} field @returns {string} */
-function amount(of, field) {
-    if (!of.unavailable_partitions) return count(of.counts[field]);
-    return of.counts[field] === 0 ? 'unknown' : `≥ ${count(of.counts[field])}`;
-}
 
 /** @param {string} topic */
 const topicLink = (topic) => html`<a href=${href(['topics', topic])}>${topic}</a>`;
@@ -39,15 +32,16 @@ const partitionName = (of) => `${of.topic}-${of.partition}`;
 const COUNT_COLUMNS = Object.entries({ ...STATES, expired_total: 'Expired' }).map(([field, name]) => ({
     name,
     number: true,
-    of: (it) => amount(it, field),
+    of: (it) => amount(it, it.counts[field]),
     sort: (it) => it.counts[field],
 }));
 
 /** @type {import('../table.js').Column<Summary>[]} */
 const COLUMNS = [
-    { name: 'Queue', of: (it) => html`<a href=${href(['queues', it.name])}><bdi>${it.name}</bdi></a>`, sort: (it) => it.name },
+    { name: 'Queue', of: (it) => html`<${QueueLink} name=${it.name} />`, sort: (it) => it.name },
     { name: 'Topics', kind: 'optional', of: (it) => (it.topics.length === 1 ? topicLink(it.topics[0]) : plural(it.topics.length, 'topic')) },
     ...COUNT_COLUMNS,
+    { name: 'Oldest ready', number: true, of: oldestReady, sort: (it) => it.oldest_ready_age_ms ?? null },
 ];
 
 /** @type {import('../table.js').Column<Partition>[]} */
@@ -98,11 +92,20 @@ function Problems({ of }) {
     return html`${problems.filter(Boolean).map((text) => html`<p class="notice bad">${text}</p>`)}`;
 }
 
-/** @param {{ of: Queue }} props */
-function Facts({ of }) {
+/** @param {{ of: Queue, children: import('../parts.js').Child }} props `children` follow the partitions */
+function Facts({ of, children }) {
     const { config } = of;
-    const totals = Object.entries({ ...STATES, acknowledged_total: 'Acknowledged' }).map(([field, name]) => [name, amount(of, field)]);
+    const total = (/** @type {string} */ field) => amount(of, of.counts[field]);
+    const totals = [
+        ['Ready', total('ready')],
+        ['Oldest ready', oldestReady(of)],
+        ['Locked', total('locked')],
+        ['Delayed', of.scheduled ? `${total('delayed')}, of which ${amount(of, of.scheduled)} scheduled` : total('delayed')],
+        ['Dead', total('dead')],
+        ['Acknowledged', total('acknowledged_total')],
+    ];
     const settings = [
+        ['Delivery delay', of.delay_ms ? duration(of.delay_ms) : 'none'],
         ['Lock', duration(config.lock_ms)],
         ['Deliveries per record', count(config.deliveries_max)],
         ['Locks per partition', count(config.locks_max)],
@@ -120,12 +123,13 @@ function Facts({ of }) {
                 ? html`<${Empty}>There are no partitions to show.</${Empty}>`
                 : html`<${Table} label="Partitions of the queue" columns=${PARTITION_COLUMNS} rows=${of.partitions} keyOf=${partitionName} />`
         }
+        ${children}
         <h2>Settings</h2>
         ${pairs(settings)}`;
 }
 
-/** @param {{ name: string }} props */
-function Detail({ name }) {
+/** @param {{ name: string, deadFrom: string }} props */
+function Detail({ name, deadFrom }) {
     const url = `v1/queues/${path(name)}`;
     const live = useLive(url, REFRESH_MS);
     const may = usePermissions({ group: name });
@@ -138,6 +142,12 @@ function Detail({ name }) {
         live.reload();
         return `${plural(redriven, 'record')} will be delivered again.`;
     };
+    const deadRecords = (/** @type {Queue} */ of) => {
+        // A node that does not report `delay_ms` also lacks the route for dead records.
+        if (of.delay_ms === undefined) return hasDead && html`<p class="faint">This broker’s version cannot list dead records.</p>`;
+        if (!may.group('read')) return hasDead && may.isLoaded && html`<p class="faint">Listing the dead records requires Read on the queue and its topics.</p>`;
+        return html`<${DeadRecords} queue=${name} total=${of.counts.dead} from=${deadFrom} changed=${live.reload} />`;
+    };
     return html`
         <div class="head"><a href="#/queues">Queues</a><span aria-hidden="true">/</span><h1><bdi>${name}</bdi></h1>
             ${
@@ -145,7 +155,7 @@ function Detail({ name }) {
                 may.group('read') &&
                 html`<div class="end"><button disabled=${!hasDead} onClick=${() => setConfirming(true)}>Redrive …</button></div>`
             }</div>
-        ${queue ? html`<${Failure} error=${live.error} /><${Problems} of=${queue} /><${HeldBack} partitions=${live.data.held_back} /><${Facts} of=${queue} />` : html`<${Empty} live=${live} />`}
+        ${queue ? html`<${Failure} error=${live.error} /><${Problems} of=${queue} /><${HeldBack} partitions=${live.data.held_back} /><${Facts} of=${queue}>${deadRecords(queue)}</${Facts}>` : html`<${Empty} live=${live} />`}
         ${
             isConfirming &&
             html`<${Action} title="Redrive the dead records?" action="Redrive" run=${redrive} disabled=${!hasDead}
@@ -157,5 +167,6 @@ function Detail({ name }) {
 /** @param {{ route: import('../route.js').Route }} props */
 export default function Page({ route }) {
     const name = route.parts[1];
-    return name === undefined ? html`<${List} filter=${route.query.get('filter') ?? ''} />` : html`<${Detail} key=${name} name=${name} />`;
+    if (name === undefined) return html`<${List} filter=${route.query.get('filter') ?? ''} />`;
+    return html`<${Detail} key=${name} name=${name} deadFrom=${route.query.get('dead') ?? ''} />`;
 }

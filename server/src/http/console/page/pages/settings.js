@@ -5,7 +5,9 @@ import { call, mayWrite, path } from '../api.js';
 import { size, span } from '../format.js';
 import { html, useState } from '../html.js';
 import { Action, Field } from '../parts.js';
+import { useQueues } from '../queues.js';
 import { Table } from '../table.js';
+import { OrderWarning } from './topic-queues.js';
 
 /** @typedef {{ name: string, value: string, default: string, is_default: boolean, documentation: string }} Setting */
 
@@ -24,6 +26,8 @@ function Change({ url, setting, close, changed }) {
 function Size({ topic, close, changed }) {
     const [partitions, setPartitions] = useState(String(topic.partitions.length));
     const [replicas, setReplicas] = useState(String(topic.replication_factor));
+    const queues = useQueues();
+    const isGrowing = Number(partitions) > topic.partitions.length;
     const run = async () => {
         /** @type {Record<string, number>} */
         const body = {};
@@ -32,12 +36,13 @@ function Size({ topic, close, changed }) {
         if (Object.keys(body).length > 0) await call('PATCH', `v1/topics/${path(topic.name)}`, { body });
         changed();
     };
-    return html`<${Action} title="Partitions and replicas" action="Change" run=${run} close=${close}>
+    return html`<${Action} title="Partitions and replicas" action="Change" run=${run} close=${close} disabled=${isGrowing && queues.isLoading}>
         <div class="row">
             <${Field} label="Partitions (can only increase)" type="number" min=${topic.partitions.length} max="1000" value=${partitions} set=${setPartitions} />
             <${Field} label="Replication factor" value=${replicas} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5' }} />
         </div>
         <p class="faint">Adding partitions changes which partition a key maps to, so per-key order is not preserved across the change. The Moves page shows the progress of new replicas.</p>
+        ${isGrowing && html`<${OrderWarning} topic=${topic.name} live=${queues} />`}
     </${Action}>`;
 }
 

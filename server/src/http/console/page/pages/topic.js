@@ -8,11 +8,13 @@ import { html, useState } from '../html.js';
 import { useLive } from '../live.js';
 import { Action, Empty, Failure, Pill, Tabs } from '../parts.js';
 import { Denied, usePermissions } from '../permissions.js';
+import { readersOf, useQueues } from '../queues.js';
 import { go, href } from '../route.js';
 import { Table } from '../table.js';
 import { Produce } from './produce.js';
 import Records from './records.js';
 import Settings from './settings.js';
+import { DeletionEffects, QueuesUnknown, QueueTable } from './topic-queues.js';
 
 const TABS = { records: 'Records', partitions: 'Partitions', consumers: 'Consumers', settings: 'Settings' };
 
@@ -77,8 +79,10 @@ function Partitions({ topic, counts, mayRead }) {
         <${Table} label="Partitions" columns=${columns} rows=${topic.partitions} keyOf=${(it) => it.partition} />`;
 }
 
-function Consumers({ name, cluster }) {
-    const activity = useLive('v1/activity', 5000);
+function Consumers({ name, cluster, mayListGroups }) {
+    const activity = useLive(mayListGroups ? 'v1/activity' : null, 5000);
+    const { queues, isLoading, error } = useQueues();
+    const readers = readersOf(queues, name);
     const rows = (activity.data?.nodes ?? [])
         .flatMap((/** @type {any} */ node) => node.groups)
         .filter((/** @type {any} */ lag) => lag.topic === name);
@@ -88,9 +92,29 @@ function Consumers({ name, cluster }) {
         { name: 'Records behind', number: true, of: (lag) => count(lag.lag_records), sort: (lag) => lag.lag_records },
         { name: 'Time behind', number: true, of: (lag) => span(lag.lag_seconds), sort: (lag) => lag.lag_seconds },
     ];
-    if (lacksQuorum(cluster)) return html`<${Empty}>Consumer lag is unknown while the cluster has no quorum.</${Empty}>`;
-    if (rows.length === 0) return html`<${Empty} live=${activity}>No consumer group has read this topic.</${Empty}>`;
-    return html`<${Table} label="Consumer groups" columns=${columns} rows=${rows} keyOf=${(lag) => lag.group} first=${[2, true]} />`;
+    let groups = html`<${Table} label="Consumer groups" columns=${columns} rows=${rows} keyOf=${(lag) => lag.group} first=${[2, true]} />`;
+    if (rows.length === 0) groups = html`<${Empty} live=${activity}>No consumer group has read this topic.</${Empty}>`;
+    if (lacksQuorum(cluster)) groups = html`<${Empty}>Consumer lag is unknown while the cluster has no quorum.</${Empty}>`;
+    if (!mayListGroups) groups = html`<${Empty}>Listing the groups of a topic requires Describe on the cluster.</${Empty}>`;
+    const none = !error && html`<${Empty}>${isLoading ? 'Loading …' : 'No queue reads this topic.'}</${Empty}>`;
+    return html`<h2>Consumer groups</h2>${groups}
+        <h2>Queues</h2><${QueuesUnknown} error=${error} />${readers.length > 0 ? html`<${QueueTable} readers=${readers} />` : none}`;
+}
+
+/** @param {{ name: string, records: string, isRestricted: boolean, close: () => void }} props
+ *     `isRestricted` is whether ACLs can hide queues from the user. */
+function Delete({ name, records, isRestricted, close }) {
+    const queues = useQueues();
+    const run = async () => {
+        await call('DELETE', `v1/topics/${path(name)}`);
+        go('#/topics');
+    };
+    return html`<${Action} title="Delete this topic and all its records?" action="Delete" danger name=${name} run=${run} close=${close}
+        disabled=${queues.isLoading}>
+        <p>${records} will be deleted. This cannot be undone.</p>
+        <${DeletionEffects} topic=${name} live=${queues} />
+        ${isRestricted && html`<p class="faint">Only the queues that you may describe were checked.</p>`}
+    </${Action}>`;
 }
 
 export default function Topic({ name, route, cluster }) {
@@ -106,18 +130,16 @@ export default function Topic({ name, route, cluster }) {
         // What was produced is to be seen.
         setRound(round + 1);
     };
+    // A user who may not list the topic's groups gets the Consumers tab if it has a queue to show.
+    const { queues } = useQueues(may.topic('describe') && !may.cluster('describe'));
     const permitted = {
         records: may.topic('read'),
         partitions: true,
-        consumers: may.cluster('describe'),
+        consumers: may.cluster('describe') || readersOf(queues, name).length > 0,
         settings: may.topic('describe-configs') || may.topic('alter'),
     };
     const tabs = Object.fromEntries(Object.entries(TABS).filter(([tab]) => permitted[tab]));
     const at = Object.hasOwn(tabs, route.parts[2] ?? '') ? route.parts[2] : Object.keys(tabs)[0];
-    const remove = async () => {
-        await call('DELETE', `v1/topics/${path(name)}`);
-        go('#/topics');
-    };
     const records = counts?.reduce((/** @type {number} */ sum, /** @type {any} */ it) => sum + it.records, 0);
     if (!may.isLoaded) return html`<${Empty}>Loading …</${Empty}>`;
     if (!may.topic('describe')) return html`<h1>${name}</h1><${Denied} needs="Describe on this topic" />`;
@@ -141,13 +163,11 @@ export default function Topic({ name, route, cluster }) {
         ${topic.data && at === 'records' && html`<${Records} topic=${topic.data} route=${route} round=${round} mayProduce=${mayWrite && may.anyTopic('write')} />`}
         ${at === 'partitions' && blocked.length > 0 && html`<${BlockedPartitions} blocked=${blocked} />`}
         ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} counts=${counts} mayRead=${may.topic('read')} />`}
-        ${topic.data && at === 'consumers' && html`<${Consumers} name=${name} cluster=${cluster} />`}
+        ${topic.data && at === 'consumers' && html`<${Consumers} name=${name} cluster=${cluster} mayListGroups=${may.cluster('describe')} />`}
         ${topic.data && at === 'settings' && html`<${Settings} topic=${topic.data} may=${may} changed=${topic.reload} />`}
         ${shown === 'produce' && html`<${Produce} topic=${name} partitions=${topic.data.partitions.length} close=${close} />`}
         ${
             shown === 'delete' &&
-            html`<${Action} title="Delete this topic and all its records?" action="Delete" danger name=${name} run=${remove} close=${close}>
-            <p>${isCounted ? plural(records, 'record') : 'All records'} will be deleted. This cannot be undone.</p>
-        </${Action}>`
+            html`<${Delete} name=${name} records=${isCounted ? plural(records, 'record') : 'All records'} isRestricted=${may.user !== null} close=${close} />`
         }`;
 }
