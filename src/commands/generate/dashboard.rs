@@ -130,6 +130,17 @@ const ROWS: &[(&str, &[Panel])] = &[
                 ],
             ),
             (
+                "Age of the oldest ready record",
+                "s",
+                &[
+                    ("max(ottla_queue_oldest_ready_age_seconds) or vector(0)", "all queues"),
+                    (
+                        "topk(20, max by (queue) (ottla_queue_oldest_ready_age_seconds))",
+                        "{{queue}}",
+                    ),
+                ],
+            ),
+            (
                 "Records in other states",
                 COUNT_UNIT,
                 &[
@@ -245,7 +256,7 @@ pub(super) fn dashboard() -> Value {
         top += 1;
         let width = COLUMNS / row_panels.len();
         for (index, (title, unit, series)) in row_panels.iter().enumerate() {
-            let targets = series.iter().zip(["A", "B", "C"]).map(|((expression, legend), name)| {
+            let targets = series.iter().zip('A'..='Z').map(|((expression, legend), name)| {
                 json!({ "refId": name, "expr": expression, "legendFormat": legend, "datasource": source })
             });
             panels.push(json!({
