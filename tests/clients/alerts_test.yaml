@@ -99,7 +99,7 @@ tests:
           - { labels: '{alertname="OttlaQueueRecordsExpired",queue="again"}', value: 1 }
           - { labels: '{alertname="OttlaQueueRecordsExpired",queue="new"}', value: 1 }
       - expr: ALERTS
-        eval_time: 152m
+        eval_time: 156m
         exp_samples: []
   - name: only dead letters that keep failing fire, once for their queue
     interval: 1m
@@ -112,3 +112,89 @@ tests:
       - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples: [{ labels: '{alertname="OttlaQueueDeadLettersFailing",queue="stuck"}', value: 1 }]
+  - name: a loss after a reset fires although it is below the earlier total, and the reset itself does not
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x240 }
+      - { series: 'ottla_queue_expired_records{job="ottla",instance="n1",queue="lost"}', values: 50+0x99 0+0x4 3+0x135 }
+      - { series: 'ottla_queue_expired_records{job="ottla",instance="n1",queue="reset"}', values: 50+0x99 0+0x140 }
+      - { series: 'ottla_queue_expired_records{job="ottla",instance="n1",queue="partly-reset"}', values: 50+0x99 20+0x140 }
+    promql_expr_test:
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 104m
+        exp_samples: []
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 110m
+        exp_samples:
+          - { labels: '{alertname="OttlaQueueRecordsExpired",queue="lost"}', value: 1 }
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 160m
+        exp_samples:
+          - { labels: '{alertname="OttlaQueueRecordsExpired",queue="lost"}', value: 1 }
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 200m
+        exp_samples: []
+  - name: totals that dip or spike during leader changes and outages never fire
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x240 }
+      - { series: 'ottla_queue_expired_records{job="ottla",instance="n1",queue="restarts"}', values: 7+0x99 14 7+0x9 2 7+0x49 0 7+0x78 }
+      - { series: 'ottla_queue_expired_records{job="ottla",instance="n1",queue="outage"}', values: 7+0x99 2+0x19 7+0x120 }
+      - { series: 'ottla_queue_failed_records{job="ottla",instance="n1",queue="restarts"}', values: 7+0x99 14 7+0x9 2 7+0x49 0 7+0x78 }
+      - { series: 'ottla_queue_failed_records{job="ottla",instance="n1",queue="outage"}', values: 7+0x99 2+0x19 7+0x120 }
+    promql_expr_test:
+      - expr: count by (queue) (count_over_time(ALERTS{alertstate="firing"}[150m]))
+        eval_time: 240m
+        exp_samples: []
+  - name: records that die fire for an hour, also after a reset
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x240 }
+      - { series: 'ottla_queue_failed_records{job="ottla",instance="n1",queue="good"}', values: 0+0x240 }
+      - { series: 'ottla_queue_failed_records{job="ottla",instance="n1",queue="earlier"}', values: 7+0x240 }
+      - { series: 'ottla_queue_failed_records{job="ottla",instance="n1",queue="dying"}', values: 7+0x99 8+0x140 }
+      - { series: 'ottla_queue_failed_records{job="ottla",instance="n2",queue="dying"}', values: 1+0x240 }
+      - { series: 'ottla_queue_failed_records{job="ottla",instance="n1",queue="reset"}', values: 50+0x97 0 0 1+0x140 }
+    promql_expr_test:
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 105m
+        exp_samples:
+          - { labels: '{alertname="OttlaQueueRecordsDying",queue="dying"}', value: 1 }
+          - { labels: '{alertname="OttlaQueueRecordsDying",queue="reset"}', value: 1 }
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 200m
+        exp_samples: []
+  - name: only a ready record that stays old fires, once for its queue
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_queue_oldest_ready_age_seconds{job="ottla",instance="n1",queue="busy"}', values: 400+0x20 }
+      - { series: 'ottla_queue_oldest_ready_age_seconds{job="ottla",instance="n2",queue="busy"}', values: 400+0x20 }
+      - { series: 'ottla_queue_oldest_ready_age_seconds{job="ottla",instance="n1",queue="redriven"}', values: 0+0x12 90000 90060 0+0x5 }
+      - { series: 'ottla_queue_oldest_ready_age_seconds{job="ottla",instance="n1",queue="stuck"}', values: 0+60x20 }
+      - { series: 'ottla_queue_oldest_ready_age_seconds{job="ottla",instance="n2",queue="stuck"}', values: 300+60x20 }
+    promql_expr_test:
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples:
+          - { labels: '{alertname="OttlaQueueBehind",queue="stuck"}', value: 1 }
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="OttlaQueueBehind",queue="stuck"}', value: 1 }
+  - name: an incomplete dead letter fires for an hour, and a restart does not
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x90 }
+      - { series: 'ottla_queue_incomplete_dead_letters_total{job="ottla",instance="n1"}', values: 4+0x4 0+0x85 }
+      - { series: 'ottla_queue_incomplete_dead_letters_total{job="ottla",instance="n2"}', values: 0+0x19 1+0x70 }
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples: [{ labels: '{alertname="OttlaQueueDeadLettersIncomplete"}', value: 1 }]
+      - expr: ALERTS
+        eval_time: 85m
+        exp_samples: []

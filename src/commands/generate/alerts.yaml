@@ -117,12 +117,41 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A transaction that has been open for {{ $value | humanizeDuration }} holds back the consumers of {{ $labels.topic }}.
+      - alert: OttlaQueueBehind
+        expr: max by (job, cluster, namespace, queue) (ottla_queue_oldest_ready_age_seconds) > 600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The oldest ready record of queue {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}.
+      # The totals in this rule and the next move between nodes with the leadership, so increase() does not apply: their sum
+      # dips or spikes during a leader change, and falls at a reset. The rules fire unless the sum is what it was an hour ago,
+      # or has fallen since then without rising again. The quantile ignores the dips and spikes of that time.
+      - alert: OttlaQueueRecordsDying
+        expr: >-
+          sum by (job, cluster, namespace, queue) (ottla_queue_failed_records) > 0
+          unless sum by (job, cluster, namespace, queue) (ottla_queue_failed_records)
+          == round(quantile_over_time(0.9, sum by (job, cluster, namespace, queue) (ottla_queue_failed_records)[30m:1m] offset 1h))
+          unless (
+            sum by (job, cluster, namespace, queue) (ottla_queue_failed_records)
+            < round(quantile_over_time(0.9, sum by (job, cluster, namespace, queue) (ottla_queue_failed_records)[30m:1m] offset 1h))
+            and sum by (job, cluster, namespace, queue) (ottla_queue_failed_records)
+            <= min_over_time(sum by (job, cluster, namespace, queue) (ottla_queue_failed_records)[1h:1m])
+          )
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: Records of queue {{ $labels.queue }} were rejected or ran out of deliveries, {{ $value }} in total.
       - alert: OttlaQueueRecordsExpired
-        # The total moves between nodes with the leadership, so increase() does not apply.
         expr: >-
           sum by (job, cluster, namespace, queue) (ottla_queue_expired_records) > 0
           unless sum by (job, cluster, namespace, queue) (ottla_queue_expired_records)
-          <= max_over_time(sum by (job, cluster, namespace, queue) (ottla_queue_expired_records)[30m:1m] offset 1h)
+          == round(quantile_over_time(0.9, sum by (job, cluster, namespace, queue) (ottla_queue_expired_records)[30m:1m] offset 1h))
+          unless (
+            sum by (job, cluster, namespace, queue) (ottla_queue_expired_records)
+            < round(quantile_over_time(0.9, sum by (job, cluster, namespace, queue) (ottla_queue_expired_records)[30m:1m] offset 1h))
+            and sum by (job, cluster, namespace, queue) (ottla_queue_expired_records)
+            <= min_over_time(sum by (job, cluster, namespace, queue) (ottla_queue_expired_records)[1h:1m])
+          )
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -133,6 +162,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Queue {{ $labels.queue }} cannot write to its dead-letter topic. `ottla queue describe` gives the reason.
+      - alert: OttlaQueueDeadLettersIncomplete
+        expr: sum by (job, cluster, namespace) (increase(ottla_queue_incomplete_dead_letters_total[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Dead letters were written without their records, which had been removed or were too large.
       - alert: OttlaMirrorBehind
         expr: >-
           max by (job, cluster, namespace, topic) (ottla_mirror_lag_seconds) > 60
