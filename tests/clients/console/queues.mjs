@@ -150,7 +150,7 @@ async function olderNode(page, base) {
         await route.fulfill({ contentType: 'application/json', body });
     });
     for (const [route, text] of [
-        ['overview', /^5 ready records$/],
+        ['overview', /^sorter\s*5 ready records$/],
         ['topics/letters/consumers', /^unknown$/],
         ['queues/printer', 'cannot list dead records'],
     ]) {

@@ -180,10 +180,14 @@ async function aTopicsLife(page, base) {
     const confirm = page.getByRole('dialog').getByRole('button', { name: 'Delete' });
     check(await confirm.isDisabled(), 'a topic can be deleted without its name');
     await page.getByRole('dialog').getByRole('textbox').fill('made-here');
+    const errorsBefore = browser.errors.length;
     await confirm.click();
     await page.getByRole('heading', { name: 'Topics' }).waitFor();
     const { topics } = await api(`${base}/v1/topics`);
     check(!topics.some((topic) => topic.name === 'made-here'), 'the topic is still there');
+    // The topic's page may have refreshed between the deletion and its response.
+    const others = browser.errors.splice(errorsBefore).filter((error) => !error.includes('status of 404'));
+    browser.errors.push(...others);
     console.log('console: topic (made, written to, changed and deleted)');
 }
 
