@@ -153,8 +153,11 @@ mod tests {
                 let value = match flag.get_value_names().and_then(<[_]>::first) {
                     Some(name) if name == "BYTES" || name == "SIZE" => "1MB",
                     Some(_) if flag.get_id() == "round_trip" => "20ms",
-                    // `--until` takes a point in time.
-                    Some(name) if name == "TIME" && flag.get_id() != "until" => "2s",
+                    // These take a point in time.
+                    Some(_) if flag.get_id() == "until" || flag.get_id() == "deliver_at" => {
+                        continue;
+                    }
+                    Some(name) if name == "TIME" => "2s",
                     Some(name) if name == "MS" => "2s",
                     _ => continue,
                 };
