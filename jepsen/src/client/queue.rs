@@ -9,7 +9,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 use super::http::PendingRequest;
-use super::{AppendBody, Client, Failure, ShareConsumer, classify_no_response, classify_response};
+use super::{AppendBody, Client, Failure, classify_no_response, classify_response};
 use crate::cluster::error_chain;
 use crate::history::Key;
 use crate::history::queue::{
@@ -188,12 +188,6 @@ impl Client {
         let body = json!({"topic": topic, "partition": at.partition, "offset": at.offset});
         let request = self.queue_request(Method::POST, node, &self.with_timeout("/redrive"));
         Ok(send::<RedriveBody>(request.json(&body)).await?.redriven > 0)
-    }
-
-    /// Returns a share consumer of the queue, if this client uses the Kafka protocol.
-    pub(crate) fn share_consumer(&self, member: String) -> Option<ShareConsumer> {
-        let [queue, _] = self.queue_topics();
-        Some(ShareConsumer::new(self.kafka.clone()?, queue, member))
     }
 
     pub(crate) async fn trim_jobs(&self, node: u8, end: Position) -> Result<(), Failure> {

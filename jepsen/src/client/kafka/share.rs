@@ -15,7 +15,7 @@ use protocol::kafka::share_fetch::{AcknowledgementBatch, Partition, PartitionDat
 use protocol::kafka::{ErrorCode, share_acknowledge, share_fetch, share_group_heartbeat};
 
 use super::super::queue::{WAIT_MS, parse_job};
-use super::super::{Failure, ReportedState};
+use super::super::{Client, Failure, ReportedState};
 use super::{BYTES_MAX, KafkaClient, decode_page, error_name};
 use crate::history::queue::{Action, Delivery, Position, SHARE_RECEIPT_PREFIX};
 
@@ -47,6 +47,14 @@ struct ShareSession {
 impl ShareSession {
     fn advanced(self) -> Self {
         Self { epoch: self.epoch + 1, ..self }
+    }
+}
+
+impl Client {
+    /// Returns a share consumer of the queue, if this client uses the Kafka protocol.
+    pub(crate) fn share_consumer(&self, member: String) -> Option<ShareConsumer> {
+        let [queue, _] = self.queue_topics();
+        Some(ShareConsumer::new(self.kafka.clone()?, queue, member))
     }
 }
 
