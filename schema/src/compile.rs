@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use std::thread;
 
 /// The stack size for compiling a schema. The parsers are recursive, and have large frames in unoptimized builds.
-const COMPILE_STACK_BYTES: usize = 16 << 20;
+pub(crate) const COMPILE_STACK_BYTES: usize = 16 << 20;
 
 /// The language of a schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,6 +4,7 @@
 //!   frame      the wire format: a schema id in front of the payload, or in a header
 //!   registry   the registry's client and the cache of compiled schemas
 //!   compile    a schema of any format, compiled from its text
+//!   definition a schema as a registry sees it: its stored text, identity and compatibility
 //!   avro       Avro schemas and data
 //!   protobuf   Protobuf schemas and messages
 //!   reference  a schema that another schema depends on
@@ -16,6 +17,7 @@
 
 mod avro;
 mod compile;
+mod definition;
 mod error;
 mod frame;
 mod input;
@@ -26,6 +28,7 @@ mod reference;
 mod registry;
 
 pub use compile::{Format, Schema};
+pub use definition::{Budget, Definition, Incompatibility, fingerprint};
 pub use error::Error;
 pub use frame::{Frame, KEY_HEADER, SchemaId, VALUE_HEADER};
 pub use reference::Reference;

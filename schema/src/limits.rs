@@ -10,6 +10,18 @@ pub const DEFINITIONS_MAX: usize = 20_000;
 pub const NAME_BYTES_MAX: usize = 512;
 /// The maximum nesting depth of a schema and of a record.
 pub const DEPTH_MAX: usize = 64;
+/// The maximum nesting depth of the JSON text of an Avro schema or a JSON Schema. The JSON parser allows no more.
+pub const JSON_DEPTH_MAX: usize = 127;
+/// The maximum number of steps for all comparisons of schemas in one request. A field takes a few steps.
+pub const COMPARISON_STEPS_MAX: usize = 10_000_000;
+/// The maximum depth to which a comparison follows the subschemas and references of a JSON Schema.
+pub const COMPARISON_DEPTH_MAX: usize = 500;
+/// The maximum number of incompatibilities that one comparison reports.
+pub const INCOMPATIBILITIES_MAX: usize = 50;
+/// The maximum length of the path of an incompatibility. A longer path loses its start.
+pub const PATH_BYTES_MAX: usize = 256;
+/// The maximum size of a compiled pattern of a JSON Schema. A larger pattern is only compared as text.
+pub const PATTERN_BYTES_MAX: usize = 32 << 10;
 /// The maximum size of a key or value, both before and after decoding.
 pub const RECORD_BYTES_MAX: usize = 8 << 20;
 /// The maximum estimated memory for the parsed form of one Protobuf record.

@@ -78,7 +78,7 @@ const COMMON_TYPES: &[(&str, &str)] = &[
 ];
 
 /// Returns the built-in file with this import path: one of `google/protobuf`, or a common type.
-pub(super) fn find(path: &str) -> Option<FileDescriptorProto> {
+pub(crate) fn find(path: &str) -> Option<FileDescriptorProto> {
     if let Ok(file) = GoogleFileResolver::new().open_file(path) {
         return Some(file.into());
     }

@@ -1,9 +1,9 @@
 //! Protobuf schemas and messages. `protox` parses the schema, and `prost-reflect` links it and parses the messages.
 
-mod builtin;
+pub(crate) mod builtin;
 mod json;
 mod measure;
-mod prune;
+pub(crate) mod prune;
 
 use crate::error::Error;
 use crate::frame::Frame;
@@ -103,14 +103,14 @@ impl Linker {
 }
 
 /// Returns the public import of a file that has exactly one, and defines no types itself.
-fn only_public_import(file: &FileDescriptorProto) -> Option<&String> {
+pub(crate) fn only_public_import(file: &FileDescriptorProto) -> Option<&String> {
     let [index] = file.public_dependency.as_slice() else { return None };
     let import = file.dependency.get(usize::try_from(*index).ok()?)?;
     (file.message_type.is_empty() && file.enum_type.is_empty()).then_some(import)
 }
 
 /// Parses a file in either form that registries return: source text, or a descriptor in base64.
-fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Error> {
+pub(crate) fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Error> {
     let mut file = match BASE64_STANDARD.decode(text) {
         Ok(bytes) => FileDescriptorProto::decode(bytes.as_slice()).map_err(Error::new)?,
         Err(_not_base64) => {

@@ -105,7 +105,7 @@ impl Pruner {
 
 /// Returns whether a message is marked as the entry of a map and has the shape of one. The message parser panics on an
 /// entry of any other shape.
-fn is_map_entry(message: &DescriptorProto) -> bool {
+pub(crate) fn is_map_entry(message: &DescriptorProto) -> bool {
     // Some registries print the entry as an ordinary message with this option.
     let sets_map_entry = |option: &UninterpretedOption| {
         matches!(option.name.as_slice(), [name] if name.name_part == "map_entry")

@@ -1,0 +1,10 @@
+//! The identity and the compatibility of Avro schemas.
+
+mod compare;
+mod graph;
+mod identity;
+mod name;
+
+pub(super) use compare::compare;
+pub(super) use graph::Graph;
+pub(super) use identity::canonical_text;

@@ -1,0 +1,158 @@
+//! A schema as a registry sees it: the text to store, its identity, and its compatibility with other schemas.
+//!
+//! ```text
+//!   avro, protobuf, json   the parser and the rules of each format
+//!   document               the JSON text of an Avro schema or a JSON Schema
+//!   report                 the findings and the budget of a comparison
+//! ```
+//!
+//! Invariants: a stored text compiles, parses to the same text again, and can read its own data.
+
+mod avro;
+mod document;
+mod json;
+mod protobuf;
+mod report;
+
+use crate::compile::{COMPILE_STACK_BYTES, Format, Schema, check_size};
+use crate::error::Error;
+use crate::reference::Reference;
+use report::{Path, Report};
+use sha2::{Digest, Sha256};
+use std::thread;
+
+pub use report::{Budget, Incompatibility};
+
+/// A schema that is valid for registration, with its references resolved.
+#[derive(Debug)]
+pub struct Definition {
+    text: String,
+    model: Model,
+}
+
+#[derive(Debug)]
+enum Model {
+    Avro(avro::Graph),
+    Protobuf(Box<protobuf::LinkedFile>),
+    Json(json::Graph),
+}
+
+impl Definition {
+    /// Validates a schema. Each of the `references` must come after those that it depends on. A Protobuf schema is
+    /// source text or a descriptor in base64. Nothing is fetched from a URL or a file. This call blocks.
+    pub fn parse(format: Format, text: &str, references: &[Reference]) -> Result<Self, Error> {
+        let total: usize = references.iter().map(|reference| reference.text.len()).sum();
+        check_size(text.len() + total, references.len())?;
+        let definition = on_large_stack(|| match format {
+            Format::Avro => {
+                let model = Model::Avro(avro::Graph::parse(text, references)?);
+                Ok(Self { text: document::compact(text)?, model })
+            }
+            Format::Protobuf => {
+                let text = protobuf::stored_text(text, references)?;
+                let file = protobuf::LinkedFile::parse(&text, references)?;
+                Ok(Self { text, model: Model::Protobuf(Box::new(file)) })
+            }
+            Format::Json => {
+                let model = Model::Json(json::parse(text, references)?);
+                Ok(Self { text: document::compact(text)?, model })
+            }
+        })
+        .map_err(|error| {
+            Error::new(format_args!("cannot parse the {} schema: {error}", format.name()))
+        })?;
+        Schema::compile(format, text, references)?;
+        // Printing can make a text longer than the limit, whereas compacting cannot.
+        if format == Format::Protobuf && definition.text != text {
+            Schema::compile(format, &definition.text, references)?;
+        }
+        Ok(definition)
+    }
+
+    /// Returns the language of the schema.
+    pub const fn format(&self) -> Format {
+        match self.model {
+            Model::Avro(_) => Format::Avro,
+            Model::Protobuf(_) => Format::Protobuf,
+            Model::Json(_) => Format::Json,
+        }
+    }
+
+    /// Returns the text to store and to serve: compact JSON, or formatted Protobuf source without comments.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Returns the `FileDescriptorProto` of a Protobuf schema in base64.
+    pub fn serialized(&self) -> Option<String> {
+        let Model::Protobuf(file) = &self.model else { return None };
+        Some(file.serialized())
+    }
+
+    /// Returns a coarser identity than [`fingerprint`], which also leaves out the references. For Protobuf, it ignores
+    /// how types and options are spelled, and the order of everything but messages and enum values.
+    pub fn normalized_fingerprint(&self) -> [u8; 32] {
+        match &self.model {
+            Model::Protobuf(file) => file.normalized_fingerprint,
+            Model::Avro(_) | Model::Json(_) => fingerprint(self.format(), &self.text),
+        }
+    }
+
+    /// Returns the reasons why this schema cannot read data that was written with `writer`. This call blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the comparison exhausts the budget or is too deep.
+    pub fn can_read(
+        &self,
+        writer: &Self,
+        budget: &mut Budget,
+    ) -> Result<Vec<Incompatibility>, Error> {
+        let mut report = Report::new(budget);
+        match (&self.model, &writer.model) {
+            (Model::Avro(reader), Model::Avro(writer)) => {
+                avro::compare(reader, writer, &mut report)?;
+            }
+            (Model::Protobuf(reader), Model::Protobuf(writer)) => {
+                protobuf::compare(reader, writer, &mut report)?;
+            }
+            (Model::Json(reader), Model::Json(writer)) => {
+                on_large_stack(|| json::compare(reader, writer, &mut report))?;
+            }
+            _ => {
+                let (reader, writer) = (self.format().name(), writer.format().name());
+                let message =
+                    format_args!("the reader's format is {reader}, but the writer's is {writer}");
+                report.add(&Path::root(), "SCHEMA_TYPE_CHANGED", message);
+            }
+        }
+        Ok(report.finish())
+    }
+}
+
+/// Returns the identity of a stored text, without its references. Whitespace, comments and the order of keys do not
+/// count, and neither does anything else that clients change when they print a schema that they have parsed. Text that
+/// does not parse is hashed as it is.
+///
+/// A later version may compute other values, so they must not be stored.
+pub fn fingerprint(format: Format, text: &str) -> [u8; 32] {
+    let canonical = check_size(text.len(), 0).and_then(|()| match format {
+        Format::Avro => avro::canonical_text(text),
+        Format::Protobuf => protobuf::canonical_text(text),
+        Format::Json => document::parse(text).map(document::canonical_text),
+    });
+    hash(format, canonical.as_deref().unwrap_or(text))
+}
+
+fn hash(format: Format, text: &str) -> [u8; 32] {
+    Sha256::new().chain_update(format.name()).chain_update(text).finalize().into()
+}
+
+/// Runs recursive code, whose frames are large in unoptimized builds.
+fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
+    thread::scope(|scope| {
+        let builder = thread::Builder::new().name("schema".into()).stack_size(COMPILE_STACK_BYTES);
+        let running = builder.spawn_scoped(scope, work).map_err(Error::new)?;
+        running.join().map_err(|_panic| Error::new("an internal error occurred"))?
+    })
+}
