@@ -1,14 +1,14 @@
 //! A schema of any format, compiled from its text.
 
 use crate::avro::AvroSchema;
+use crate::dialect::Dialect;
 use crate::error::Error;
 use crate::frame::Frame;
-use crate::limits::{DEPTH_MAX, RECORD_BYTES_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX};
+use crate::json::{self, JsonSchema};
+use crate::limits::{RECORD_BYTES_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use crate::protobuf::ProtobufSchema;
 use crate::reference::Reference;
-use protocol::canonical;
-use serde::de::IgnoredAny;
-use std::thread;
+use crate::stack::with_stack;
 
 /// The stack size for compiling a schema. The parsers are recursive, and have large frames in unoptimized builds.
 pub(crate) const COMPILE_STACK_BYTES: usize = 16 << 20;
@@ -24,7 +24,7 @@ pub enum Format {
     Json,
 }
 
-/// A schema that is ready to decode records.
+/// A schema that is ready to decode and encode records.
 #[derive(Debug)]
 pub struct Schema(Compiled);
 
@@ -32,8 +32,7 @@ pub struct Schema(Compiled);
 enum Compiled {
     Avro(AvroSchema),
     Protobuf(ProtobufSchema),
-    /// The payload is JSON already, and is not validated against the schema.
-    Json,
+    Json(JsonSchema),
 }
 
 impl Format {
@@ -55,13 +54,9 @@ impl Schema {
         let compile = || match format {
             Format::Avro => AvroSchema::compile(text, references).map(Compiled::Avro),
             Format::Protobuf => ProtobufSchema::compile(text, references).map(Compiled::Protobuf),
-            Format::Json => Ok(Compiled::Json),
+            Format::Json => Ok(Compiled::Json(JsonSchema::new(text, references))),
         };
-        let compiled = thread::scope(|scope| {
-            let builder = thread::Builder::new().name("schema".into());
-            let running = builder.stack_size(COMPILE_STACK_BYTES).spawn_scoped(scope, compile);
-            running.map_err(Error::new)?.join().map_err(|_panic| Error::new("the parser failed"))?
-        });
+        let compiled = with_stack(COMPILE_STACK_BYTES, compile).flatten();
         compiled.map(Self).map_err(|error| {
             Error::new(format_args!("cannot compile the {} schema: {error}", format.name()))
         })
@@ -72,24 +67,82 @@ impl Schema {
         match self.0 {
             Compiled::Avro(_) => Format::Avro,
             Compiled::Protobuf(_) => Format::Protobuf,
-            Compiled::Json => Format::Json,
+            Compiled::Json(_) => Format::Json,
         }
     }
 
     /// Decodes a key or value to compact JSON without line breaks. Large records take long, so asynchronous servers
     /// should call this on a blocking thread.
     pub fn decode(&self, frame: &Frame<'_>) -> Result<String, Error> {
-        let decoded = match &self.0 {
+        self.read(frame, Dialect::Native).map_err(|error| self.cannot("decode", &error))
+    }
+
+    /// Decodes to the JSON of Confluent's REST Proxy: Avro's JSON encoding, or Protobuf's standard JSON mapping.
+    pub fn decode_rest_proxy(&self, frame: &Frame<'_>) -> Result<String, Error> {
+        self.read(frame, Dialect::Standard).map_err(|error| self.cannot("decode", &error))
+    }
+
+    /// Encodes the JSON that [`decode`](Self::decode) returns to the wire format, with the schema id `id`. `message` is
+    /// the full name of a Protobuf message, by default the first of the file. This call blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails with the path of a value that does not match the schema, or that would be dropped or rounded.
+    pub fn encode(&self, id: i32, message: Option<&str>, json: &str) -> Result<Vec<u8>, Error> {
+        self.write(id, message, json, Dialect::Native)
+            .map_err(|error| self.cannot("encode", &error))
+    }
+
+    /// Encodes the JSON that [`decode_rest_proxy`](Self::decode_rest_proxy) returns. A Protobuf record holds the first
+    /// message of the file. This call blocks.
+    pub fn encode_rest_proxy(&self, id: i32, json: &str) -> Result<Vec<u8>, Error> {
+        self.write(id, None, json, Dialect::Standard).map_err(|error| self.cannot("encode", &error))
+    }
+
+    /// Returns the full name of the Protobuf message that a record holds. Returns `None` for the other formats, and if
+    /// the record names no message of the schema.
+    pub fn message_name(&self, frame: &Frame<'_>) -> Option<String> {
+        match &self.0 {
+            Compiled::Protobuf(schema) => schema.message_name(frame),
+            Compiled::Avro(_) | Compiled::Json(_) => None,
+        }
+    }
+
+    fn read(&self, frame: &Frame<'_>, dialect: Dialect) -> Result<String, Error> {
+        match &self.0 {
             _ if frame.payload.len() > RECORD_BYTES_MAX => {
                 Err(Error::new(format_args!("it exceeds the limit of {RECORD_BYTES_MAX} bytes")))
             }
-            Compiled::Avro(schema) => schema.decode(frame.payload),
-            Compiled::Protobuf(schema) => schema.decode(frame),
-            Compiled::Json => compact_json(frame.payload),
-        };
-        decoded.map_err(|error| {
-            Error::new(format_args!("cannot decode the {} data: {error}", self.format().name()))
-        })
+            Compiled::Avro(schema) => schema.decode(frame.payload, dialect),
+            Compiled::Protobuf(schema) => schema.decode(frame, dialect),
+            Compiled::Json(_) => json::decode(frame.payload),
+        }
+    }
+
+    fn write(
+        &self,
+        id: i32,
+        message: Option<&str>,
+        json: &str,
+        dialect: Dialect,
+    ) -> Result<Vec<u8>, Error> {
+        let payload = match &self.0 {
+            Compiled::Protobuf(schema) => schema.encode(message, json, dialect),
+            _ if message.is_some() => {
+                Err(Error::new("only a Protobuf schema has messages to name"))
+            }
+            Compiled::Avro(schema) => schema.encode(json, dialect),
+            Compiled::Json(schema) => schema.encode(json),
+        }?;
+        let record = [[0].as_slice(), &id.to_be_bytes(), &payload].concat();
+        let invalid_id = || Error::new(format_args!("the schema id {id} is not positive"));
+        // Defaults make a record grow, and one that exceeds the decoder's limits could be stored but never shown.
+        self.read(&Frame::parse(&record, None).ok_or_else(invalid_id)?, dialect)?;
+        Ok(record)
+    }
+
+    fn cannot(&self, verb: &str, error: &Error) -> Error {
+        Error::new(format_args!("cannot {verb} the {} data: {error}", self.format().name()))
     }
 }
 
@@ -106,13 +159,4 @@ pub(crate) fn check_size(bytes: usize, references: usize) -> Result<(), Error> {
         )));
     }
     Ok(())
-}
-
-fn compact_json(payload: &[u8]) -> Result<String, Error> {
-    let text = std::str::from_utf8(payload).map_err(Error::new)?;
-    serde_json::from_str::<IgnoredAny>(text).map_err(Error::new)?;
-    if canonical::scan(text).depth > DEPTH_MAX {
-        return Err(Error::too_deep());
-    }
-    Ok(canonical::canonicalize(text).map_err(Error::new)?.into_owned())
 }

@@ -1,4 +1,4 @@
-//! Decodes records whose schemas are stored in a Confluent-compatible schema registry.
+//! Decodes and encodes records whose schemas are stored in a Confluent-compatible schema registry.
 //!
 //! ```text
 //!   frame      the wire format: a schema id in front of the payload, or in a header
@@ -7,6 +7,10 @@
 //!   definition a schema as a registry sees it: its stored text, identity and compatibility
 //!   avro       Avro schemas and data
 //!   protobuf   Protobuf schemas and messages
+//!   json       JSON Schema and its validation
+//!   encoding   the parts that the encoders share
+//!   dialect    the two JSON forms of a record
+//!   stack      a large stack for recursive libraries
 //!   reference  a schema that another schema depends on
 //!   input      bounds-checked reading of binary data
 //!   output     JSON output within the size and depth limits
@@ -18,14 +22,18 @@
 mod avro;
 mod compile;
 mod definition;
+mod dialect;
+mod encoding;
 mod error;
 mod frame;
 mod input;
+mod json;
 pub mod limits;
 mod output;
 mod protobuf;
 mod reference;
 mod registry;
+mod stack;
 
 pub use compile::{Format, Schema};
 pub use definition::{Budget, Definition, Incompatibility, fingerprint};

@@ -30,3 +30,15 @@ pub const MESSAGE_MEMORY_MAX: usize = 64 << 20;
 pub const DECIMAL_BYTES_MAX: usize = 512;
 /// The maximum absolute scale of a decimal that is converted to digits.
 pub const DECIMAL_SCALE_MAX: usize = 1000;
+/// The maximum estimated memory for the parsed form of the JSON that is encoded.
+pub const JSON_MEMORY_MAX: usize = 64 << 20;
+/// The steps that encoding or validating any record may take. A step is about one look at one value.
+pub const ENCODE_STEPS_BASE: usize = 100_000;
+/// The further steps that each byte of a record's JSON allows.
+pub const ENCODE_STEPS_PER_BYTE: usize = 64;
+/// The maximum number of steps for a record of any size.
+pub const ENCODE_STEPS_MAX: usize = 20_000_000;
+/// The maximum number of different regular expressions in a JSON Schema that validates records.
+pub const PATTERNS_MAX: usize = 500;
+/// The maximum memory for the compiled regular expressions of a JSON Schema. Each gets an equal share.
+pub const PATTERN_MEMORY_MAX: usize = 32 << 20;

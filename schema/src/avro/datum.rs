@@ -1,36 +1,32 @@
 //! Converts Avro's binary encoding to JSON. Counts and lengths in the data never determine the size of an allocation.
 
-use super::types::{Type, TypeId, Types};
+use super::types::{DURATION_UNITS, Field, Type, TypeId, Types};
+use crate::dialect::Dialect;
 use crate::error::Error;
 use crate::input::Input;
 use crate::output::Output;
-use jiff::SignedDuration;
-use jiff::civil::{self, DateTime};
 use std::borrow::Cow;
-use std::fmt::Display;
 use uuid::Uuid;
-
-const SECONDS_PER_DAY: i64 = 86_400;
-const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 struct Reader<'a> {
     types: &'a Types,
     input: Input<'a>,
     output: Output,
+    dialect: Dialect,
     /// Whether the whole schema is `bytes`. Confluent's serializers then write the bytes without their length.
     is_raw: bool,
 }
 
 /// Converts one value of the type `root`, which must fill the whole payload.
-pub(super) fn to_json(types: &Types, root: TypeId, payload: &[u8]) -> Result<String, Error> {
-    let is_raw = matches!(
-        types.get(root),
-        Type::Bytes { size: None }
-            | Type::Decimal { size: None, .. }
-            | Type::BigDecimal
-            | Type::Uuid { size: None }
-    );
-    let mut reader = Reader { types, input: Input(payload), output: Output::default(), is_raw };
+pub(super) fn to_json(
+    types: &Types,
+    root: TypeId,
+    payload: &[u8],
+    dialect: Dialect,
+) -> Result<String, Error> {
+    let is_raw = types.get(root).is_bytes();
+    let mut reader =
+        Reader { types, input: Input(payload), output: Output::default(), dialect, is_raw };
     reader.value(root)?;
     match reader.input.0.len() {
         0 => reader.output.finish(),
@@ -41,16 +37,22 @@ pub(super) fn to_json(types: &Types, root: TypeId, payload: &[u8]) -> Result<Str
 impl<'a> Reader<'a> {
     /// Converts one value. [`Output::open`] limits the recursion, as a union cannot directly contain a union.
     fn value(&mut self, id: TypeId) -> Result<(), Error> {
-        match self.types.get(id) {
+        let kind = self.types.get(id);
+        let underlying = kind.underlying().filter(|_| self.dialect == Dialect::Standard);
+        match underlying.as_ref().unwrap_or(kind) {
             Type::Null => self.output.value(&()),
             Type::Boolean => match self.input.array()? {
                 [byte @ (0 | 1)] => self.output.value(&(byte == 1)),
                 [byte] => Err(Error::new(format_args!("the byte {byte} is not a boolean"))),
             },
-            Type::Integer => self.output.value(&self.input.zigzag()?),
+            Type::Int | Type::Long => self.output.value(&self.input.zigzag()?),
             Type::Float => self.output.float(f32::from_le_bytes(self.input.array()?)),
             Type::Double => self.output.float(f64::from_le_bytes(self.input.array()?)),
             Type::String => self.string().and_then(|text| self.output.value(&text)),
+            Type::Bytes { size } if self.dialect == Dialect::Standard => {
+                let latin1: String = self.bytes(*size)?.iter().copied().map(char::from).collect();
+                self.output.value(&latin1)
+            }
             Type::Bytes { size } => self.bytes(*size).and_then(|bytes| self.output.base64(bytes)),
             Type::Array(item) => self.blocks(*b"[]", |reader| {
                 reader.output.element()?;
@@ -61,12 +63,12 @@ impl<'a> Reader<'a> {
                 reader.output.field(&key)?;
                 reader.value(*value)
             }),
-            Type::Union(variants) => self.choose(variants, "union").and_then(|id| self.value(*id)),
-            Type::Record(fields) => self.record(fields),
+            Type::Union(variants) => self.choose(variants, "union").and_then(|id| self.branch(*id)),
+            Type::Record(record) => self.record(&record.fields),
             Type::Enum(symbols) => {
                 self.choose(symbols, "enum").and_then(|it| self.output.value(it))
             }
-            Type::Decimal { size, scale } => {
+            Type::Decimal { size, scale, .. } => {
                 self.bytes(*size).and_then(|unscaled| self.output.decimal(unscaled, *scale))
             }
             Type::BigDecimal => self.big_decimal(),
@@ -77,25 +79,30 @@ impl<'a> Reader<'a> {
                     Err(_wrong_length) => self.output.base64(bytes),
                 }
             }
-            Type::Date => self
-                .temporal(|days| Some(after_epoch(days.checked_mul(SECONDS_PER_DAY)?, 1)?.date())),
-            Type::Time { units_per_second } => self.temporal(|units| {
-                let time = after_epoch(units, *units_per_second)?.time();
-                (0..SECONDS_PER_DAY * units_per_second).contains(&units).then_some(time)
-            }),
-            Type::Timestamp { units_per_second } => {
-                self.temporal(|units| Some(format!("{}Z", after_epoch(units, *units_per_second)?)))
-            }
-            Type::LocalTimestamp { units_per_second } => {
-                self.temporal(|units| after_epoch(units, *units_per_second))
+            Type::Temporal(kind) => {
+                let units = self.input.zigzag()?;
+                match kind.format(units) {
+                    Some(text) => self.output.value(&text),
+                    None => self.output.value(&units),
+                }
             }
             Type::Duration => self.duration(),
         }
     }
 
-    fn record(&mut self, fields: &[(String, TypeId)]) -> Result<(), Error> {
+    fn branch(&mut self, id: TypeId) -> Result<(), Error> {
+        if self.dialect == Dialect::Native || matches!(self.types.get(id), Type::Null) {
+            return self.value(id);
+        }
         self.output.open(b'{')?;
-        for (name, id) in fields {
+        self.output.field(self.types.name(id))?;
+        self.value(id)?;
+        self.output.close(b'}')
+    }
+
+    fn record(&mut self, fields: &[Field]) -> Result<(), Error> {
+        self.output.open(b'{')?;
+        for Field { name, id, .. } in fields {
             self.output.field(name)?;
             self.value(*id)?;
         }
@@ -123,7 +130,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an index and returns that one of the `options`.
-    fn choose<T>(&mut self, options: &'a [T], kind: &str) -> Result<&'a T, Error> {
+    fn choose<'t, T>(&mut self, options: &'t [T], kind: &str) -> Result<&'t T, Error> {
         let index = self.input.zigzag()?;
         let chosen = usize::try_from(index).ok().and_then(|index| options.get(index));
         chosen.ok_or_else(|| Error::new(format_args!("the {kind} has no index {index}")))
@@ -152,30 +159,12 @@ impl<'a> Reader<'a> {
         self.output.decimal(unscaled, content.zigzag()?)
     }
 
-    /// Converts a date or a time to text. A value that `convert` cannot represent stays a number.
-    fn temporal<T: Display>(&mut self, convert: impl Fn(i64) -> Option<T>) -> Result<(), Error> {
-        let number = self.input.zigzag()?;
-        match convert(number) {
-            Some(text) => self.output.text(text),
-            None => self.output.value(&number),
-        }
-    }
-
     fn duration(&mut self) -> Result<(), Error> {
         self.output.open(b'{')?;
-        for unit in ["months", "days", "milliseconds"] {
+        for unit in DURATION_UNITS {
             self.output.field(unit)?;
             self.output.value(&u32::from_le_bytes(self.input.array()?))?;
         }
         self.output.close(b'}')
     }
-}
-
-/// Returns the date and time that is `units` after the Unix epoch. A `jiff::Timestamp` would not do: its range ends a day
-/// before 9999-12-31, which databases use for "never".
-fn after_epoch(units: i64, units_per_second: i64) -> Option<DateTime> {
-    let nanos = units.rem_euclid(units_per_second) * (NANOS_PER_SECOND / units_per_second);
-    let elapsed =
-        SignedDuration::new(units.div_euclid(units_per_second), i32::try_from(nanos).ok()?);
-    civil::datetime(1970, 1, 1, 0, 0, 0, 0).checked_add(elapsed).ok()
 }

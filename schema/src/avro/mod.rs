@@ -4,13 +4,18 @@
 //! process and are fixed by whichever code uses them first. `datum` writes JSON directly from the bytes instead.
 
 mod datum;
+mod encode;
 mod names;
 mod prune;
+mod scalar;
+mod temporal;
 mod types;
 
+use crate::dialect::Dialect;
 use crate::error::Error;
 use crate::reference::Reference;
 use apache_avro::Schema;
+use scalar::Notation;
 use serde_json::json;
 use types::{TypeId, Types};
 
@@ -38,11 +43,20 @@ impl AvroSchema {
         let Schema::Record(wrapper) = Schema::parse(wrapper).map_err(Error::new)? else {
             unreachable!("the wrapper is a record");
         };
-        let (types, root) = Types::build(wrapper.fields.iter().map(|field| &field.schema))?;
+        let schemas = wrapper.fields.iter().map(|field| &field.schema);
+        let (types, root) = Types::build(schemas, &pruner)?;
         Ok(Self { types, root })
     }
 
-    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Error> {
-        datum::to_json(&self.types, self.root, payload)
+    pub(crate) fn decode(&self, payload: &[u8], dialect: Dialect) -> Result<String, Error> {
+        datum::to_json(&self.types, self.root, payload, dialect)
+    }
+
+    pub(crate) fn encode(&self, json: &str, dialect: Dialect) -> Result<Vec<u8>, Error> {
+        let notation = match dialect {
+            Dialect::Native => Notation::Native,
+            Dialect::Standard => Notation::Standard,
+        };
+        encode::from_json(&self.types, self.root, json, notation)
     }
 }

@@ -33,3 +33,8 @@ pub(super) fn unescape(name: &str) -> String {
     let bytes: Vec<u8> = (0..digits.len()).step_by(2).filter_map(byte_at).collect();
     String::from_utf8_lossy(&bytes).into_owned()
 }
+
+/// Reverses [`escape_dotted`].
+pub(super) fn unescape_dotted(name: &str) -> String {
+    name.split('.').map(unescape).collect::<Vec<_>>().join(".")
+}

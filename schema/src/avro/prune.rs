@@ -1,11 +1,13 @@
 //! Reduces an Avro schema to the attributes that determine how its data is read, and checks its limits.
 //!
 //! The parser copies a type for each of its aliases and expands defaults recursively, so a short schema could exhaust
-//! memory. It also rejects invalid defaults, which registries and writers accept.
+//! memory. It also rejects invalid defaults, which registries and writers accept. Defaults are therefore set aside
+//! for the encoder, and a field's `doc` carries the position of its default through the parser.
 
 use super::names::{escape, escape_dotted};
 use crate::error::Error;
 use crate::limits::{DEFINITIONS_MAX, DEPTH_MAX, NAME_BYTES_MAX};
+use apache_avro::schema::RecordField;
 use serde_json::{Map, Value};
 
 /// The maximum sum of the depths of all definitions. The parser copies a definition once for each enclosing record.
@@ -16,6 +18,7 @@ const TOTAL_DEPTH_MAX: usize = 10 * DEFINITIONS_MAX;
 pub(super) struct Pruner {
     definitions: usize,
     total_depth: usize,
+    defaults: Vec<String>,
 }
 
 impl Pruner {
@@ -29,6 +32,11 @@ impl Pruner {
                 name(schema, escape_dotted)
             }
         }
+    }
+
+    /// Returns the JSON of the default that a field had before it was pruned.
+    pub(super) fn default_of(&self, field: &RecordField) -> Option<String> {
+        self.defaults.get(field.doc.as_ref()?.parse::<usize>().ok()?).cloned()
     }
 
     /// Counts a definition that is nested `depth` levels deep.
@@ -80,7 +88,11 @@ impl Pruner {
         let mut take = |key: &str| field.get_mut(key).map(Value::take).unwrap_or_default();
         let name = name(take("name"), escape)?;
         let schema = self.prune(take("type"), depth + 1)?;
-        Ok([("name", name), ("type", schema)].into_iter().collect())
+        let position = field.get("default").map(|default| {
+            self.defaults.push(default.to_string());
+            ("doc", Value::String((self.defaults.len() - 1).to_string()))
+        });
+        Ok([("name", name), ("type", schema)].into_iter().chain(position).collect())
     }
 
     fn prune_symbol(&mut self, symbol: Value, depth: usize) -> Result<Value, Error> {

@@ -4,8 +4,11 @@
 //! follow nested `Any` values without a depth limit, fail on an `Any` of an unknown type, write maps in random order, and
 //! turn NaN into `null`.
 
+use super::form::{Form, is_null_value, wrapped_field};
 use super::measure::MemoryEstimate;
-use super::prune::is_text;
+use super::prune::{is_text, standard_name};
+use super::well_known;
+use crate::dialect::Dialect;
 use crate::error::Error;
 use crate::input::Input;
 use crate::output::Output;
@@ -14,47 +17,20 @@ use prost_reflect::{
 };
 use std::collections::{BTreeMap, HashMap};
 
-/// The JSON form of a message type.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
-    /// An object with the fields.
-    Fields,
-    /// The value of field 1.
-    Wrapper,
-    /// The value of the one field that is set.
-    Variant,
-    /// A string, such as a time.
-    Text,
-    Decimal,
-    Any,
-}
-
-impl Form {
-    fn of(descriptor: &MessageDescriptor) -> Self {
-        match descriptor.full_name().strip_prefix("google.protobuf.") {
-            Some(
-                "BoolValue" | "BytesValue" | "DoubleValue" | "FloatValue" | "Int32Value"
-                | "Int64Value" | "ListValue" | "StringValue" | "Struct" | "UInt32Value"
-                | "UInt64Value",
-            ) => Self::Wrapper,
-            Some("Value") => Self::Variant,
-            Some("Duration" | "FieldMask" | "Timestamp") => Self::Text,
-            Some("Any") => Self::Any,
-            None if descriptor.full_name() == "confluent.type.Decimal" => Self::Decimal,
-            _ => Self::Fields,
-        }
-    }
-}
-
-#[derive(Default)]
 struct Writer {
+    dialect: Dialect,
     memory: MemoryEstimate,
     output: Output,
 }
 
 /// Converts an encoded message of the type `descriptor`.
-pub(super) fn to_json(descriptor: MessageDescriptor, payload: &[u8]) -> Result<String, Error> {
-    let mut writer = Writer::default();
+pub(super) fn to_json(
+    descriptor: MessageDescriptor,
+    payload: &[u8],
+    dialect: Dialect,
+) -> Result<String, Error> {
+    let mut writer =
+        Writer { dialect, memory: MemoryEstimate::default(), output: Output::default() };
     let message = writer.parse(descriptor, payload, 1)?;
     writer.message(&message, 1)?;
     writer.output.finish()
@@ -75,12 +51,10 @@ impl Writer {
     /// timestamp after the year 9999, is written as its fields.
     fn message(&mut self, message: &DynamicMessage, depth: usize) -> Result<(), Error> {
         let descriptor = message.descriptor();
-        let form = Form::of(&descriptor);
+        let form = Form::of(&descriptor, self.dialect);
         match form {
             Form::Wrapper => {
-                // A schema may redefine a wrapper so that it contains itself, and its default would never end.
-                let is_finite = |field: &FieldDescriptor| !field.supports_presence();
-                if let Some(field) = descriptor.get_field(1).filter(is_finite) {
+                if let Some(field) = wrapped_field(&descriptor) {
                     return self.value(&message.get_field(&field), &field, depth);
                 }
             }
@@ -91,7 +65,7 @@ impl Writer {
                 };
             }
             Form::Text => {
-                if let Ok(text) = serde_json::to_value(message) {
+                if let Some(text) = well_known::to_text(message) {
                     return self.output.value(&text);
                 }
             }
@@ -119,7 +93,10 @@ impl Writer {
         self.memory.add_visits(descriptor.fields().len())?;
         for field in descriptor.fields() {
             if !field.supports_presence() || message.has_field(&field) {
-                self.output.field(field.json_name())?;
+                self.output.field(match self.dialect {
+                    Dialect::Native => field.json_name(),
+                    Dialect::Standard => standard_name(&field),
+                })?;
                 self.value(&message.get_field(&field), &field, depth)?;
             }
         }
@@ -136,12 +113,15 @@ impl Writer {
         else {
             return self.fields(any, depth);
         };
+        if self.dialect == Dialect::Standard && url.is_empty() && bytes.is_empty() {
+            return Ok(());
+        }
         self.output.field("@type")?;
         self.output.value(url)?;
         let name = url.rsplit('/').next().unwrap_or_default();
         let descriptor = any.descriptor().parent_pool().get_message_by_name(name);
         match descriptor.map(|descriptor| self.parse(descriptor, bytes, depth + 1)) {
-            Some(Ok(content)) if Form::of(&content.descriptor()) == Form::Fields => {
+            Some(Ok(content)) if Form::of(&content.descriptor(), self.dialect) == Form::Fields => {
                 self.fields(&content, depth + 1)
             }
             Some(Ok(content)) => {
@@ -157,7 +137,15 @@ impl Writer {
     }
 
     fn value(&mut self, value: &Value, field: &FieldDescriptor, depth: usize) -> Result<(), Error> {
+        let is_standard = self.dialect == Dialect::Standard;
         match value {
+            Value::I64(value) if is_standard => self.output.text(value),
+            Value::U64(value) if is_standard => self.output.text(value),
+            Value::EnumNumber(0)
+                if is_standard && field.kind().as_enum().is_some_and(is_null_value) =>
+            {
+                self.output.value(&())
+            }
             Value::Bool(value) => self.output.value(value),
             Value::I32(value) => self.output.value(value),
             Value::I64(value) => self.output.value(value),

@@ -1,6 +1,7 @@
 //! Checks the depth and the memory needs of an encoded message before it is parsed. A few bytes of nested messages take
 //! hundreds of times as much memory once parsed.
 
+use super::wire::{END_GROUP, FIXED_32, FIXED_64, LENGTH_DELIMITED, START_GROUP, VARINT};
 use crate::error::Error;
 use crate::input::Input;
 use crate::limits::{DEPTH_MAX, MESSAGE_MEMORY_MAX};
@@ -12,14 +13,6 @@ const MESSAGE_BYTES: usize = 768;
 const VALUE_BYTES: usize = 128;
 /// The charge for visiting a field that the data does not contain, which takes time instead of memory.
 const VISIT_BYTES: usize = 8;
-
-// The wire types of Protobuf's encoding.
-const VARINT: u64 = 0;
-const FIXED_64: u64 = 1;
-const LENGTH_DELIMITED: u64 = 2;
-const START_GROUP: u64 = 3;
-const END_GROUP: u64 = 4;
-const FIXED_32: u64 = 5;
 
 /// The estimated memory of the messages of one record.
 #[derive(Debug, Default)]

@@ -1,16 +1,24 @@
 //! Protobuf schemas and messages. `protox` parses the schema, and `prost-reflect` links it and parses the messages.
 
 pub(crate) mod builtin;
+mod encode;
+mod fields;
+mod form;
 mod json;
 mod measure;
 pub(crate) mod prune;
+mod well_known;
+mod wire;
 
+use crate::dialect::Dialect;
+use crate::encoding::{Json, Payload};
 use crate::error::Error;
 use crate::frame::Frame;
 use crate::input::Input;
 use crate::reference::Reference;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use fields::FieldIndex;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{
@@ -19,13 +27,18 @@ use prost_reflect::prost_types::{
 use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 use protox::file::File;
 use std::collections::{HashMap, HashSet};
+use std::sync::OnceLock;
 
 /// The file name of the schema itself, which the registry does not store.
 const ROOT_FILE: &str = "(schema)";
 
 /// A compiled Protobuf schema.
 #[derive(Debug)]
-pub(crate) struct ProtobufSchema(FileDescriptor);
+pub(crate) struct ProtobufSchema {
+    file: FileDescriptor,
+    /// Only encoding needs the index.
+    index: OnceLock<FieldIndex>,
+}
 
 /// Collects a schema's files in a pool.
 #[derive(Default)]
@@ -45,17 +58,57 @@ impl ProtobufSchema {
             }
         }
         linker.add(parse(ROOT_FILE, text)?)?;
-        Ok(Self(linker.resolve(ROOT_FILE).expect("the file was just added")))
+        let file = linker.resolve(ROOT_FILE).expect("the file was just added");
+        Ok(Self { file, index: OnceLock::new() })
     }
 
-    pub(crate) fn decode(&self, frame: &Frame<'_>) -> Result<String, Error> {
+    pub(crate) fn decode(&self, frame: &Frame<'_>, dialect: Dialect) -> Result<String, Error> {
+        let (message, payload) = self.split(frame)?;
+        json::to_json(message, payload, dialect)
+    }
+
+    pub(crate) fn message_name(&self, frame: &Frame<'_>) -> Option<String> {
+        self.split(frame).ok().map(|(message, _)| message.full_name().to_owned())
+    }
+
+    /// Returns the message indexes and the encoded message.
+    pub(crate) fn encode(
+        &self,
+        name: Option<&str>,
+        json: &str,
+        dialect: Dialect,
+    ) -> Result<Vec<u8>, Error> {
+        let message = self.message_named(name)?;
+        let index = self.index.get_or_init(|| FieldIndex::new(self.file.parent_pool()));
+        let content = encode::Writer::new(index, dialect).message(&message, &Json::parse(json)?)?;
+        let mut payload = message_indexes(&message);
+        payload.bytes(&content.0);
+        Ok(payload.0)
+    }
+
+    /// Finds a message that indexes can name, which excludes those of imported files.
+    fn message_named(&self, name: Option<&str>) -> Result<MessageDescriptor, Error> {
+        let first = self.file.messages().next();
+        let first = first.ok_or_else(|| Error::new("the schema declares no message"))?;
+        let Some(name) = name else { return Ok(first) };
+        let message = self.file.parent_pool().get_message_by_name(name);
+        message.filter(|it| it.parent_file() == self.file && !it.is_map_entry()).ok_or_else(|| {
+            Error::new(format_args!(
+                "the schema declares no message {name}; give a full name such as {}",
+                first.full_name()
+            ))
+        })
+    }
+
+    /// Returns the type of a record's message, and its bytes.
+    fn split<'a>(&self, frame: &Frame<'a>) -> Result<(MessageDescriptor, &'a [u8]), Error> {
         let mut payload = Input(frame.payload);
         let message = match frame.header_rest {
             Some([]) => self.find_message(&mut Input(&[0]))?,
             Some(indexes) => self.find_message(&mut Input(indexes))?,
             None => self.find_message(&mut payload)?,
         };
-        json::to_json(message, payload.0)
+        Ok((message, payload.0))
     }
 
     /// Reads the message indexes: a count, then the position of the message at each level of nesting. A count of zero
@@ -65,7 +118,7 @@ impl ProtobufSchema {
         let count = u64::try_from(input.zigzag()?).map_err(|_negative| unknown())?;
         let mut next_index = || usize::try_from(input.zigzag()?).map_err(|_negative| unknown());
         let first = if count == 0 { 0 } else { next_index()? };
-        let mut message = self.0.messages().nth(first).ok_or_else(unknown)?;
+        let mut message = self.file.messages().nth(first).ok_or_else(unknown)?;
         for _ in 1..count {
             let child = message.child_messages().nth(next_index()?);
             message = child.filter(|child| !child.is_map_entry()).ok_or_else(unknown)?;
@@ -100,6 +153,21 @@ impl Linker {
     fn resolve(&self, name: &str) -> Option<FileDescriptor> {
         self.re_exports.get(name).cloned().or_else(|| self.pool.get_file_by_name(name))
     }
+}
+
+/// Writes the indexes that [`ProtobufSchema::find_message`] reads.
+fn message_indexes(message: &MessageDescriptor) -> Payload {
+    // A descriptor's path alternates between a field number of `descriptor.proto` and a position.
+    let mut indexes: Vec<i32> = message.path().iter().copied().skip(1).step_by(2).collect();
+    if indexes == [0] {
+        indexes.clear();
+    }
+    let mut payload = Payload::default();
+    payload.count(indexes.len());
+    for index in indexes {
+        payload.zigzag(index.into());
+    }
+    payload
 }
 
 /// Returns the public import of a file that has exactly one, and defines no types itself.

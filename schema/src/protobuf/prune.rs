@@ -1,20 +1,21 @@
 //! Reduces a Protobuf file to the definitions that determine how its messages are read, and checks its limits.
 //!
-//! Options, defaults, extensions and reserved ranges are removed. The linker parses option values recursively without a
+//! Most options, defaults, extensions and reserved ranges are removed. The linker parses option values recursively without a
 //! limit, and compares every field with every range.
 //!
 //! The linker is also stricter than writers are. It rejects fields whose names differ only in case and underscores, so each
 //! field is named after its number, and its declared name becomes its JSON name. The message parser rejects invalid UTF-8,
-//! which proto2 allows, so such strings are read as bytes.
+//! which proto2 allows, so such strings are read as bytes. A field's name in the standard JSON mapping follows its number.
 
 use crate::error::Error;
 use crate::limits::{DEFINITIONS_MAX, NAME_BYTES_MAX};
 use prost_reflect::FieldDescriptor;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{
-    DescriptorProto, EnumDescriptorProto, EnumOptions, FileDescriptorProto, MessageOptions,
-    UninterpretedOption,
+    DescriptorProto, EnumDescriptorProto, EnumOptions, FieldDescriptorProto, FieldOptions,
+    FileDescriptorProto, MessageOptions, UninterpretedOption,
 };
+use std::collections::HashMap;
 
 /// Starts the name of a proto2 string field, whose type is changed to bytes.
 const TEXT_PREFIX: &str = "#text";
@@ -22,6 +23,11 @@ const TEXT_PREFIX: &str = "#text";
 /// Returns whether a field of bytes was declared as a string.
 pub(super) fn is_text(field: &FieldDescriptor) -> bool {
     field.name().starts_with(TEXT_PREFIX)
+}
+
+/// Returns the name of a field in the standard JSON mapping.
+pub(super) fn standard_name(field: &FieldDescriptor) -> &str {
+    field.name().split_once(' ').map_or("", |(_number, name)| name)
 }
 
 /// The running total of a schema and its references.
@@ -65,21 +71,22 @@ impl Pruner {
         message.extension_range.clear();
         message.reserved_range.clear();
         message.reserved_name.clear();
-        for field in &mut message.field {
+        let standard_names = standard_names(&message.field);
+        for (field, standard) in message.field.iter_mut().zip(standard_names) {
             self.count(scope, field.name())?;
             if field.type_name().len() > NAME_BYTES_MAX {
                 return Err(Error::name_too_long());
             }
-            field.options = None;
+            field.options = field.options.as_ref().and_then(only_packed);
             field.default_value = None;
             field.json_name = Some(field.name().to_owned());
             let number = field.number();
-            field.name = Some(format!("#{number}"));
+            field.name = Some(format!("#{number} {standard}"));
             // The key of a map cannot be bytes.
             let is_key = is_map_entry && number == 1;
             if self.is_proto2 && field.r#type() == Type::String && !is_key {
                 field.set_type(Type::Bytes);
-                field.name = Some(format!("{TEXT_PREFIX}{number}"));
+                field.name = Some(format!("{TEXT_PREFIX}{number} {standard}"));
             }
         }
         for oneof in &mut message.oneof_decl {
@@ -125,4 +132,39 @@ pub(crate) fn is_map_entry(message: &DescriptorProto) -> bool {
         && (key.number(), value.number()) == (1, 2)
         && key.label() != Label::Repeated
         && value.label() != Label::Repeated
+}
+
+/// Keeps the option `packed`, so that the encoder writes the same bytes as other serializers.
+fn only_packed(options: &FieldOptions) -> Option<FieldOptions> {
+    let from_text = |option: &UninterpretedOption| {
+        let [name] = option.name.as_slice() else { return None };
+        let is_packed = name.name_part == "packed" && !name.is_extension;
+        option.identifier_value().parse().ok().filter(|_| is_packed)
+    };
+    let packed =
+        options.packed.or_else(|| options.uninterpreted_option.iter().find_map(from_text))?;
+    Some(FieldOptions { packed: Some(packed), ..FieldOptions::default() })
+}
+
+/// Returns each field's `json_name`, or else its name in camel case. Fields that would share a name keep their own.
+fn standard_names(fields: &[FieldDescriptorProto]) -> Vec<String> {
+    let preferred = |field: &FieldDescriptorProto| {
+        field.json_name.clone().unwrap_or_else(|| camel_case(field.name()))
+    };
+    let mut uses = HashMap::<_, usize>::new();
+    for field in fields {
+        *uses.entry(preferred(field)).or_default() += 1;
+    }
+    let unique = |field| Some(preferred(field)).filter(|name| uses.get(name) == Some(&1));
+    fields.iter().map(|field| unique(field).unwrap_or_else(|| field.name().to_owned())).collect()
+}
+
+fn camel_case(name: &str) -> String {
+    let mut words = name.split('_');
+    let mut joined = words.next().unwrap_or_default().to_owned();
+    for mut word in words.map(str::chars) {
+        joined.extend(word.next().map(|first| first.to_ascii_uppercase()));
+        joined.extend(word);
+    }
+    joined
 }
