@@ -15,8 +15,10 @@ pub(in crate::definition) struct Graph {
     pub(super) root: NodeId,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct Node {
+    /// Whether the subschema says nothing, except through `$ref`.
+    pub(super) is_transparent: bool,
     pub(super) types: Types,
     /// The values of `enum` or `const`, by their canonical text.
     pub(super) values: Option<BTreeMap<String, Value>>,
@@ -48,20 +50,20 @@ pub(super) struct Node {
 }
 
 /// An `anyOf`, or a `oneOf` if it is exclusive.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(super) struct Choice {
     pub(super) branches: Vec<NodeId>,
     pub(super) is_exclusive: bool,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Condition {
     pub(super) test: NodeId,
     pub(super) then: NodeId,
     pub(super) otherwise: NodeId,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Contains {
     pub(super) schema: NodeId,
     pub(super) min: f64,
@@ -69,14 +71,14 @@ pub(super) struct Contains {
 }
 
 /// A limit on a number, or on the size of another value.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Bound {
     pub(super) keyword: &'static BoundKeyword,
     pub(super) limit: f64,
     pub(super) is_exclusive: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(super) struct BoundKeyword {
     pub(super) name: &'static str,
     pub(super) types: Types,

@@ -103,6 +103,7 @@ impl<'a> Parser<'a> {
             self.read_combinations(source, &mut node)?;
             simplify_unevaluated(schema, &mut node);
         }
+        node.is_transparent = node == Node::default();
         *self.graph.get_mut(id) = node;
         Ok(id)
     }

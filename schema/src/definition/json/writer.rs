@@ -44,10 +44,13 @@ impl<'a> Writer<'a> {
         let mut writer = self.clone();
         writer.facts.undecided.clear();
         let mut queue = Vec::from_iter(schemas);
+        // All references to one definition give the same facts, so it is compared once.
+        let mut skipped = BTreeSet::new();
         while let Some(id) = queue.pop() {
             report.spend(1)?;
-            if id != NodeId::ANYTHING && writer.facts.parts.insert(id) {
-                let node = self.graph.get(id);
+            let node = self.graph.get(id);
+            let seen = if node.is_transparent { &mut skipped } else { &mut writer.facts.parts };
+            if id != NodeId::ANYTHING && seen.insert(id) {
                 writer.facts.types = writer.facts.types.and(node.types);
                 writer.facts.undecided.extend((!node.choices.is_empty()).then_some(id));
                 queue.extend(&node.all_of);
