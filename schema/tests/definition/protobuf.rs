@@ -103,6 +103,7 @@ fn invalid_schemas_are_rejected() {
     let table = "
 | empty
 message M { | expected
+message 7 {} | line 1:9: expected
 abcd | decode
 edition = '2023'; | edition
 import 'a.proto'; | 'a.proto' is not one of its references

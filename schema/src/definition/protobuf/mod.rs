@@ -28,6 +28,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use link::Symbols;
 use options::Unknown;
+use protox::file::File;
 
 pub(super) use compare::compare;
 
@@ -70,7 +71,7 @@ pub(super) fn stored_text(text: &str, references: &[Reference]) -> Result<String
     if text.trim().is_empty() {
         return Err(Error::new("it is empty"));
     }
-    let mut file = parse(FILE_NAME, text)?;
+    let mut file = parse(FILE_NAME, text).map_err(|error| locate_error(text).unwrap_or(error))?;
     if let Ok(descriptor) = BASE64_STANDARD.decode(text) {
         let symbols = Symbols::link(&mut file, references)?;
         let source = print::print(&options::decode(&descriptor, &symbols)?)?;
@@ -81,6 +82,16 @@ pub(super) fn stored_text(text: &str, references: &[Reference]) -> Result<String
     let source = print::print(&file)?;
     check_size(source.len(), 0)?;
     Ok(source)
+}
+
+/// Returns the syntax error of a source text with its line and column, which only the parser's `Debug` output has.
+fn locate_error(text: &str) -> Option<Error> {
+    if BASE64_STANDARD.decode(text).is_ok() {
+        return None;
+    }
+    let error = format!("{:?}", File::from_source(FILE_NAME, text).err()?);
+    let located = error.strip_prefix(FILE_NAME)?.strip_prefix(':')?;
+    located.starts_with(char::is_numeric).then(|| Error::new(format_args!("line {located}")))
 }
 
 /// Returns the same text for all layouts of a source text.
