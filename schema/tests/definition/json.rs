@@ -88,6 +88,10 @@ CLOSED | 'patternProperties':{'^a':INT},CLOSED | PATTERN_PROPERTY_REMOVED $.*
 'dependentSchemas':{'a':{'required':['b']}} | | REQUIRED_ATTRIBUTE_ADDED $.b
 'propertyNames':{'maxLength':1} | 'propertyNames':{'maxLength':2} | PROPERTY_NAMES_NARROWED $
 'properties':{'a':INT} | 'unevaluatedProperties':false |
+'oneOf':[STR,{'properties':{'a':NUM}}],'unevaluatedProperties':false
+    | 'oneOf':[{'properties':{'a':INT}}],'unevaluatedProperties':false |
+'if':{'properties':{'a':INT}},'unevaluatedProperties':false
+    | 'if':{'properties':{'a':NUM}},'unevaluatedProperties':false | UNEVALUATED_PROPERTIES_NARROWED $
 'allOf':[{}],'unevaluatedProperties':false
     | 'allOf':[{'properties':{'a':INT}}],'unevaluatedProperties':false | UNEVALUATED_PROPERTIES_NARROWED $
 ";

@@ -1,10 +1,10 @@
 //! The rules for items. The positions of a tuple follow the same content models as the properties of an object.
 
 use super::compare::{Comparison, Mode, Outcome};
-use super::graph::{Contains, Graph, Node, NodeId};
+use super::graph::{Contains, Node, NodeId};
+use super::unevaluated::Members;
 use super::writer::Writer;
 use crate::definition::report::Path;
-use crate::error::Error;
 
 impl<'a> Comparison<'a, '_> {
     pub(super) fn check_array(&mut self, id: NodeId, writer: &Writer<'a>, mode: &Mode) -> Outcome {
@@ -18,7 +18,7 @@ impl<'a> Comparison<'a, '_> {
         }
         self.check_items(reader, writer, mode)?;
         reader.contains.map_or(Ok(()), |contains| self.check_contains(contains, writer, mode))?;
-        self.check_unevaluated_items(id, writer, mode)
+        self.check_unevaluated(Members::Items, id, writer, mode)
     }
 
     fn check_items(&mut self, reader: &Node, writer: &Writer<'a>, mode: &Mode) -> Outcome {
@@ -72,29 +72,5 @@ impl<'a> Comparison<'a, '_> {
             "CONTAINS_NARROWED",
             "the reader's \"contains\" rejects arrays that the writer allows",
         )
-    }
-
-    fn check_unevaluated_items(&mut self, id: NodeId, writer: &Writer<'a>, mode: &Mode) -> Outcome {
-        let schema = self.reader.get(id).unevaluated_items;
-        if self.is_wider(schema, NodeId::ANYTHING)? {
-            return Ok(());
-        }
-        let evaluated = self.evaluated_items(self.reader, id)?;
-        for (id, part) in writer.ids().zip(writer.parts()) {
-            let rest = self.written([part.unevaluated_items, part.additional_items])?;
-            if self.accepts(schema, &rest)? && self.evaluated_items(self.writer, id)? <= evaluated {
-                return Ok(());
-            }
-        }
-        self.fail(
-            mode,
-            "UNEVALUATED_ITEMS_NARROWED",
-            "the reader rejects items of the writer as unevaluated",
-        )
-    }
-
-    /// Returns the length of the longest tuple that a subschema declares, directly or through those that it combines.
-    fn evaluated_items(&mut self, graph: &'a Graph, id: NodeId) -> Result<usize, Error> {
-        Ok(self.in_place(graph, id)?.iter().map(|node| node.prefix_items.len()).max().unwrap_or(0))
     }
 }

@@ -6,13 +6,13 @@
 //! Each rule is written once and runs in two modes. A trial has no path and stops at the first mismatch. Where a trial
 //! fails, an explanation with a path follows and reports every mismatch.
 
-use super::graph::{Choice, Condition, Graph, Node, NodeId, Types};
+use super::graph::{Choice, Condition, Graph, NodeId, Types};
 use super::patterns::Patterns;
 use super::writer::{Facts, Writer};
 use crate::definition::report::{Path, Report};
 use crate::error::Error;
 use crate::limits::COMPARISON_DEPTH_MAX;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 use std::mem;
 use std::rc::Rc;
@@ -193,22 +193,6 @@ impl<'a> Comparison<'a, '_> {
         verdict
     }
 
-    /// Returns the subschemas that may apply to the same value as `start`, including that one.
-    pub(super) fn in_place(
-        &mut self,
-        graph: &'a Graph,
-        start: NodeId,
-    ) -> Result<Vec<&'a Node>, Error> {
-        let (mut seen, mut queue) = (BTreeSet::new(), vec![start]);
-        while let Some(id) = queue.pop() {
-            self.report.spend(1)?;
-            if seen.insert(id) {
-                queue.extend(graph.get(id).in_place());
-            }
-        }
-        Ok(seen.into_iter().map(|id| graph.get(id)).collect())
-    }
-
     fn reverse(&mut self) {
         mem::swap(&mut self.reader, &mut self.writer);
         self.is_reversed = !self.is_reversed;
@@ -218,7 +202,7 @@ impl<'a> Comparison<'a, '_> {
         Pair { reader, writer: writer.facts.clone(), is_reversed: self.is_reversed }
     }
 
-    fn nested(&mut self, check: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
+    pub(super) fn nested(&mut self, check: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
         if self.depth >= COMPARISON_DEPTH_MAX {
             let message = format_args!(
                 "comparing the schemas exceeds the limit of {COMPARISON_DEPTH_MAX} levels"

@@ -4,7 +4,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 
-/// The position of a subschema in its [`Graph`]. The default is the schema `true`, which an absent keyword stands for.
+/// The position of a subschema in its [`Graph`]. The default stands for an absent keyword, and accepts anything.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct NodeId(usize);
 
@@ -125,12 +125,15 @@ pub(super) struct Types(u8);
 impl NodeId {
     pub(super) const ANYTHING: Self = Self(0);
     pub(super) const NOTHING: Self = Self(1);
+    /// The schema `true`. Unlike an absent keyword, it evaluates the members that it applies to.
+    pub(super) const TRUE: Self = Self(2);
 }
 
 impl Graph {
     pub(super) fn new() -> Self {
         let nothing = Node { types: Types::NONE, ..Node::default() };
-        Self { nodes: vec![Node::default(), nothing], root: NodeId::ANYTHING }
+        let anything = || Node { is_transparent: true, ..Node::default() };
+        Self { nodes: vec![anything(), nothing, anything()], root: NodeId::ANYTHING }
     }
 
     pub(super) fn add(&mut self) -> NodeId {
@@ -148,16 +151,9 @@ impl Graph {
 }
 
 impl Node {
-    /// Returns the subschemas that may apply to the same value as this one.
-    pub(super) fn in_place(&self) -> impl Iterator<Item = NodeId> {
-        let branches = self.choices.iter().flat_map(|choice| &choice.branches);
-        let conditional = self.condition.iter().flat_map(|it| [it.test, it.then, it.otherwise]);
-        self.all_of
-            .iter()
-            .chain(branches)
-            .chain(self.dependent_schemas.values())
-            .copied()
-            .chain(conditional)
+    /// Returns the subschemas of `allOf`, `$ref`, `anyOf` and `oneOf`.
+    pub(super) fn combined(&self) -> impl Iterator<Item = NodeId> {
+        self.all_of.iter().chain(self.choices.iter().flat_map(|choice| &choice.branches)).copied()
     }
 
     pub(super) fn item(&self, index: usize) -> NodeId {

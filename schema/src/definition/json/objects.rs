@@ -4,12 +4,12 @@
 //! open otherwise. An open writer may already use the name of a property that the reader adds, for a value of any type.
 
 use super::compare::{Comparison, Mode, Outcome, holds};
-use super::graph::{Graph, Node, NodeId, Types};
+use super::graph::{Node, NodeId, Types};
 use super::patterns::are_disjoint;
+use super::unevaluated::Members;
 use super::writer::Writer;
 use crate::definition::report::{Path, steps_for};
 use crate::error::Error;
-use std::collections::BTreeSet;
 
 impl<'a> Comparison<'a, '_> {
     pub(super) fn check_object(&mut self, id: NodeId, writer: &Writer<'a>, mode: &Mode) -> Outcome {
@@ -35,7 +35,7 @@ impl<'a> Comparison<'a, '_> {
                 "the reader rejects property names that the writer allows",
             )?;
         }
-        self.check_unevaluated_properties(id, writer, mode)
+        self.check_unevaluated(Members::Properties, id, writer, mode)
     }
 
     /// Charges for looking up a name in each part of the writer.
@@ -186,7 +186,7 @@ impl<'a> Comparison<'a, '_> {
                 "ADDITIONAL_PROPERTIES_REMOVED",
                 "the reader allows no additional properties, but the writer does",
             )
-        } else if writer.additional_properties == NodeId::ANYTHING {
+        } else if written.parts().next().is_none() {
             self.fail(
                 mode,
                 "ADDITIONAL_PROPERTIES_NARROWED",
@@ -228,43 +228,5 @@ impl<'a> Comparison<'a, '_> {
             }
         }
         Ok(())
-    }
-
-    fn check_unevaluated_properties(
-        &mut self,
-        id: NodeId,
-        writer: &Writer<'a>,
-        mode: &Mode,
-    ) -> Outcome {
-        let schema = self.reader.get(id).unevaluated_properties;
-        if self.is_wider(schema, NodeId::ANYTHING)? {
-            return Ok(());
-        }
-        let evaluated = self.evaluated_names(self.reader, id)?;
-        for (id, part) in writer.ids().zip(writer.parts()) {
-            let rest = self.written([part.unevaluated_properties, part.additional_properties])?;
-            if self.accepts(schema, &rest)?
-                && self.evaluated_names(self.writer, id)?.is_subset(&evaluated)
-            {
-                return Ok(());
-            }
-        }
-        self.fail(
-            mode,
-            "UNEVALUATED_PROPERTIES_NARROWED",
-            "the reader rejects properties of the writer as unevaluated",
-        )
-    }
-
-    /// Returns the names and patterns that a subschema declares, directly or through those that it combines.
-    fn evaluated_names(
-        &mut self,
-        graph: &'a Graph,
-        id: NodeId,
-    ) -> Result<BTreeSet<&'a String>, Error> {
-        let nodes = self.in_place(graph, id)?.into_iter();
-        let names =
-            nodes.flat_map(|node| node.properties.keys().chain(node.pattern_properties.keys()));
-        names.map(|name| self.report.spend_on(name).map(|()| name)).collect()
     }
 }

@@ -73,7 +73,7 @@ impl<'a> Parser<'a> {
     fn add(&mut self, source: &Source<'a>) -> Result<NodeId, Error> {
         let schema = source.schema;
         if let Some(accepts) = schema.as_bool() {
-            return Ok(if accepts { NodeId::ANYTHING } else { NodeId::NOTHING });
+            return Ok(if accepts { NodeId::TRUE } else { NodeId::NOTHING });
         }
         if !schema.is_object() {
             return Err(Error::new(format_args!(
@@ -137,10 +137,8 @@ impl<'a> Parser<'a> {
         let (prefix, rest) =
             if is_early_tuple { ("items", "additionalItems") } else { ("prefixItems", "items") };
         node.prefix_items = self.list(source, prefix)?.unwrap_or_default();
-        let rest = self.one(source, rest)?;
-        node.additional_items = rest.unwrap_or_default();
-        node.unevaluated_items =
-            self.one(source, "unevaluatedItems")?.filter(|_| rest.is_none()).unwrap_or_default();
+        node.additional_items = self.one(source, rest)?.unwrap_or_default();
+        node.unevaluated_items = self.one(source, "unevaluatedItems")?.unwrap_or_default();
         node.has_unique_items =
             source.get("uniqueItems", "a boolean", Value::as_bool)? == Some(true);
         if let Some(schema) = self.one(source, "contains")? {
@@ -229,11 +227,11 @@ impl<'a> Source<'a> {
 
 /// Without other subschemas for the same value, the unevaluated properties and items are just the additional ones.
 fn simplify_unevaluated(schema: &Value, node: &mut Node) {
-    let is_alone = node.in_place().next().is_none()
+    let is_alone = node.combined().next().is_none()
+        && node.condition.is_none()
+        && node.dependent_schemas.is_empty()
         && REFERENCE_KEYWORDS.iter().all(|key| schema.get(key).is_none());
-    if schema.get("additionalProperties").is_some() {
-        node.unevaluated_properties = NodeId::ANYTHING;
-    } else if is_alone {
+    if is_alone && node.additional_properties == NodeId::ANYTHING {
         node.additional_properties = mem::take(&mut node.unevaluated_properties);
     }
     if is_alone && node.contains.is_none() && node.additional_items == NodeId::ANYTHING {
