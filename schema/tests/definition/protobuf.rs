@@ -81,6 +81,7 @@ option (confluent.message_meta) = { tags: 'a' tags: 'b' doc: 'c' 'd' };
 A a = 1; B b = 2; | shop.B b = 2; .shop.A a = 1; | normalized
 A a = 1 [deprecated = true, (confluent.field_meta).doc = 'a'];
     | A a = 1 [(.confluent.field_meta) = { doc: 'a' }, deprecated = true]; | normalized
+option deprecated = true; | option deprecated = 'true'; | normalized
 A a = 1; | A b = 1; | different
 A a = 1; message A {} | .shop.A a = 1; message A {} | different
 message X {} message Y {} | message Y {} message X {} | different

@@ -64,6 +64,15 @@ impl Literal {
         Self::word(if text == "-inf" { "-1e999" } else { &text })
     }
 
+    /// Returns a number or an identifier, even in quotes, which Karapace adds to those inside a message.
+    pub(super) fn as_word(&self) -> Option<&str> {
+        match self {
+            Self::Word(word) => Some(word),
+            Self::Text(bytes) => str::from_utf8(bytes).ok(),
+            Self::List(_) | Self::Message(_) => None,
+        }
+    }
+
     /// Returns the items of a list, or else the value itself.
     pub(super) fn items(&self) -> &[Self] {
         if let Self::List(items) = self { items } else { slice::from_ref(self) }

@@ -171,7 +171,8 @@ impl<'a> Converter<'a> {
                     (Type::String | Type::Bytes, Literal::Text(bytes)) => {
                         WireValue::Delimited(bytes)
                     }
-                    (kind, Literal::Word(word)) => {
+                    (kind, _) => {
+                        let word = item.as_word()?;
                         match self
                             .enumeration(field.type_name())
                             .and_then(|it| it.numbers.get(word))
@@ -180,7 +181,6 @@ impl<'a> Converter<'a> {
                             None => WireValue::from_word(kind, word)?,
                         }
                     }
-                    _ => return None,
                 };
                 encoded.write(field.number(), &mut output);
             }
