@@ -66,6 +66,21 @@ fn shared_definitions_are_compared_once() {
 }
 
 #[test]
+fn a_union_of_many_events_fits_the_budget() {
+    let event = |kind: usize| {
+        let fields = (0..20).map(|it| (format!("field{it}"), json!({ "type": "string" })));
+        let properties: Value =
+            fields.chain([("kind".to_owned(), json!({ "const": kind }))]).collect();
+        json!({ "type": "object", "properties": properties })
+    };
+    let events: Vec<Value> = (0..200).map(event).collect();
+    let reversed = events.iter().rev().cloned().collect();
+    let [reader, writer] =
+        [events, reversed].map(|it| parse(Json, &json!({ "oneOf": it }).to_string(), &[]));
+    assert_eq!(reader.can_read(&writer, &mut Budget::default()), Ok(Vec::new()));
+}
+
+#[test]
 fn a_long_chain_of_references_names_the_depth_limit() {
     let [reader, writer] = ["number", "integer"].map(|last| chain(COMPARISON_DEPTH_MAX, last));
     let error = reader.can_read(&writer, &mut Budget::default()).unwrap_err().to_string();

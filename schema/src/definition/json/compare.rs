@@ -291,7 +291,8 @@ impl<'a> Comparison<'a, '_> {
     fn check_choice(&mut self, choice: &Choice, writer: &Writer<'a>, mode: &Mode) -> Outcome {
         self.report.spend(writer.size())?;
         let (before, after) = choice.branches.split_at(writer.position.min(choice.branches.len()));
-        for branch in after.iter().chain(before) {
+        let at_distance = |distance| [after.get(distance), before.iter().nth_back(distance)];
+        for branch in (0..choice.branches.len()).flat_map(at_distance).flatten() {
             if self.accepts(*branch, writer)? {
                 return Ok(());
             }

@@ -16,7 +16,11 @@ impl<'a> Comparison<'a, '_> {
         let reader = self.reader.get(id);
         let writer = &writer.with_types(Types::OBJECT);
         self.check_required(reader, writer, mode)?;
-        for (name, schema) in &reader.properties {
+        // An enum usually tells the branches of a choice apart, so it ends the trial of a wrong branch soonest.
+        self.report.spend(reader.properties.len())?;
+        let mut properties = Vec::from_iter(&reader.properties);
+        properties.sort_by_key(|(_, schema)| self.reader.get(**schema).values.is_none());
+        for (name, schema) in properties {
             self.check_declared(name, *schema, writer, &mode.at(|path| path.field(name)))?;
         }
         if reader.additional_properties != NodeId::ANYTHING || !reader.pattern_properties.is_empty()

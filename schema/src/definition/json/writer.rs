@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 pub(super) struct Writer<'a> {
     graph: &'a Graph,
     pub(super) facts: Facts<'a>,
-    /// The position of the branch that the value took last. The reader's matching branch is usually at the same one.
+    /// The position of the branch that the value took last. The reader's matching branch is usually close to it.
     pub(super) position: usize,
 }
 
