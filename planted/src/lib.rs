@@ -132,6 +132,9 @@ bugs! {
     NeverRepacked       = "never-repacked"        "one old record keeps all later entries of a compacted log on disk";
     EpochSkipsEmptied   = "epoch-skips-emptied"   "a leader epoch ends after its last record that compaction has kept";
     OffsetsAsRecords    = "offsets-as-records"    "markers, aborted records and gaps are counted as records";
+    SchemaIdShared      = "schema-id-shared"      "concurrent registrations are appended without checking that the registry is unchanged";
+    SchemaReadStale     = "schema-read-stale"     "a node reports a schema as missing without catching up with the registry";
+    RecordsBeforeSchemas = "records-before-schemas" "a mirror copies records before the schemas that they name";
 }
 
 impl Bug {

@@ -12,7 +12,8 @@ const MESSAGE_CHARS_MAX: usize = 400;
 pub struct Error(String);
 
 impl Error {
-    pub(crate) fn new(message: impl Display) -> Self {
+    /// Creates an error, for a program that supplies schemas itself.
+    pub fn new(message: impl Display) -> Self {
         let printable = |char: char| if char.is_control() { ' ' } else { char };
         Self(message.to_string().chars().take(MESSAGE_CHARS_MAX).map(printable).collect())
     }

@@ -12,6 +12,7 @@
 //!     ├── groups   ── consumer groups and their coordinators
 //!     ├── transactions ── transactions and their coordinators
 //!     ├── queues   ── work queues, which Kafka clients know as share groups
+//!     ├── schemas  ── the schema registry
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
 //!     └── maintenance ── replica reconciliation, preferred-leader election, retention
 //!
@@ -38,6 +39,7 @@ mod queues;
 mod read;
 mod replicas;
 mod routing;
+mod schemas;
 mod service;
 mod start;
 mod transactions;
@@ -80,6 +82,7 @@ pub use replicas::{
     ReadLimits, RecordResult, Replicas,
 };
 pub use routing::{LeaderRequirement, Leaders, NotServed};
+pub use schemas::{SchemaTopicOwner, Schemas};
 pub use server_core::coordinator::transactions::RequestKey;
 pub use server_core::partition::{
     AbortedTransaction, FetchFrom, Freshness, LogEnds, OpenTransaction, PartitionRead, StableEnds,
@@ -110,6 +113,7 @@ struct BrokerComponents {
     groups: Arc<ConsumerGroups>,
     transactions: Arc<Transactions>,
     queues: Arc<Queues>,
+    schemas: Schemas,
     access: Arc<Access>,
     monitor: Arc<Monitor>,
     /// The memory used by the running compaction.
@@ -143,6 +147,12 @@ impl Broker {
     /// Returns the interface for work queues.
     pub fn queues(&self) -> &Queues {
         &self.components.queues
+    }
+
+    /// Returns the schema registry.
+    #[doc(hidden)]
+    pub fn schemas(&self) -> &Schemas {
+        &self.components.schemas
     }
 
     /// Returns the sessions of the mirrors and restores that write to this cluster.

@@ -30,6 +30,7 @@ impl Broker {
         memory.extend(groups.memory());
         memory.push(self.components.transactions.memory());
         memory.extend(self.components.queues.memory());
+        memory.push(self.components.schemas.memory());
         memory
     }
 }

@@ -18,7 +18,7 @@ use super::queues::{
 };
 use super::replicas::{
     AppendBatch, AppendLetter, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords,
-    EndCopied, FetchBatches, GetHeldBack, GetHistory, GetStableEnds, GetTail,
+    EndCopied, FetchBatches, GetHeldBack, GetHistory, GetRevision, GetStableEnds, GetTail,
     GetTransactionHistory, ReadBatches, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords,
     TrimLog,
 };
@@ -26,6 +26,7 @@ use super::routing::{
     Call, GetLeaders, NotServed, Peers, RELAY_KIND, Serve, Target, decode_request,
     encode_not_served, encode_reply, undecodable, with_stages,
 };
+use super::schemas::ChangeSchemas;
 use super::transactions::{
     AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
     DescribeTransaction, EndParticipant, Enlist, GetOrphanDecision, ListTransactions,
@@ -198,6 +199,8 @@ impl PeerService {
             ExportProgress::KIND => raw.serve::<ExportProgress>(queues).await,
             ImportProgress::KIND => raw.serve::<ImportProgress>(queues).await,
             GetQueueStats::KIND => raw.serve::<GetQueueStats>(queues).await,
+            GetRevision::KIND => raw.serve::<GetRevision>(replicas).await,
+            ChangeSchemas::KIND => raw.serve::<ChangeSchemas>(&components.schemas).await,
             _ => {
                 // The call comes from a newer version during a rolling upgrade, so the error is retriable.
                 let message = format!("call of kind {kind} is not known to this version of Ottla");

@@ -13,6 +13,7 @@ use super::monitor::Monitor;
 use super::queues::Queues;
 use super::replicas::{Admission, Replicas};
 use super::routing::{Peers, Router};
+use super::schemas::Schemas;
 use super::service::PeerService;
 use super::transactions::Transactions;
 use super::{Broker, BrokerComponents};
@@ -237,6 +238,7 @@ impl BrokerComponents {
             live.clone(),
         ));
         Self {
+            schemas: Schemas::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster)),
             monitor,
             access,
             router,
@@ -280,6 +282,7 @@ impl BrokerComponents {
         tasks.spawn("rebuild", cluster().run_rebuilds());
         tasks.spawn("liveness", cluster().watch_liveness(tasks.clone()));
         tasks.spawn("follower leases", replicas().renew_follower_leases());
+        tasks.spawn("schemas", replicas().follow_schemas());
         tasks.spawn("disk", replicas().watch_disk());
         let balancer = Balancer { router: router(), replicas: replicas(), cluster: cluster() };
         tasks.spawn("balance", balancer.run());

@@ -383,7 +383,9 @@ fn milliseconds(text: &str) -> Result<Duration, String> {
 
 /// The highest feature level that this build supports. It is raised with the first replicated command, format or value
 /// that the previous release cannot read.
-pub const FEATURE_LEVEL: u32 = 4;
+pub const FEATURE_LEVEL: u32 = 5;
+/// The feature level of the built-in schema registry and its topic settings.
+pub const REGISTRY_LEVEL: u32 = 5;
 /// The maximum decompressed size of a stored batch when the node reads its records.
 pub const DECOMPRESSED_BATCH_BYTES_MAX: usize = 128 << 20;
 

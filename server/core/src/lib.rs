@@ -6,6 +6,7 @@
 //!   partition              one log to produce to and fetch from
 //!   producers transaction  what a partition knows of idempotent and transactional producers
 //!   queue                  the progress of work queues in a partition
+//!   registry               the subjects and schemas of the schema registry
 //!   retention compaction   which records are kept
 //!   security               authentication and authorization
 //!   client_limits          client connections and their memory limits
@@ -29,6 +30,7 @@ pub mod partition;
 pub mod process;
 pub mod producers;
 pub mod queue;
+pub mod registry;
 pub mod retention;
 pub mod security;
 pub mod stages;

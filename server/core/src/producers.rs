@@ -16,7 +16,9 @@ mod table;
 
 pub use apply_limits::RETAINED_BATCHES;
 pub use id::{KEY_BYTES_MAX, NAME_BYTES_MAX, ProducerId};
-pub use sequencer::{Claim, ClaimResult, GapWait, ProducerChange, ProducerStateManager};
+pub use sequencer::{
+    Claim, ClaimResult, EarlierAttempt, GapWait, ProducerChange, ProducerStateManager,
+};
 pub use table::{
     ProducerCheckpoint, ProducerMemoryUsage, ProducerSummary, SequenceRejection, Table,
 };

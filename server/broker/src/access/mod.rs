@@ -21,6 +21,7 @@ mod partitions;
 mod principal;
 mod provider;
 mod quotas;
+mod subjects;
 
 use super::cluster::{AccessChange, Change, Cluster};
 use super::replicas::Replicas;

@@ -301,8 +301,9 @@ impl Cluster {
             }
             Change::Origin(change) => propose(Command::ChangeOrigin(change.clone())),
             Change::DeleteTopic(name) => {
-                let id = image.topic(name)?.id;
-                propose(Command::DeleteTopic { name: name.clone(), id })
+                let topic = image.topic(name)?;
+                topic.settings.check_not_registry("delete")?;
+                propose(Command::DeleteTopic { name: name.clone(), id: topic.id })
             }
             Change::AlterTopic { name, changes } => {
                 let changes = topic_changes(image, name, changes)?;

@@ -140,6 +140,7 @@ fn check_dead_letter_topic(image: &Image, queue: &Queue, is_new: bool) -> Result
         Ok(topic) if is_new && topic.settings.cleaning().is_some() => {
             "is compacted, which would remove dead letters"
         }
+        Ok(topic) if is_new && topic.settings.is_registry() => "belongs to the schema registry",
         Err(_) if is_new => "does not exist; create it first",
         Ok(_) | Err(_) => return Ok(()),
     };

@@ -14,8 +14,11 @@ use server_core::config::{
     Config, ConfigError, TopicSettings, check_live, plain_value, share_defaults,
 };
 use server_core::error::{Error, ErrorKind};
-use server_core::metadata::settings::{canonical_changes, canonical_values};
+use server_core::metadata::settings::{
+    SCHEMA_REGISTRY_BUILTIN, canonical_changes, canonical_values,
+};
 use server_core::metadata::{Command, Image, Origin, Settings, Topic};
+use server_core::registry;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -39,7 +42,9 @@ pub(super) fn cluster_settings(image: &Image, changes: &Changes) -> Result<Chang
             check_share_defaults(image, text)?;
         }
         let canonical = topic_settings(image, &defaults.0)?;
-        Settings::of(canonical.clone()).check_consistent()?;
+        let settings = Settings::of(canonical.clone());
+        check_registry(&settings, None)?;
+        settings.check_consistent()?;
         if canonical != defaults.0 {
             *value = Some(TopicSettings(canonical).to_string());
         }
@@ -64,6 +69,7 @@ pub(super) fn topic_changes(
     let topic = image.topic(name)?;
     let changes = canonical_changes(changes, |level, feature| image.require_level(level, feature))?;
     let settings = topic.settings.with(&changes);
+    check_registry(&settings, Some((name, topic.partition_count())))?;
     settings.check_consistent()?;
     for queue in image.queues().filter(|queue| queue.topics.contains_key(&topic.id)) {
         check_delay(queue, name, &settings)?;
@@ -109,6 +115,7 @@ pub(super) fn plan_create(
     let settings = with_defaults(image, defaults, &requested)?;
     let partitions = new.partitions.unwrap_or(defaults.new_topic_partitions);
     check_partitions(&new.name, partitions)?;
+    check_registry(&Settings::of(settings.clone()), Some((&new.name, partitions)))?;
     let factor = replication_factor(capacity.broker_count(image), new)?;
     let subject = format!("topic {}", new.name);
     let placement = match assignment {
@@ -182,6 +189,7 @@ pub(super) fn plan_growth(
     assignment: Option<&ReplicaAssignment>,
 ) -> Result<Plan, Error> {
     let topic = image.topic(name)?;
+    topic.settings.check_not_registry("add partitions to")?;
     check_partitions(name, requested)?;
     let current = topic.partition_count();
     if requested <= current {
@@ -215,6 +223,19 @@ pub(super) fn plan_growth(
 fn matches_layout(topic: &Topic, new: &NewTopic) -> bool {
     new.partitions.is_none_or(|partitions| partitions == topic.partition_count())
         && new.replication_factor.is_none_or(|factor| factor == topic.replication_factor())
+}
+
+/// Checks that only the topic that the schema registry reads is assigned to it. `topic` has the name and the partition
+/// count, or is `None` for the defaults of all topics.
+fn check_registry(settings: &Settings, topic: Option<(&TopicName, u32)>) -> Result<(), Error> {
+    if !settings.is_registry() || topic == Some((&registry::topic_name(), 1)) {
+        return Ok(());
+    }
+    let message = format!(
+        "{SCHEMA_REGISTRY_BUILTIN} applies only to the topic {}, with one partition",
+        registry::TOPIC
+    );
+    Err(Error::new(ErrorKind::InvalidSettings, message))
 }
 
 fn check_partitions(name: &TopicName, partitions: u32) -> Result<(), Error> {

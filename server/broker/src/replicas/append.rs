@@ -176,6 +176,19 @@ impl<'a> Append<'a> {
         })
     }
 
+    /// Returns the topic that the records go to.
+    #[doc(hidden)]
+    pub fn topic_name(&self) -> &TopicName {
+        &self.name
+    }
+
+    /// Discards the records that were added.
+    #[doc(hidden)]
+    pub fn clear(&mut self) {
+        self.partitions.clear();
+        self.locations.clear();
+    }
+
     /// Adds a record. An invalid record fails the whole request, and nothing is sent.
     pub fn push<'r>(
         &mut self,

@@ -83,8 +83,10 @@ impl Replicas {
         deadline: Instant,
     ) -> Result<LogEnds, Error> {
         let target = self.router.partition(topic, partition)?;
-        let id = self.router.image().topic(topic)?.id;
-        self.copies.admit_writer(&target.name, id, deadline).await?;
+        let image = self.router.image();
+        let topic = image.topic(topic)?;
+        topic.settings.check_not_registry("write to")?;
+        self.copies.admit_writer(&target.name, topic.id, deadline).await?;
         self.copy_to(&target, batches, identity, deadline).await
     }
 

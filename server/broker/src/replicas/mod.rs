@@ -15,7 +15,8 @@
 //!     ├── nearest, follower_leases ── reads from the replica in the reader's rack
 //!     ├── transactions ── markers, and the open transactions of the local replicas
 //!     ├── traffic ── produced and fetched totals per topic on this node
-//!     ├── normalize ── validates and converts batches according to the topic's settings
+//!     ├── schema_log, schema_ids ── this node's copy of the schema registry, and the check of records against it
+//!     ├── normalize, decoding ── validates and converts batches according to the topic's settings
 //!     ├── admission, disks ── concurrency limits and disk space checks
 //!     └── hosted ── which local replicas are open, and which metadata revision they reflect
 //! ```
@@ -27,6 +28,7 @@ mod copied_batches;
 mod copied_transactions;
 mod copy;
 mod counts;
+mod decoding;
 mod disks;
 mod follower_leases;
 mod held_back;
@@ -38,6 +40,8 @@ mod letters;
 mod nearest;
 mod normalize;
 mod request;
+mod schema_ids;
+mod schema_log;
 mod serve;
 mod sticky_partitioner;
 mod traffic;
@@ -64,6 +68,7 @@ pub(super) use letters::AppendLetter;
 pub(super) use request::ReadPurpose;
 pub use request::ReadSource;
 pub use request::{Durability, Fetch, Fetched, Produce, Produced};
+pub(super) use schema_log::GetRevision;
 pub(super) use traffic::TopicTraffic;
 
 use super::copies::Copies;
@@ -76,6 +81,7 @@ use protocol::api::Isolation;
 use protocol::batch::{Compression, RecordBatch};
 use protocol::{PartitionId, TopicName};
 use raft::{Acks, GroupId};
+use schema_log::SchemaLog;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Topic;
 use server_core::partition::{Freshness, LogEnds, PartitionRead, ReplicatedState, StableEnds};
@@ -110,6 +116,7 @@ pub struct Replicas {
     round_robin: RoundRobinSlots,
     traffic: Traffic,
     follower_leases: FollowerLeases,
+    schema_log: SchemaLog,
 }
 
 impl Replicas {
@@ -131,6 +138,7 @@ impl Replicas {
             round_robin: RoundRobinSlots::default(),
             traffic: Traffic::default(),
             follower_leases: FollowerLeases::default(),
+            schema_log: SchemaLog::default(),
         })
     }
 

@@ -12,6 +12,9 @@
 //! timestamp is checked. It is in the batch header, and retention uses it too.
 
 use super::Replicas;
+use super::decoding::{
+    DECOMPRESSION_PERMITS, INLINE_DECODE_BYTES_MAX, invalid_batch, visit_records,
+};
 use bytes::Bytes;
 use memchr::memmem::Finder;
 use protocol::batch::DELIVER_AT_HEADER;
@@ -24,15 +27,6 @@ use server_core::metadata::{Settings, Topic};
 use server_core::queue::{DeliveryTimeBounds, QUEUE_EXTENSIONS_LEVEL, delivery_time};
 use server_core::tasks::blocking;
 use std::sync::LazyLock;
-use tokio::sync::Semaphore;
-
-/// The size above which a batch is decoded on a blocking thread rather than on the async runtime.
-const INLINE_DECODE_BYTES_MAX: usize = 256 << 10;
-
-/// The maximum number of batches that are decompressed for validation concurrently. Each may grow to
-/// [`DECOMPRESSED_BATCH_BYTES_MAX`].
-const DECOMPRESSIONS_MAX: usize = 4;
-static DECOMPRESSION_PERMITS: Semaphore = Semaphore::const_new(DECOMPRESSIONS_MAX);
 
 /// The maximum number of invalid records that a response reports for one batch.
 const INVALID_RECORDS_MAX: usize = 1000;
@@ -170,26 +164,15 @@ impl Replicas {
         };
         let supported =
             self.router.image().require_level(QUEUE_EXTENSIONS_LEVEL, "a delivery time");
-        let is_plain = batch.compression() == Compression::None
-            && batch.bytes().len() <= INLINE_DECODE_BYTES_MAX;
-        let name = name.to_owned();
-        let check = move || {
-            let to_error = |error: BatchError| invalid_batch(&name, &error);
-            let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(to_error)?;
-            for (index, record) in records.iter().enumerate() {
-                let record = record.map_err(to_error)?;
-                bounds.check(&name, index, &record)?;
-                if let (Err(message), Ok(Some(_))) = (&supported, delivery_time(&record)) {
-                    return Err(Error::new(ErrorKind::PolicyViolation, message.clone()));
-                }
+        let partition = name.to_owned();
+        let check = move |index, record: &RecordRef<'_>| {
+            bounds.check(&partition, index, record)?;
+            if let (Err(message), Ok(Some(_))) = (&supported, delivery_time(record)) {
+                return Err(Error::new(ErrorKind::PolicyViolation, message.clone()));
             }
             Ok(())
         };
-        if is_plain {
-            return check();
-        }
-        let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
-        blocking(check).await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+        visit_records(name, batch, check).await
     }
 
     /// Returns the index and the error of each record that made a partition reject `batch` with `error` (KIP-467).
@@ -212,6 +195,7 @@ impl Replicas {
         let bounds =
             DeliveryTimeBounds { now_ms: self.now_ms(), retention_ms: settings.retention().ms };
         let name = self.router.name_of(group);
+        let mut schema_ids = self.schema_id_check(group, self.cached_catalog());
         let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
         let invalid = blocking(move || {
             let Ok(records) = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX) else { return Vec::new() };
@@ -220,7 +204,8 @@ impl Replicas {
                 .filter_map(|(index, record)| {
                     let checked = required
                         .check(&name, index, &record)
-                        .and(bounds.check(&name, index, &record));
+                        .and(bounds.check(&name, index, &record))
+                        .and(schema_ids.check(index, &record));
                     Some((index, checked.err()?))
                 })
                 .take(INVALID_RECORDS_MAX)
@@ -228,10 +213,6 @@ impl Replicas {
         });
         invalid.await.unwrap_or_default()
     }
-}
-
-fn invalid_batch(name: &str, error: &BatchError) -> Error {
-    Error::new(error.into(), format!("{name}: {error}"))
 }
 
 fn conform(

@@ -100,4 +100,6 @@ pub(super) enum Writer {
     Client,
     /// A queue, whose dead letter must not be refused for what its record already had.
     DeadLetters,
+    /// The built-in schema registry.
+    Registry,
 }

@@ -11,13 +11,13 @@ use crate::routing::{NotServed, Serve, Target, outcome_unknown, stopped_error};
 use protocol::batch::{RecordBatch, Sequenced};
 use raft::{Acks, FlushPolicy, Group, GroupId, Offset, ProposalObserver, Term};
 use server_core::error::{Error, ErrorKind, ExpectedProducerState};
-use server_core::metadata::settings::{BATCH_BYTES_MAX, TimestampType};
+use server_core::metadata::settings::{BATCH_BYTES_MAX, SchemaValidation, TimestampType};
 use server_core::metadata::{METADATA_GROUP, Topic};
 use server_core::partition::{
     BatchAppend, Enlistment, FetchFrom, Freshness, LogEnds, Partition, PartitionFetchParams,
     PartitionRead, PartitionReadError, ReadView, Receipt, StableEnds, is_durable,
 };
-use server_core::producers::{ProducerId, ProducerStateManager, SequenceRejection};
+use server_core::producers::{EarlierAttempt, ProducerId, ProducerStateManager, SequenceRejection};
 use server_core::stages::{self, Stage};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +55,9 @@ impl Replicas {
         let AppendBatch { batch, acks, expected_end } = call;
         let (partition, topic) = self.partition(target)?;
         let settings = &topic.settings;
+        if writer != Writer::Registry {
+            settings.check_not_registry("write to")?;
+        }
         if partition.is_leader() {
             self.check_disk_space(target)?;
         }
@@ -67,6 +70,15 @@ impl Replicas {
             super::check_batch_size(&target.name, batch.bytes().len(), batch_bytes_max)?;
             if self.may_be_scheduled(&topic, &batch) {
                 Box::pin(self.check_delivery_times(&target.name, &topic, batch.clone())).await?;
+            }
+            if settings.schema_validation() != SchemaValidation::default()
+                && let Err(rejection) =
+                    Box::pin(self.check_schema_ids(target, &batch, deadline)).await
+            {
+                let produced =
+                    Box::pin(self.reject_unless_appended(target, &batch, rejection, deadline))
+                        .await?;
+                return Ok(LocalAppendResult { produced, append_time_ms: None });
             }
         } else {
             let bytes_max = usize::try_from(BATCH_BYTES_MAX).unwrap_or(usize::MAX);
@@ -118,6 +130,45 @@ impl Replicas {
             duplicate,
         };
         Ok(LocalAppendResult { produced, append_time_ms })
+    }
+
+    /// Appends records of the schema registry to its topic, which this node leads.
+    pub(crate) async fn append_schemas(
+        &self,
+        target: &Target,
+        call: AppendBatch,
+        deadline: Instant,
+    ) -> Result<(), NotServed> {
+        self.append_local(target, call, Writer::Registry, None, None, deadline).await.map(drop)
+    }
+
+    /// Fails with `rejection`, unless the batch is a retry. Its first attempt may have been appended before the topic's
+    /// setting or its schemas changed, and the producer must not be told otherwise.
+    async fn reject_unless_appended(
+        &self,
+        target: &Target,
+        batch: &RecordBatch,
+        rejection: Error,
+        deadline: Instant,
+    ) -> Result<Produced, NotServed> {
+        let Some(sequenced) = batch.sequenced() else { return Err(rejection.into()) };
+        // Only the current leader knows all earlier attempts.
+        let ends =
+            self.serve(target, GetTail { freshness: Freshness::Linearizable }, deadline).await?;
+        let replicated = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
+        match replicated.producers.earlier_attempt(&sequenced) {
+            None => Err(rejection.into()),
+            Some(EarlierAttempt::InFlight) => {
+                Err(outcome_unknown(target, "an earlier attempt is not committed yet").into())
+            }
+            Some(EarlierAttempt::Committed(base_offset)) => Ok(Produced {
+                base_offset: base_offset.get(),
+                leader: ends.leader,
+                leader_epoch: ends.leader_epoch,
+                durability: durability(Acks::Quorum, self.partition(target)?.1.settings.flush()),
+                duplicate: true,
+            }),
+        }
     }
 
     /// Appends the batch of an idempotent producer, within its transaction if `enlistment` names one.

@@ -10,8 +10,8 @@
 //! log.
 //!
 //! Kinds below 16 belong to partitions, those from 16 to the cluster, from 32 to consumer groups, from 64 to
-//! backups and mirrors, from 80 to transactions, and from 96 to queues. A call whose messages change gets a new kind, so
-//! that two versions of Ottla never misinterpret each other.
+//! backups and mirrors, from 80 to transactions, from 96 to queues, and from 140 to the schema registry. A call whose
+//! messages change gets a new kind, so that two versions of Ottla never misinterpret each other.
 
 use bytes::Bytes;
 use protocol::batch::RecordBatch;

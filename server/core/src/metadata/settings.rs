@@ -9,7 +9,7 @@ pub use canonical::is_satisfied;
 pub use canonical::{canonical_changes, canonical_values};
 pub use ignored::IgnoredSetting;
 pub use syntax::list;
-pub use table::{BATCH_BYTES_MAX, Setting, TABLE};
+pub use table::{BATCH_BYTES_MAX, SCHEMA_REGISTRY_BUILTIN, Setting, TABLE};
 
 use crate::compaction::{CompactionLag, CompactionPolicy};
 use crate::error::{Error, ErrorKind};
@@ -21,10 +21,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use table::{
     CLEANUP_POLICY, COMPRESSION_TYPE, DELETE_RETENTION_MS, FLUSH_MESSAGES, FLUSH_MS, FLUSH_POLICY,
-    LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES,
+    KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES,
     MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS, MESSAGE_TIMESTAMP_TYPE,
     MIN_CLEANABLE_DIRTY_RATIO, MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, RETENTION_BYTES,
-    RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS,
+    RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS, VALUE_SCHEMA_VALIDATION,
 };
 
 /// The settings of a topic: the explicitly set values by name, and the effective values. The values are parsed once, on
@@ -49,6 +49,15 @@ struct EffectiveSettings {
     timestamp_type: TimestampType,
     timestamp_bounds: TimestampBounds,
     in_sync_min: usize,
+    schema_validation: SchemaValidation,
+    is_registry: bool,
+}
+
+/// The parts of a record that must name a schema which is registered for the topic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SchemaValidation {
+    pub keys: bool,
+    pub values: bool,
 }
 
 /// The storage settings of a log, which can be changed while the log is open.
@@ -135,6 +144,14 @@ pub fn check_together(values: &BTreeMap<String, String>, feature_level: u32) -> 
     Settings::of(canonical_values(values, require_level)?).check_consistent()
 }
 
+/// Returns the settings that the topic of the built-in schema registry must have. Other registries require the same
+/// cleanup policy, so the topic can be handed over as it is.
+pub fn registry_topic_settings() -> BTreeMap<String, String> {
+    let settings =
+        [(SCHEMA_REGISTRY_BUILTIN, "true"), (CLEANUP_POLICY, "compact"), (FLUSH_POLICY, "always")];
+    settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+}
+
 impl Settings {
     /// Creates settings from values that were validated before they were proposed.
     pub fn of(overrides: BTreeMap<String, String>) -> Self {
@@ -179,6 +196,12 @@ impl Settings {
     /// Checks the rules that involve more than one setting.
     #[doc(hidden)]
     pub fn check_consistent(&self) -> Result<(), Error> {
+        if self.is_registry() && !self.agrees_with(&registry_topic_settings()) {
+            let message = format!(
+                "{SCHEMA_REGISTRY_BUILTIN}=true requires {CLEANUP_POLICY}=compact and {FLUSH_POLICY}=always"
+            );
+            return Err(Error::new(ErrorKind::InvalidSettings, message));
+        }
         let CompactionLag { min_ms, max_ms } = self.compaction_lag();
         let Some(max_ms) = max_ms.filter(|max_ms| *max_ms < min_ms) else { return Ok(()) };
         let message = format!(
@@ -222,7 +245,8 @@ impl Settings {
 
     /// Returns the compaction settings, or `None` if the topic is not compacted.
     pub fn cleaning(&self) -> Option<CompactionPolicy> {
-        self.values.cleaning
+        // Compaction would erase the ids of deleted schemas, which must not be assigned again.
+        self.values.cleaning.filter(|_| !self.is_registry())
     }
 
     /// Returns the bounds on the age at which records are compacted.
@@ -259,6 +283,31 @@ impl Settings {
     /// Returns the minimum number of in-sync replicas for a write with quorum acknowledgement.
     pub fn in_sync_min(&self) -> usize {
         self.values.in_sync_min
+    }
+
+    /// Returns which parts of a record must name a registered schema.
+    #[doc(hidden)]
+    pub fn schema_validation(&self) -> SchemaValidation {
+        self.values.schema_validation
+    }
+
+    /// Returns whether the built-in schema registry owns the topic.
+    #[doc(hidden)]
+    pub fn is_registry(&self) -> bool {
+        self.values.is_registry
+    }
+
+    /// Refuses an operation of a client if the built-in schema registry owns the topic.
+    #[doc(hidden)]
+    pub fn check_not_registry(&self, operation: &str) -> Result<(), Error> {
+        if !self.is_registry() {
+            return Ok(());
+        }
+        let message = format!(
+            "cannot {operation} the topic of the built-in schema registry; use the registry's API, or \
+             first set {SCHEMA_REGISTRY_BUILTIN}=false on the topic"
+        );
+        Err(Error::new(ErrorKind::PolicyViolation, message))
     }
 }
 
@@ -358,6 +407,11 @@ impl EffectiveSettings {
                 after: texts.number(MESSAGE_TIMESTAMP_AFTER_MAX_MS),
             },
             in_sync_min: size(MIN_INSYNC_REPLICAS),
+            schema_validation: SchemaValidation {
+                keys: texts.text(KEY_SCHEMA_VALIDATION) == "true",
+                values: texts.text(VALUE_SCHEMA_VALIDATION) == "true",
+            },
+            is_registry: texts.text(SCHEMA_REGISTRY_BUILTIN) == "true",
         }
     }
 }

@@ -105,6 +105,13 @@ pub enum GapWait {
     Over,
 }
 
+/// The state of an earlier attempt to append the same batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EarlierAttempt {
+    Committed(Offset),
+    InFlight,
+}
+
 impl ProducerStateManager {
     /// Tries to claim the next position in the producer's sequence for `batch`. This replica must be the leader in
     /// `term` and ready to serve.
@@ -181,6 +188,18 @@ impl ProducerStateManager {
         !is_in_flight
             && !inner.table.contains(id)
             && inner.leader_changed.is_some_and(|at| at.elapsed() < FIRST_BATCH_TIMEOUT)
+    }
+
+    /// Returns whether `batch` repeats one that is committed, or else whether it repeats one that is in flight.
+    #[doc(hidden)]
+    pub fn earlier_attempt(&self, batch: &Sequenced) -> Option<EarlierAttempt> {
+        let id = ProducerId::new(batch.producer_id)?;
+        let inner = self.lock();
+        if let SequenceVerdict::Duplicate(base_offset) = inner.table.classify(batch, None) {
+            return Some(EarlierAttempt::Committed(base_offset));
+        }
+        let mut in_flight = inner.pending.get(&id)?.in_flight.iter();
+        in_flight.any(|entry| entry.batch == *batch).then_some(EarlierAttempt::InFlight)
     }
 
     /// Records that a batch was committed at `base_offset`.

@@ -93,8 +93,13 @@ impl Image {
     /// Returns whether the replica on `node` is the survivor of a recovery, which inherits the files of its previous
     /// incarnation.
     pub fn takes_over(&self, group: GroupId, node: NodeId) -> bool {
-        let survivor = self.relocations.get(&group).and_then(|it| it.survivor);
-        survivor == Some(self.member(group, node))
+        self.recovered_from(group) == Some(self.member(group, node))
+    }
+
+    /// Returns the survivor of a group's last recovery.
+    #[doc(hidden)]
+    pub fn recovered_from(&self, group: GroupId) -> Option<Member> {
+        self.relocations.get(&group)?.survivor
     }
 
     /// Returns whether any group was recovered from a single survivor after it lost its majority.

@@ -5,8 +5,8 @@
 
 use super::ignored::IgnoredSetting;
 use super::table::{
-    FLUSH_MESSAGES, FLUSH_MS, LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS,
-    Setting,
+    FLUSH_MESSAGES, FLUSH_MS, KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS,
+    MIN_COMPACTION_LAG_MS, SCHEMA_REGISTRY_BUILTIN, Setting, VALUE_SCHEMA_VALIDATION,
 };
 use crate::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
@@ -69,10 +69,13 @@ pub fn is_satisfied(name: &str, current: Option<&str>, desired: &str) -> bool {
     })
 }
 
-/// Returns whether a value that needs feature level 2 is Kafka's default, or has the same effect.
+/// Returns whether a value that needs a later feature level is Kafka's default, or has the same effect.
 fn is_kafka_default(name: &str, value: &str) -> bool {
     match name {
         FLUSH_MESSAGES | FLUSH_MS | MAX_COMPACTION_LAG_MS => value.parse() == Ok(LIMIT_MAX),
+        KEY_SCHEMA_VALIDATION | VALUE_SCHEMA_VALIDATION | SCHEMA_REGISTRY_BUILTIN => {
+            value == "false"
+        }
         LEADER_RACK => value.is_empty(),
         MIN_COMPACTION_LAG_MS => value == "0",
         _ => false,

@@ -1,8 +1,8 @@
 //! The table of topic settings. Settings that exist in Kafka use its names, values and defaults.
 
 use super::syntax;
-use crate::config::nearest;
 use crate::config::units::{self, Quantity};
+use crate::config::{REGISTRY_LEVEL, nearest};
 use crate::error::{Error, ErrorKind};
 
 /// The definition of a topic setting.
@@ -20,6 +20,7 @@ pub struct Setting {
 /// The values that a setting accepts.
 #[derive(Debug)]
 enum AllowedSettingValues {
+    Boolean,
     OneOf(&'static [&'static str]),
     Number {
         min: u64,
@@ -48,6 +49,7 @@ pub(super) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 pub(super) const FLUSH_MESSAGES: &str = "flush.messages";
 pub(super) const FLUSH_MS: &str = "flush.ms";
 pub(super) const FLUSH_POLICY: &str = "flush.policy";
+pub(super) const KEY_SCHEMA_VALIDATION: &str = "confluent.key.schema.validation";
 pub(super) const LEADER_RACK: &str = "leader.rack";
 pub(super) const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 pub(super) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
@@ -59,8 +61,10 @@ pub(super) const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
 pub(super) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
 pub(super) const RETENTION_MS: &str = "retention.ms";
+pub const SCHEMA_REGISTRY_BUILTIN: &str = "schema.registry.builtin";
 pub(super) const SEGMENT_BYTES: &str = "segment.bytes";
 pub(super) const SEGMENT_MS: &str = "segment.ms";
+pub(super) const VALUE_SCHEMA_VALIDATION: &str = "confluent.value.schema.validation";
 
 /// The value for "no limit", as in Kafka. For `NumberOrBroker` it selects the broker's setting.
 const UNSET: &str = "-1";
@@ -99,6 +103,20 @@ pub const TABLE: &[Setting] = &[
             "lz4",
             "zstd",
         ]),
+    },
+    Setting {
+        name: KEY_SCHEMA_VALIDATION,
+        default: "false",
+        documentation: "Whether a batch is rejected with INVALID_RECORD if a key is not null and lacks the id of a \
+                        schema of the subject TOPIC-key: true or false.",
+        values: AllowedSettingValues::Boolean,
+    },
+    Setting {
+        name: VALUE_SCHEMA_VALIDATION,
+        default: "false",
+        documentation: "Whether a batch is rejected with INVALID_RECORD if a value is not null and lacks the id of a \
+                        schema of the subject TOPIC-value: true or false.",
+        values: AllowedSettingValues::Boolean,
     },
     Setting {
         name: DELETE_RETENTION_MS,
@@ -215,6 +233,13 @@ pub const TABLE: &[Setting] = &[
         values: AllowedSettingValues::Limit,
     },
     Setting {
+        name: SCHEMA_REGISTRY_BUILTIN,
+        default: "false",
+        documentation: "Only for the topic _schemas: whether the built-in schema registry owns it. While this is \
+                        true, clients cannot write to the topic or delete it, and its compaction is suspended.",
+        values: AllowedSettingValues::Boolean,
+    },
+    Setting {
         name: SEGMENT_BYTES,
         default: UNSET,
         documentation: "The size, in bytes, at which a partition rolls to a new segment. Retention and compaction \
@@ -271,6 +296,9 @@ impl Setting {
             value.parse().is_ok_and(|number: u64| (min..=max).contains(&number))
         };
         let is_level_1 = match self.name {
+            KEY_SCHEMA_VALIDATION | VALUE_SCHEMA_VALIDATION | SCHEMA_REGISTRY_BUILTIN => {
+                return REGISTRY_LEVEL;
+            }
             CLEANUP_POLICY => !value.is_empty(),
             FLUSH_MESSAGES => within(1, 1_000_000_000),
             FLUSH_MS => within(1, 3_600_000),
@@ -293,6 +321,7 @@ impl AllowedSettingValues {
         };
         let unset = |is_unset: bool| is_unset.then(|| UNSET.to_owned());
         match self {
+            Self::Boolean => syntax::boolean(value).map(|value| value.to_string()),
             Self::OneOf(allowed) => {
                 let value = syntax::trim(value);
                 allowed.contains(&value).then(|| value.to_owned())
@@ -329,6 +358,7 @@ impl AllowedSettingValues {
 
     fn describe(&self) -> String {
         match self {
+            Self::Boolean => "true or false".into(),
             Self::OneOf(allowed) => format!("one of {}", allowed.join(" ")),
             Self::Number { min, max } => format!("a number from {min} to {max}"),
             Self::NumberOrBroker { min, max } => {

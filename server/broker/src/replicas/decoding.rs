@@ -1,0 +1,43 @@
+//! Reads the records of a batch that is being appended, within the limits on decompression.
+
+use protocol::batch::{BatchError, Compression, RecordBatch, RecordRef};
+use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
+use server_core::error::{Error, ErrorKind};
+use server_core::tasks::blocking;
+use tokio::sync::Semaphore;
+
+/// The size above which a batch is decoded on a blocking thread rather than on the async runtime.
+pub(super) const INLINE_DECODE_BYTES_MAX: usize = 256 << 10;
+
+/// The maximum number of batches that are decompressed for validation concurrently. Each may grow to
+/// [`DECOMPRESSED_BATCH_BYTES_MAX`].
+const DECOMPRESSIONS_MAX: usize = 4;
+pub(super) static DECOMPRESSION_PERMITS: Semaphore = Semaphore::const_new(DECOMPRESSIONS_MAX);
+
+/// Calls `visit` with the index of each record and the record, until it fails. `name` names the partition in errors.
+pub(super) async fn visit_records(
+    name: &str,
+    batch: RecordBatch,
+    mut visit: impl FnMut(usize, &RecordRef<'_>) -> Result<(), Error> + Send + 'static,
+) -> Result<(), Error> {
+    let is_plain =
+        batch.compression() == Compression::None && batch.bytes().len() <= INLINE_DECODE_BYTES_MAX;
+    let name = name.to_owned();
+    let mut visit_all = move || {
+        let to_error = |error: BatchError| invalid_batch(&name, &error);
+        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(to_error)?;
+        for (index, record) in records.iter().enumerate() {
+            visit(index, &record.map_err(to_error)?)?;
+        }
+        Ok(())
+    };
+    if is_plain {
+        return visit_all();
+    }
+    let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
+    blocking(visit_all).await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+}
+
+pub(super) fn invalid_batch(name: &str, error: &BatchError) -> Error {
+    Error::new(error.into(), format!("{name}: {error}"))
+}

@@ -1,0 +1,309 @@
+//! Replays the topic `_schemas` into this node's copy of the registry's catalog.
+//!
+//! One task reads the topic from its leader, so a node needs no replica of it. The task publishes a catalog only at a
+//! high watermark, and therefore never shows part of a change. A request that must not be stale asks the leader for the
+//! end of the log, and waits for the task to get there.
+
+use super::{Fetch, Fetched, GetTail, Replicas};
+use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use protocol::PartitionId;
+use protocol::batch::{BatchError, RecordBatch};
+use raft::Member;
+use serde::{Deserialize, Serialize};
+use server_core::config::{DECOMPRESSED_BATCH_BYTES_MAX, REGISTRY_LEVEL};
+use server_core::error::{Error, ErrorKind};
+use server_core::metadata::{Image, METADATA_GROUP};
+use server_core::partition::{FetchFrom, Freshness};
+use server_core::registry::limits::LOADED_BYTES_MAX;
+use server_core::registry::{Catalog, TOPIC, topic_name};
+use server_core::tasks::blocking;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout_at};
+use uuid::Uuid;
+
+/// The size of one read.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+/// How long one read waits for new records.
+const POLL_WAIT: Duration = Duration::from_secs(20);
+/// The pause after a failed read.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// The maximum number of skipped records that one replay logs.
+const LOGGED_SKIPS_MAX: u64 = 10;
+
+/// This node's copy of the registry.
+#[derive(Default)]
+pub(super) struct SchemaLog {
+    published: watch::Sender<Published>,
+    /// Signals that a request waits for the task.
+    wanted: Notify,
+}
+
+#[derive(Default)]
+struct Published {
+    replay: Option<Replay>,
+    /// Why the last read failed.
+    failure: Option<Error>,
+}
+
+/// A catalog, and the place in the log that it reflects.
+#[derive(Clone)]
+struct Replay {
+    log: LogIdentity,
+    end: u64,
+    catalog: Catalog,
+    /// Whether the replay has reached a high watermark.
+    is_loaded: bool,
+}
+
+/// Distinguishes logs whose offsets may hold different records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct LogIdentity {
+    topic: Uuid,
+    /// A recovery may shorten the log.
+    recovered_from: Option<Member>,
+}
+
+/// Asks the controller for a revision that covers every metadata change acknowledged so far. Needs feature level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetRevision;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Revision(u64);
+
+plain_messages!(GetRevision, Revision);
+
+impl Call for GetRevision {
+    type Reply = Revision;
+    const KIND: u8 = 140;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+impl Serve<GetRevision> for Replicas {
+    async fn serve(
+        &self,
+        target: &Target,
+        _: GetRevision,
+        deadline: Instant,
+    ) -> Result<Revision, NotServed> {
+        let metadata = self.router.node().group(METADATA_GROUP).ok_or_else(NotServed::no_leader)?;
+        let confirmed = metadata.linearize(deadline).await;
+        confirmed.map_err(|error| self.router.confirmation_error(target, error))?;
+        Ok(Revision(self.router.image().revision()))
+    }
+}
+
+impl LogIdentity {
+    fn of(image: &Image) -> Option<Self> {
+        let topic = image.topic(&topic_name()).ok().filter(|_| image.has_level(REGISTRY_LEVEL))?;
+        let recovered_from = image.recovered_from(topic.partitions.first()?.group);
+        Some(Self { topic: topic.id, recovered_from })
+    }
+}
+
+impl Replicas {
+    /// Returns the catalog as far as this node has read it, which may be not at all.
+    pub(crate) fn cached_catalog(&self) -> Catalog {
+        let log = LogIdentity::of(&self.router.image());
+        let published = self.schema_log.published.borrow();
+        let replay = published.replay.as_ref().filter(|replay| Some(replay.log) == log);
+        replay.map(|replay| replay.catalog.clone()).unwrap_or_default()
+    }
+
+    /// Returns a catalog with every change that was acknowledged before the call, and the offset at which it ends.
+    pub(crate) async fn current_catalog(&self, deadline: Instant) -> Result<(Catalog, u64), Error> {
+        let mut image = self.router.image();
+        if LogIdentity::of(&image).is_none() {
+            // This node may not have learned of the topic yet.
+            let controller = Target::metadata(image.brokers().map(|broker| broker.id).collect());
+            let Revision(revision) =
+                self.router.route(self, &controller, GetRevision, deadline).await?;
+            self.await_reconciled(revision, &[], deadline).await?;
+            image = self.router.image();
+        }
+        let Some(log) = LogIdentity::of(&image) else { return Ok((Catalog::default(), 0)) };
+        let [placement] = image.topic(&topic_name())?.partitions.as_slice() else {
+            let message = format!("topic {TOPIC} has several partitions, so it is not a registry");
+            return Err(Error::new(ErrorKind::PolicyViolation, message));
+        };
+        let target = Target::from_placement(format!("{TOPIC}-0"), placement);
+        let call = GetTail { freshness: Freshness::Linearizable };
+        let tail = self.router.route(self, &target, call, deadline).await;
+        let tail = tail.map_err(|error| unavailable(&error.message))?;
+        self.await_replay(log, tail.high_watermark, deadline).await
+    }
+
+    async fn await_replay(
+        &self,
+        log: LogIdentity,
+        end: u64,
+        deadline: Instant,
+    ) -> Result<(Catalog, u64), Error> {
+        let mut published = self.schema_log.published.subscribe();
+        loop {
+            if let Some(replay) = &published.borrow_and_update().replay
+                && replay.log == log
+                && replay.end >= end
+            {
+                return Ok((replay.catalog.clone(), replay.end));
+            }
+            if LogIdentity::of(&self.router.image()) != Some(log) {
+                return Err(unavailable("its topic was replaced"));
+            }
+            self.schema_log.wanted.notify_one();
+            if timeout_at(deadline, published.changed()).await.is_err() {
+                let failure = published.borrow().failure.clone();
+                let reason =
+                    failure.as_ref().map_or("this node is still loading it", |it| &it.message);
+                return Err(unavailable(reason));
+            }
+        }
+    }
+
+    /// Keeps the catalog up to date. Runs for the lifetime of the broker.
+    pub(crate) async fn follow_schemas(self: Arc<Self>) {
+        let mut images = self.router.images();
+        // A topic of that name may hold anything, so a node reads another writer's topic only once it is asked to.
+        let is_owned = |image: &Arc<Image>| {
+            image.topic(&topic_name()).is_ok_and(|topic| topic.settings.is_registry())
+        };
+        tokio::select! {
+            biased;
+            _ = images.wait_for(is_owned) => {}
+            () = self.schema_log.wanted.notified() => {}
+        }
+        loop {
+            let log = LogIdentity::of(&images.borrow_and_update());
+            self.schema_log.published.send_replace(Published::default());
+            let following = async {
+                match log {
+                    Some(log) => self.follow_log(log).await,
+                    None => std::future::pending().await,
+                }
+            };
+            let is_running = tokio::select! {
+                biased;
+                changed = images.wait_for(|image| LogIdentity::of(image) != log) => changed.is_ok(),
+                () = following => true,
+            };
+            if !is_running {
+                return;
+            }
+        }
+    }
+
+    /// Replays a log from its start. Returns if the replay must start again.
+    async fn follow_log(&self, log: LogIdentity) {
+        let published = &self.schema_log.published;
+        let mut replay = Replay { log, end: 0, catalog: Catalog::default(), is_loaded: false };
+        let mut is_at_end = false;
+        loop {
+            let advanced = match self.read_schemas(replay.end, is_at_end).await {
+                Ok(page) if replay.has_missed_records(&page) => return,
+                Ok(page) => replay.clone().advance(page).await,
+                Err(error) if error.kind == ErrorKind::OffsetOutOfRange => return,
+                Err(error) => Err(error),
+            };
+            match advanced {
+                Ok(advanced) => (replay, is_at_end) = advanced,
+                Err(error) => {
+                    is_at_end = false;
+                    let is_lasting = !error.row().retriable;
+                    published.send_modify(|it| it.failure = Some(error));
+                    sleep(RETRY_DELAY).await;
+                    if is_lasting {
+                        self.schema_log.wanted.notified().await;
+                    }
+                }
+            }
+            if is_at_end {
+                published.send_replace(Published { replay: Some(replay.clone()), failure: None });
+            }
+        }
+    }
+
+    /// Reads the page at `offset`. A waiting request ends a long poll, which may be held by a former leader.
+    async fn read_schemas(&self, offset: u64, may_wait: bool) -> Result<Fetched, Error> {
+        let fetch = |wait| {
+            Box::pin(self.fetch(Fetch {
+                topic: topic_name(),
+                partition: PartitionId(0),
+                from: if offset == 0 { FetchFrom::Earliest } else { FetchFrom::Offset(offset) },
+                bytes_max: PAGE_BYTES_MAX,
+                bytes_min: 1,
+                wait,
+                freshness: Freshness::Linearizable,
+            }))
+        };
+        if may_wait {
+            tokio::select! {
+                biased;
+                page = fetch(POLL_WAIT) => return page,
+                () = self.schema_log.wanted.notified() => {}
+            }
+        }
+        fetch(Duration::ZERO).await
+    }
+}
+
+impl Replay {
+    /// Returns whether records after the end of a loaded catalog are gone. Compaction of another registry's topic may
+    /// have removed a tombstone, whose version the catalog would otherwise keep.
+    fn has_missed_records(&self, page: &Fetched) -> bool {
+        let records: u64 = page.batches.iter().map(|batch| u64::from(batch.record_count())).sum();
+        self.is_loaded && self.end > 0 && self.end + records < end_of(page)
+    }
+
+    /// Applies a page. Also returns whether the page ends at the high watermark.
+    async fn advance(mut self, page: Fetched) -> Result<(Self, bool), Error> {
+        let is_at_end = end_of(&page) >= page.tail.high_watermark;
+        if page.batches.is_empty() && !is_at_end {
+            let message = format!("an open transaction holds back topic {TOPIC}");
+            return Err(Error::new(ErrorKind::NotReady, message));
+        }
+        let applying = blocking(move || {
+            for batch in &page.batches {
+                self.apply(batch)?;
+            }
+            self.end = end_of(&page);
+            if is_at_end && !self.is_loaded {
+                self.is_loaded = true;
+                self.catalog.enforce_invariants();
+            }
+            Ok((self, is_at_end))
+        });
+        applying.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+    }
+
+    fn apply(&mut self, batch: &RecordBatch) -> Result<(), Error> {
+        let corrupt =
+            |error: BatchError| Error::new(ErrorKind::CorruptBatch, format!("{TOPIC}: {error}"));
+        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(corrupt)?;
+        for record in records.iter_from(i64::try_from(self.end).unwrap_or(i64::MAX)) {
+            let record = record.map_err(corrupt)?;
+            if let Err(reason) = self.catalog.replay(record.key, record.value)
+                && self.catalog.skipped_records() <= LOGGED_SKIPS_MAX
+            {
+                tracing::warn!(offset = record.offset, ?reason, "skipped a record of {TOPIC}");
+            }
+            if self.catalog.bytes() > LOADED_BYTES_MAX {
+                let message = format!("its schemas exceed the limit of {LOADED_BYTES_MAX} bytes");
+                return Err(Error::new(ErrorKind::PolicyViolation, message));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn end_of(page: &Fetched) -> u64 {
+    let last = page.batches.last().and_then(|batch| u64::try_from(batch.next_offset()).ok());
+    last.unwrap_or(page.from)
+}
+
+fn unavailable(reason: &str) -> Error {
+    Error::new(ErrorKind::NotReady, format!("the schema registry is unavailable: {reason}"))
+}

@@ -1,0 +1,178 @@
+//! Changes of the registry.
+//!
+//! The node that receives a request decides it first, which settles refusals and the many registrations of known
+//! schemas. A real change goes to the leader of `_schemas`, which decides it again and appends its records on the
+//! condition that the log still ends where its catalog does. That condition alone keeps ids unique, also across leader
+//! changes. The single queue on the leader adds fairness: nodes that raced for the end would starve each other.
+
+use super::{SchemaTopicOwner, Schemas};
+use crate::cluster::NewTopic;
+use crate::replicas::AppendBatch;
+use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use protocol::PartitionId;
+use protocol::batch::{BatchBuilder, Compression};
+use raft::{Acks, Offset};
+use serde::{Deserialize, Serialize};
+use server_core::error::{Error, ErrorKind};
+use server_core::metadata::settings::{SCHEMA_REGISTRY_BUILTIN, registry_topic_settings};
+use server_core::registry::{
+    Catalog, Change, ChangeOutcome, Decision, Record, RegistryError, TOPIC, topic_name,
+};
+use std::time::Duration;
+use storage::planted;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// The pause before a change is tried again.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// Asks the leader of `_schemas` to decide and append a change. Needs feature level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ChangeSchemas(Change);
+
+/// The outcome of a change, or the registry's refusal.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Verdict(Result<ChangeOutcome, RegistryError>);
+
+plain_messages!(ChangeSchemas, Verdict);
+
+impl Call for ChangeSchemas {
+    type Reply = Verdict;
+    const KIND: u8 = 141;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::NonIdempotent
+    }
+}
+
+impl Schemas {
+    /// Carries out a change, and creates the topic for the first one.
+    pub async fn change(
+        &self,
+        change: Change,
+        deadline: Instant,
+    ) -> Result<ChangeOutcome, RegistryError> {
+        let decision = self.decide(&change, self.current(deadline).await?, deadline).await?;
+        if decision.records.is_empty() {
+            return Ok(decision.outcome);
+        }
+        if self.owner().is_none() {
+            Box::pin(self.create_topic(deadline)).await?;
+        }
+        let outcome = Box::pin(self.send_to_leader(&change, deadline)).await?.0?;
+        if matches!(change, Change::DeleteSubject { .. } | Change::DeleteVersion { .. }) {
+            // Lookups by id use the cached catalog. The deletion has succeeded even if this read fails.
+            drop(self.current(deadline).await);
+        }
+        Ok(outcome)
+    }
+
+    async fn decide(
+        &self,
+        change: &Change,
+        catalog: Catalog,
+        deadline: Instant,
+    ) -> Result<Decision, RegistryError> {
+        let change = change.clone();
+        self.evaluate(deadline, move || change.decide(&catalog)).await
+    }
+
+    async fn create_topic(&self, deadline: Instant) -> Result<(), Error> {
+        if self.cluster.config().schema_registry.is_some() {
+            let message = "this cluster uses the external registry of --schema-registry, whose ids would \
+                           conflict with those of the built-in one; register the schema there";
+            return Err(Error::new(ErrorKind::PolicyViolation, message));
+        }
+        let topic = NewTopic {
+            name: topic_name(),
+            partitions: Some(1),
+            replication_factor: None,
+            config: registry_topic_settings(),
+            validate_only: false,
+        };
+        match self.cluster.create_topic(topic, deadline).await {
+            Err(error) if error.kind != ErrorKind::TopicExists => Err(error),
+            // The read waits until this node knows the topic.
+            Ok(_) | Err(_) => self.current(deadline).await.map(drop),
+        }
+    }
+
+    /// Sends a change to the leader. A registration is repeated if its outcome is unknown, because the repetition finds
+    /// the version that it added, and not every serializer retries.
+    async fn send_to_leader(&self, change: &Change, deadline: Instant) -> Result<Verdict, Error> {
+        let target = self.router.partition(&topic_name(), PartitionId(0))?;
+        loop {
+            let result =
+                self.router.route(self, &target, ChangeSchemas(change.clone()), deadline).await;
+            let is_unknown = result.as_ref().is_err_and(|it| it.kind == ErrorKind::OutcomeUnknown);
+            let has_time = Instant::now() + RETRY_DELAY < deadline;
+            if !(is_unknown && has_time && matches!(change, Change::Register(_))) {
+                return result;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn append(
+        &self,
+        target: &Target,
+        records: &[Record],
+        end: u64,
+        deadline: Instant,
+    ) -> Result<(), NotServed> {
+        if self.owner() != Some(SchemaTopicOwner::BuiltIn) {
+            let message = format!(
+                "topic {TOPIC} belongs to another registry; to take it over, stop that registry and set \
+                 {SCHEMA_REGISTRY_BUILTIN}=true on the topic"
+            );
+            return Err(Error::new(ErrorKind::PolicyViolation, message).into());
+        }
+        let mut batch = BatchBuilder::new();
+        let now_ms = self.replicas.now_ms();
+        for record in records {
+            batch.push(now_ms, Some(&record.key()), record.value().as_deref(), []);
+        }
+        let mut expected_end = Some(Offset::new(end));
+        if planted!(SchemaIdShared) {
+            expected_end = None;
+        }
+        let batch = batch.finish(Compression::None);
+        let append = AppendBatch { batch, acks: Acks::Quorum, expected_end };
+        self.replicas.append_schemas(target, append, deadline).await
+    }
+}
+
+impl Serve<ChangeSchemas> for Schemas {
+    async fn serve(
+        &self,
+        target: &Target,
+        ChangeSchemas(change): ChangeSchemas,
+        deadline: Instant,
+    ) -> Result<Verdict, NotServed> {
+        let busy = || Error::new(ErrorKind::NotReady, "timed out waiting for other schema changes");
+        let turn =
+            timeout_at(deadline, self.write_turn.acquire()).await.map_err(|_elapsed| busy())?;
+        if planted!(SchemaIdShared) {
+            drop(turn);
+        }
+        while Instant::now() < deadline {
+            let (catalog, end) = Box::pin(self.replicas.current_catalog(deadline)).await?;
+            let Decision { records, outcome } = match self.decide(&change, catalog, deadline).await
+            {
+                Ok(decision) => decision,
+                Err(refusal) => return Ok(Verdict(Err(refusal))),
+            };
+            if records.is_empty() {
+                return Ok(Verdict(Ok(outcome)));
+            }
+            match Box::pin(self.append(target, &records, end, deadline)).await {
+                Ok(()) => return Ok(Verdict(Ok(outcome))),
+                // An earlier change whose caller gave up is still being committed.
+                Err(NotServed::Failed(error)) if error.kind == ErrorKind::EndMoved => {
+                    sleep(RETRY_DELAY).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Err(busy().into())
+    }
+}

@@ -1,0 +1,71 @@
+//! Checks the invariants that the catalog's module lists.
+
+use super::{Catalog, ENTRY_OVERHEAD_BYTES, setting_bytes};
+use crate::invariants::{CheckResult, ensure};
+use std::sync::Arc;
+
+impl Catalog {
+    pub(super) fn check_invariants(&self) -> CheckResult {
+        let mut version_count = 0;
+        let mut bytes = self.retired.size() * ENTRY_OVERHEAD_BYTES;
+        for (subject, versions) in &self.subjects {
+            ensure!(!versions.is_empty(), "subject {subject:?} has no versions");
+            for (number, version) in versions {
+                let id = version.schema.id;
+                let is_listed = self.uses.contains(&(id, Arc::clone(subject), *number));
+                ensure!(is_listed, "version {number} of {subject:?} is not among the uses");
+                ensure!(self.schemas.contains_key(&id), "id {id} does not resolve");
+                version_count += 1;
+                bytes += version.bytes();
+            }
+        }
+        ensure!(self.uses.size() == version_count, "a use has no version");
+        for (id, schema) in &self.schemas {
+            ensure!(self.versions_of(*id).next().is_some(), "no version uses id {id}");
+            ensure!(!self.retired.contains_key(id), "id {id} is in use and retired");
+            let is_indexed = self.identities.contains(&(schema.identity, *id))
+                && self.guids.contains(&(schema.guid, *id));
+            ensure!(is_indexed, "id {id} is not indexed");
+        }
+        let sizes = [self.identities.size(), self.guids.size()];
+        ensure!(sizes == [self.schemas.size(); 2], "an index has an id that is not in use");
+        let highest = self.schemas.keys().chain(self.retired.keys()).max();
+        ensure!(highest.is_none_or(|id| *id <= self.last_id), "an id is above the last one");
+        let settings = self.configs.keys().chain(self.modes.keys());
+        bytes += settings.map(|subject| setting_bytes(subject.as_deref())).sum::<usize>();
+        ensure!(bytes == self.bytes, "{} bytes are counted instead of {bytes}", self.bytes);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Map, Set};
+    use super::*;
+    use crate::invariants::testing::assert_detects;
+
+    #[test]
+    fn each_corruption_of_the_catalog_is_detected() {
+        let valid = || {
+            let mut catalog = Catalog::default();
+            let value = br#"{"subject":"s","version":1,"id":7,"schema":"\"int\""}"#;
+            catalog.replay(Some(br#"{"keytype":"SCHEMA"}"#), Some(value)).unwrap();
+            catalog
+        };
+        assert_detects(
+            valid,
+            Catalog::check_invariants,
+            &[
+                ("has no versions", |it| it.subjects.insert_mut("t".into(), Map::default())),
+                ("not among the uses", |it| it.uses = Set::default()),
+                ("has no version", |it| it.uses.insert_mut((7, "t".into(), 1))),
+                ("does not resolve", |it| it.schemas = Map::default()),
+                ("in use and retired", |it| it.retired.insert_mut(7, [0; 32])),
+                ("not indexed", |it| it.guids = Set::default()),
+                ("not in use", |it| it.identities.insert_mut(([0; 32], 8))),
+                ("above the last", |it| it.last_id = 6),
+                ("are counted", |it| it.bytes += 1),
+            ],
+        );
+    }
+}

@@ -1,0 +1,205 @@
+//! Compares the schema of a request with the versions of a subject. These calls parse schemas, so they block.
+
+use super::catalog::{Catalog, Deleted, Version, VersionSelector};
+use super::content::{Content, Identity};
+use super::error::RegistryError;
+use super::limits::{COMPARED_BYTES_MAX, METADATA_BYTES_MAX, REASONS_MAX, SUBJECT_BYTES_MAX};
+use super::policy::Level;
+use crate::error::Error;
+use schema::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
+use schema::{Budget, Definition};
+use std::collections::BTreeSet;
+
+/// A valid schema from a request.
+pub struct Candidate<'a> {
+    catalog: &'a Catalog,
+    /// The schema as it would be stored.
+    pub(super) content: Content,
+    pub(super) identity: Identity,
+    definition: Definition,
+}
+
+impl<'a> Candidate<'a> {
+    /// Validates a schema, and pins its references to the latest version where they ask for it.
+    pub fn parse(catalog: &'a Catalog, mut content: Content) -> Result<Self, RegistryError> {
+        check_limits(&content)?;
+        for reference in &mut content.references {
+            let referenced = catalog.referenced(reference)?;
+            if referenced.schema.content.schema_type != content.schema_type {
+                return Err(RegistryError::invalid_schema(format_args!(
+                    "the reference {:?} has another schemaType",
+                    reference.name
+                )));
+            }
+            reference.version = referenced.number;
+        }
+        let definition = parse(catalog, &content, &mut 0)?;
+        definition.text().clone_into(&mut content.text);
+        Ok(Self { catalog, identity: content.identity(), content, definition })
+    }
+
+    /// Returns the last version of a subject that has this schema. With `normalize`, a version also matches if it
+    /// describes the same data in another way.
+    pub fn find(&self, subject: &str, deleted: Deleted, normalize: bool) -> Option<&'a Version> {
+        let versions = || self.catalog.versions(subject, deleted).rev();
+        let equal = versions().find(|version| version.schema.identity == self.identity);
+        if equal.is_some() || !normalize {
+            return equal;
+        }
+        let fingerprint = self.definition.normalized_fingerprint();
+        let mut parsed_bytes = 0;
+        versions().find(|version| {
+            let stored = &version.schema.content;
+            parsed_bytes <= COMPARED_BYTES_MAX
+                && self.may_normalize_to(stored)
+                && parse(self.catalog, stored, &mut parsed_bytes)
+                    .is_ok_and(|definition| definition.normalized_fingerprint() == fingerprint)
+        })
+    }
+
+    /// Compares everything but the texts. Serializers send no metadata, and must still find a version that has some.
+    fn may_normalize_to(&self, stored: &Content) -> bool {
+        let own = &self.content;
+        own.schema_type == stored.schema_type
+            && BTreeSet::from_iter(&own.references) == BTreeSet::from_iter(&stored.references)
+            && (own.metadata.is_none() || own.metadata == stored.metadata)
+    }
+
+    /// Returns the reasons why a registration under `subject` would be refused as incompatible.
+    pub fn check_subject(
+        &self,
+        subject: &str,
+        normalize: bool,
+    ) -> Result<Vec<String>, RegistryError> {
+        if self.find_registered(subject, normalize).is_some() {
+            return Ok(Vec::new());
+        }
+        self.check_as_new(subject)
+    }
+
+    /// Returns the version that a registration would return instead of adding one.
+    pub(super) fn find_registered(&self, subject: &str, normalize: bool) -> Option<&'a Version> {
+        let normalize = normalize || self.catalog.config(Some(subject)).normalize == Some(true);
+        self.find(subject, Deleted::Exclude, normalize)
+    }
+
+    /// Returns the reasons why the schema cannot be the next version of a subject.
+    pub(super) fn check_as_new(&self, subject: &str) -> Result<Vec<String>, RegistryError> {
+        let level = self.level(subject);
+        let count = if level.is_transitive() { usize::MAX } else { 1 };
+        self.check(level, self.catalog.versions(subject, Deleted::Exclude).rev().take(count))
+    }
+
+    /// Returns the reasons why the schema is incompatible with one version, at the subject's level.
+    pub fn check_version(
+        &self,
+        subject: &str,
+        selector: VersionSelector,
+    ) -> Result<Vec<String>, RegistryError> {
+        // Build tools check against `latest` before the first registration.
+        if selector == VersionSelector::Latest
+            && !self.catalog.has_subject(subject, Deleted::Exclude)
+        {
+            return Ok(Vec::new());
+        }
+        self.check(
+            self.level(subject),
+            [self.catalog.version(subject, selector, Deleted::Exclude)?],
+        )
+    }
+
+    pub(super) fn level(&self, subject: &str) -> Level {
+        self.catalog.config(Some(subject)).level.unwrap_or_default()
+    }
+
+    /// Returns the reasons for the first of `versions` that the schema is incompatible with.
+    fn check(
+        &self,
+        level: Level,
+        versions: impl IntoIterator<Item = &'a Version>,
+    ) -> Result<Vec<String>, RegistryError> {
+        let mut reasons = Vec::new();
+        if level == Level::None {
+            return Ok(reasons);
+        }
+        let mut budget = Budget::default();
+        let mut parsed_bytes = 0;
+        for Version { number, schema, .. } in versions {
+            let failed = |reason: String| {
+                RegistryError::invalid_schema(format_args!(
+                    "it cannot be compared with version {number}: {reason}; delete that version, or \
+                     lower the subject's compatibility level"
+                ))
+            };
+            if parsed_bytes > COMPARED_BYTES_MAX {
+                return Err(failed(format!(
+                    "the versions exceed the limit of {COMPARED_BYTES_MAX} bytes"
+                )));
+            }
+            let earlier = parse(self.catalog, &schema.content, &mut parsed_bytes)
+                .map_err(|error| failed(Error::from(error).message))?;
+            let mut compare = |reader: &Definition, writer: &Definition, direction: String| {
+                let found =
+                    reader.can_read(writer, &mut budget).map_err(|it| failed(it.to_string()))?;
+                reasons.extend(found.iter().map(|reason| format!("{direction}: {reason}")));
+                Ok::<_, RegistryError>(())
+            };
+            if level.is_backward() {
+                compare(
+                    &self.definition,
+                    &earlier,
+                    format!("the new schema cannot read version {number}"),
+                )?;
+            }
+            if level.is_forward() {
+                compare(
+                    &earlier,
+                    &self.definition,
+                    format!("version {number} cannot read the new schema"),
+                )?;
+            }
+            if !reasons.is_empty() {
+                break;
+            }
+        }
+        reasons.truncate(REASONS_MAX);
+        Ok(reasons)
+    }
+}
+
+impl Catalog {
+    /// Parses a stored schema.
+    pub fn definition(&self, content: &Content) -> Result<Definition, RegistryError> {
+        parse(self, content, &mut 0)
+    }
+}
+
+/// Parses a schema, and adds its size with that of its dependencies to `parsed_bytes`.
+fn parse(
+    catalog: &Catalog,
+    content: &Content,
+    parsed_bytes: &mut usize,
+) -> Result<Definition, RegistryError> {
+    let dependencies = catalog.dependencies(content)?;
+    *parsed_bytes +=
+        content.text.len() + dependencies.iter().map(|it| it.text.len()).sum::<usize>();
+    Definition::parse(content.schema_type.format(), &content.text, &dependencies)
+        .map_err(RegistryError::invalid_schema)
+}
+
+fn check_limits(content: &Content) -> Result<(), RegistryError> {
+    let names = content.references.iter().map(|it| it.name.len().max(it.subject.len()));
+    let limits = [
+        (content.text.len(), SCHEMA_BYTES_MAX, "bytes"),
+        (content.references.len(), REFERENCES_MAX, "references"),
+        (names.max().unwrap_or(0), SUBJECT_BYTES_MAX, "bytes in the name of a reference"),
+        (content.metadata.as_ref().map_or(0, String::len), METADATA_BYTES_MAX, "bytes of metadata"),
+    ];
+    for (count, limit, unit) in limits {
+        if count > limit {
+            let reason = format!("it has {count} {unit}; the limit is {limit}");
+            return Err(RegistryError::invalid_schema(reason));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,56 @@
+//! The state of the built-in schema registry, and the rules by which it changes.
+//!
+//! ```text
+//!   change         decides which records a request appends
+//!   compatibility  compares a schema with the versions of a subject
+//!   catalog        the subjects and schemas, as of one offset of the topic
+//!   record         the records of the topic, in the format of Confluent's registry and Karapace
+//!   content        a schema and its identity
+//!   policy         compatibility levels and modes
+//!   error limits
+//! ```
+//!
+//! The state is the topic `_schemas`. Every node replays it into a [`Catalog`], whose module lists its own invariants.
+//! While the topic belongs to the built-in registry, these hold as well:
+//!
+//! - A change is appended in one batch, and only at the offset of the catalog that it was decided on.
+//! - An id never stands for two schemas, even after a permanent deletion. The topic is not compacted, so a replay sees
+//!   every id that was ever assigned.
+//! - A version that another version references is not deleted, so every id can be compiled.
+//!
+//! Records state results, not requests. A release may therefore change a rule or a limit without a feature level.
+
+mod catalog;
+mod change;
+mod compatibility;
+mod content;
+mod error;
+pub mod limits;
+mod policy;
+mod record;
+#[cfg(test)]
+mod tests;
+
+pub use catalog::{Catalog, Deleted, Version, VersionSelector};
+pub use change::{Change, ChangeOutcome, Decision, Registration};
+pub use compatibility::Candidate;
+pub use content::{Content, SchemaReference, SchemaType, StoredSchema};
+pub use error::{RegistryError, RegistryErrorCode};
+pub use policy::{Config, Level, Mode};
+pub use record::Record;
+
+use protocol::TopicName;
+
+/// The name of the topic that stores the registry.
+pub const TOPIC: &str = "_schemas";
+
+/// Returns [`TOPIC`] as a topic name.
+pub fn topic_name() -> TopicName {
+    TopicName::new(TOPIC).expect("the name is valid")
+}
+
+/// Returns the name of the topic whose ACLs apply to a subject.
+pub fn topic_of(subject: &str) -> &str {
+    let topic = subject.strip_suffix("-key").or_else(|| subject.strip_suffix("-value"));
+    topic.filter(|topic| !topic.is_empty()).unwrap_or(subject)
+}

@@ -1,0 +1,203 @@
+//! The records of the topic `_schemas`. Keys and values are JSON.
+//!
+//! | `keytype` | key | value | no value |
+//! |---|---|---|---|
+//! | `SCHEMA` | subject, version | the schema, its id, and whether it is soft-deleted | deletes the version permanently |
+//! | `DELETE_SUBJECT` | subject | the version up to which the subject is soft-deleted | |
+//! | `CONFIG` | subject, or null | the compatibility level | resets it |
+//! | `MODE` | subject, or null | the mode | resets it |
+//!
+//! Keys have the field order of Confluent's registry, because compaction compares their bytes once another registry
+//! owns the topic. Karapace writes an empty value where Confluent writes none.
+
+use super::content::{Content, SchemaReference, SchemaType, StoredSchema};
+use super::policy::{Config, Level, Mode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// The start of a subject that belongs to one of Confluent's contexts, each of which has its own ids.
+pub(super) const CONTEXT_PREFIX: &str = ":.";
+
+/// A change of the catalog.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Record {
+    Version { subject: String, number: i32, schema: Arc<StoredSchema>, is_deleted: bool },
+    RemoveVersion { subject: String, number: i32 },
+    DeleteSubject { subject: String, up_to: i32 },
+    Config { subject: Option<String>, config: Option<Config> },
+    Mode { subject: Option<String>, mode: Option<Mode> },
+}
+
+#[derive(Serialize, Deserialize)]
+struct Key {
+    keytype: KeyType,
+    subject: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<i32>,
+    #[serde(default)]
+    magic: i32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+enum KeyType {
+    Schema,
+    DeleteSubject,
+    Config,
+    Mode,
+    /// Confluent's registry writes these two for its own bookkeeping.
+    Noop,
+    ClearSubject,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SchemaValue {
+    subject: String,
+    version: i32,
+    id: i32,
+    guid: Option<Uuid>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema_type: Option<SchemaType>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    references: Option<Vec<SchemaReference>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule_set: Option<Value>,
+    schema: String,
+    deleted: Option<bool>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct DeleteSubjectValue {
+    subject: String,
+    version: i32,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ConfigValue {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    compatibility_level: Option<Level>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    normalize: Option<bool>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ModeValue {
+    mode: Mode,
+}
+
+impl Record {
+    /// Parses a record of the topic. Returns `None` for one that changes nothing, and the reason if it is not understood.
+    pub(super) fn parse(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, String> {
+        let Key { keytype, subject, version, .. } =
+            serde_json::from_slice(key).map_err(|error| format!("its key: {error}"))?;
+        if subject.as_ref().is_some_and(|subject| subject.starts_with(CONTEXT_PREFIX)) {
+            return Err("schema contexts are not supported".to_owned());
+        }
+        Ok(match keytype {
+            KeyType::Schema => match (parse_value::<SchemaValue>(value)?, subject.zip(version)) {
+                (Some(value), _) => Some(value.into_record()?),
+                (None, Some((subject, number))) => Some(Self::RemoveVersion { subject, number }),
+                (None, None) => return Err("its key has no subject or version".to_owned()),
+            },
+            KeyType::DeleteSubject => parse_value::<DeleteSubjectValue>(value)?
+                .map(|it| Self::DeleteSubject { subject: it.subject, up_to: it.version }),
+            KeyType::Config => {
+                let config = parse_value::<ConfigValue>(value)?
+                    .map(|it| Config { level: it.compatibility_level, normalize: it.normalize });
+                Some(Self::Config { subject, config })
+            }
+            KeyType::Mode => {
+                let mode = parse_value::<ModeValue>(value)?.map(|it| it.mode);
+                Some(Self::Mode { subject, mode })
+            }
+            KeyType::Noop | KeyType::ClearSubject => None,
+        })
+    }
+
+    /// Returns the key of the record.
+    pub fn key(&self) -> Vec<u8> {
+        let (keytype, subject, version) = match self {
+            Self::Version { subject, number, .. } | Self::RemoveVersion { subject, number } => {
+                (KeyType::Schema, Some(subject), Some(*number))
+            }
+            Self::DeleteSubject { subject, .. } => (KeyType::DeleteSubject, Some(subject), None),
+            Self::Config { subject, .. } => (KeyType::Config, subject.as_ref(), None),
+            Self::Mode { subject, .. } => (KeyType::Mode, subject.as_ref(), None),
+        };
+        let magic = i32::from(keytype == KeyType::Schema);
+        to_json(&Key { keytype, subject: subject.cloned(), version, magic })
+    }
+
+    /// Returns the value of the record, or `None` for a tombstone.
+    pub fn value(&self) -> Option<Vec<u8>> {
+        match self {
+            Self::Version { subject, number, schema, is_deleted } => {
+                let Content { schema_type, text, references, metadata, rule_set } = &schema.content;
+                Some(to_json(&SchemaValue {
+                    subject: subject.clone(),
+                    version: *number,
+                    id: schema.id,
+                    guid: Some(schema.guid),
+                    schema_type: schema_type.unless_default(),
+                    references: Some(references.clone()).filter(|it| !it.is_empty()),
+                    metadata: metadata.as_ref().and_then(|json| json.parse().ok()),
+                    rule_set: rule_set.as_ref().and_then(|json| json.parse().ok()),
+                    schema: text.clone(),
+                    deleted: Some(*is_deleted),
+                }))
+            }
+            Self::RemoveVersion { .. } => None,
+            Self::DeleteSubject { subject, up_to } => {
+                Some(to_json(&DeleteSubjectValue { subject: subject.clone(), version: *up_to }))
+            }
+            Self::Config { config, .. } => config.map(|Config { level, normalize }| {
+                to_json(&ConfigValue { compatibility_level: level, normalize })
+            }),
+            Self::Mode { mode, .. } => mode.map(|mode| to_json(&ModeValue { mode })),
+        }
+    }
+}
+
+impl SchemaValue {
+    fn into_record(self) -> Result<Record, String> {
+        if self.id < 0 || self.version < 1 {
+            return Err(format!("id {} or version {} is out of range", self.id, self.version));
+        }
+        let content = Content {
+            schema_type: self.schema_type.unwrap_or_default(),
+            text: self.schema,
+            references: self.references.unwrap_or_default(),
+            metadata: self.metadata.as_ref().map(Value::to_string),
+            rule_set: self.rule_set.as_ref().map(Value::to_string),
+        };
+        Ok(Record::Version {
+            subject: self.subject,
+            number: self.version,
+            schema: Arc::new(StoredSchema::new(self.id, self.guid, content)),
+            is_deleted: self.deleted.unwrap_or(false),
+        })
+    }
+}
+
+/// Returns the schema id in a value that is not understood otherwise.
+pub(super) fn id_in(value: &[u8]) -> Option<i32> {
+    serde_json::from_slice::<Value>(value).ok()?.get("id")?.as_i64()?.try_into().ok()
+}
+
+fn parse_value<T: DeserializeOwned>(value: Option<&[u8]>) -> Result<Option<T>, String> {
+    match value {
+        None | Some(b"" | b"\"\"") => Ok(None),
+        Some(json) => serde_json::from_slice(json).map_err(|error| format!("its value: {error}")),
+    }
+}
+
+fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("a record serializes to JSON")
+}
