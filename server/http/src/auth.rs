@@ -47,6 +47,13 @@ impl RequestPrincipal {
         Self(Principal::new(state.broker.access(), identity, ip))
     }
 
+    /// Returns the principal of an admitted request.
+    pub(super) fn of(parts: &Parts) -> Result<&Self, Error> {
+        let missing =
+            || Error::new(ErrorKind::Internal, "the request did not pass through authentication");
+        parts.extensions.get().ok_or_else(missing)
+    }
+
     /// Returns the same client with the permissions that it has now.
     pub(super) fn refreshed(&self, state: &HttpState) -> Self {
         Self(self.0.refreshed(state.broker.access()))
@@ -143,7 +150,11 @@ impl RequestPrincipal {
         match required {
             RequiredPermission::Public
             | RequiredPermission::Authenticated
+            | RequiredPermission::Schemas
             | RequiredPermission::AtomicWrite => Ok(()),
+            RequiredPermission::Subject(operation) => {
+                self.check_subject(operation, params.get("subject")?)
+            }
             RequiredPermission::Topic(operation) => {
                 self.check_topic(operation, params.get("topic")?)
             }
@@ -172,9 +183,7 @@ impl FromRequestParts<HttpState> for RequestPrincipal {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &HttpState) -> Result<Self, Error> {
-        let missing =
-            || Error::new(ErrorKind::Internal, "the request did not pass through authentication");
-        parts.extensions.get::<Self>().cloned().ok_or_else(missing)
+        Self::of(parts).cloned()
     }
 }
 

@@ -3,6 +3,7 @@
 use super::codec::record::{IncomingRecord, JsonRecordFormat, RecordParser};
 use super::connection::line_endings::{HeaderScanFindings, RequestHeaderScanner};
 use crate::Limits;
+use server_core::error::{Error, ErrorKind};
 use std::sync::Arc;
 
 pub use super::rest3::fuzzing::entries;
@@ -42,6 +43,9 @@ pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
     let owned = |bytes: &[u8]| bytes.to_vec();
     let mut records = Vec::new();
     let on_record = |record: IncomingRecord<'_>| {
+        if record.decoded_key.or(record.decoded_value).is_some() {
+            return Err(Error::new(ErrorKind::NotConvertible, "encoding needs a registry"));
+        }
         let IncomingRecord { partition, timestamp, key, value, headers, .. } = record;
         let headers = headers.iter().map(|(name, value)| (name.to_owned(), value.map(owned)));
         let key = key.map(owned);

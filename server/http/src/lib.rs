@@ -7,6 +7,7 @@
 //!           ├── native   /v1/…            the native API
 //!           ├── rest2    /topics…, …      REST Proxy v2, and Redpanda's stateless fetch
 //!           ├── rest3    /v3/…            a subset of REST Proxy v3
+//!           ├── registry /subjects…, …    the schema registry
 //!           ├── health   /livez, /readyz, /metrics, /openapi.json
 //!           └── console  /                the web console
 //!   connection           the socket, client address and certificate of a connection, and delivery tracking
@@ -14,7 +15,7 @@
 //!   host, origin, cors   the `Host` check, the client's base URL, and cross-origin requests
 //!   extract              path and query parameters, and request bodies
 //!   codec                media types, offsets, records as JSON, and decompression
-//!   decoding             the `decode` parameter, and the client of the schema registry
+//!   decoding             the `decode` parameter, and the choice of the registry that serves it
 //!   records              produce, fetch and poll, shared by the three APIs
 //!   streaming            sharing and pacing of record streams
 //!   metrics              the request, connection and traffic counters
@@ -55,6 +56,7 @@ mod options;
 mod origin;
 mod permissions;
 mod records;
+mod registry;
 mod response;
 mod rest2;
 mod rest3;
@@ -123,6 +125,7 @@ fn all_routes() -> (Router<HttpState>, utoipa::openapi::OpenApi) {
         .merge(native::routes())
         .merge(rest2::routes())
         .merge(rest3::routes())
+        .merge(registry::routes())
         .merge(health::routes())
         .split_for_parts();
     (router, openapi::finalize(api))

@@ -3,7 +3,8 @@
 
 mod headers;
 
-use super::response::{ErrorBody, JSON, PROBLEM_JSON, Problem};
+use super::codec::media::REGISTRY_JSON;
+use super::response::{ErrorBody, JSON, PROBLEM_JSON, Problem, RegistryErrorBody};
 use server_core::error::ErrorKind;
 use std::collections::BTreeMap;
 use utoipa::OpenApi as _;
@@ -16,11 +17,11 @@ use utoipa::openapi::{Content, OpenApi, Ref, RefOr, Response, Schema};
 #[openapi(
     info(
         title = "Ottla",
-        description = "A replicated, partitioned event log. The broker serves three HTTP APIs: the native \
-        API (/v1), REST Proxy v2 (/topics, /consumers, /brokers) and a subset of REST Proxy v3 \
-        (/v3). Any node can serve any request.",
+        description = "A replicated, partitioned event log. The broker serves four HTTP APIs: the native \
+        API (/v1), REST Proxy v2 (/topics, /consumers, /brokers), a subset of REST Proxy v3 \
+        (/v3) and a schema registry (/subjects, /schemas). Any node can serve any request.",
     ),
-    components(schemas(ErrorBody<'static>, Problem<'static>)),
+    components(schemas(ErrorBody<'static>, Problem<'static>, RegistryErrorBody)),
     tags(
         (name = "records", description = "Produce and fetch"),
         (name = "topics", description = "Topics and their settings"),
@@ -32,6 +33,7 @@ use utoipa::openapi::{Content, OpenApi, Ref, RefOr, Response, Schema};
         (name = "copies", description = "Operations used by backups, restores and mirrors"),
         (name = "v2", description = "Compatible with the Confluent REST Proxy v2"),
         (name = "v3", description = "Compatible with the Confluent REST Proxy v3"),
+        (name = "schemas", description = "Compatible with the Confluent Schema Registry"),
         (name = "health", description = "Health probes, metrics and this API description"),
     )
 )]
@@ -74,6 +76,9 @@ pub(super) fn finalize(mut api: OpenApi) -> OpenApi {
         for (method, operation) in operations {
             if let Some(operation) = operation {
                 operation.operation_id = Some(operation_id(method, path));
+                if operation.tags.iter().flatten().any(|tag| tag == "schemas") {
+                    describe_registry(operation);
+                }
                 headers::describe(operation, &format!("{} {path}", method.to_uppercase()));
                 describe_errors(operation, errors_by_status.keys().copied());
             }
@@ -87,6 +92,26 @@ fn operation_id(method: &str, path: &str) -> String {
     let segments =
         path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|segment| !segment.is_empty());
     std::iter::once(method).chain(segments).collect::<Vec<_>>().join("_")
+}
+
+/// Adds the media type and the refusals of the schema registry to one of its operations.
+fn describe_registry(operation: &mut Operation) {
+    let responses = &mut operation.responses.responses;
+    if let Some(RefOr::T(success)) = responses.get_mut("200")
+        && let Some(json) = success.content.get(JSON).cloned()
+    {
+        success.content.insert(REGISTRY_JSON.to_owned(), json);
+    }
+    for (status, description) in [
+        ("404", "The subject, version or schema does not exist"),
+        ("409", "The schema is incompatible"),
+        ("422", "The request is invalid or not permitted"),
+    ] {
+        let mut response = Response::new(description);
+        let body = Content::new(Some(Ref::from_schema_name("RegistryError")));
+        response.content.insert(REGISTRY_JSON.to_owned(), RefOr::T(body));
+        responses.insert(status.to_owned(), response.into());
+    }
 }
 
 fn error_name(status: u16) -> String {

@@ -36,6 +36,10 @@ pub(super) enum RequiredPermission {
     /// Authentication only. The handler authorizes the topics and the group that the body names. These requests count
     /// toward the produce quota, and are too frequent to audit.
     AtomicWrite,
+    /// This operation on the topic that the subject in the path is named after.
+    Subject(Operation),
+    /// Authentication only, but never with stale ACLs. The handler authorizes the subjects of the schemas that it returns.
+    Schemas,
     /// This operation on the cluster.
     Cluster(Operation),
     /// `Write` on some topic.
@@ -61,6 +65,8 @@ impl RequiredPermission {
             | Self::Queue(_)
             | Self::Settle
             | Self::TransactionalId(_)
+            | Self::Subject(_)
+            | Self::Schemas
             | Self::Cluster(_)
             | Self::WriteAnyTopic
             | Self::AlterAnyTopic => None,
@@ -83,6 +89,7 @@ impl RequiredPermission {
                     | Self::Group(Delete)
                     | Self::Queue(Read | AlterConfigs | Delete)
                     | Self::TransactionalId(Write)
+                    | Self::Subject(Write | Alter)
                     | Self::Cluster(Alter | AlterConfigs)
             )
     }
@@ -194,6 +201,22 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("DELETE", "/v1/groups/{group}", RequiredPermission::Group(Delete)),
     ("DELETE", "/v1/groups/{group}/offsets", RequiredPermission::Group(Delete)),
     ("POST PUT PATCH DELETE", "/v1/groups/*", RequiredPermission::Group(Read)),
+    // The schema registry.
+    ("GET", "/schemas*", RequiredPermission::Schemas),
+    ("GET", "/contexts", RequiredPermission::Schemas),
+    ("GET", "/subjects", RequiredPermission::Schemas),
+    ("POST", "/subjects/{subject}/versions", RequiredPermission::Subject(Write)),
+    ("GET POST", "/subjects/*", RequiredPermission::Subject(Describe)),
+    ("DELETE", "/subjects/*", RequiredPermission::Subject(Alter)),
+    ("POST", "/compatibility/*", RequiredPermission::Subject(Describe)),
+    ("GET", "/config", RequiredPermission::Schemas),
+    ("PUT DELETE", "/config", RequiredPermission::Cluster(Alter)),
+    ("GET", "/config/{subject}", RequiredPermission::Subject(Describe)),
+    ("PUT DELETE", "/config/{subject}", RequiredPermission::Subject(Alter)),
+    ("GET", "/mode", RequiredPermission::Schemas),
+    ("PUT DELETE", "/mode", RequiredPermission::Cluster(Alter)),
+    ("GET", "/mode/{subject}", RequiredPermission::Subject(Describe)),
+    ("PUT DELETE", "/mode/{subject}", RequiredPermission::Subject(Alter)),
     // REST Proxy v2.
     ("GET", "/brokers", RequiredPermission::Authenticated),
     ("GET", "/topics", RequiredPermission::Authenticated),
@@ -243,7 +266,8 @@ mod tests {
             let verb = |operation: &Operation| format!("{operation:?}");
             let permission = match permission {
                 RequiredPermission::Public => "nothing".to_owned(),
-                RequiredPermission::Authenticated => {
+                RequiredPermission::Subject(operation) => format!("{} on the topic of the subject", verb(operation)),
+                RequiredPermission::Authenticated | RequiredPermission::Schemas => {
                     "authentication; results are filtered by permission".to_owned()
                 }
                 RequiredPermission::Topic(operation) => format!("{} on the topic", verb(operation)),

@@ -64,6 +64,16 @@ pub(super) struct ErrorBody<'a> {
     pub(super) producer_epoch: Option<i16>,
 }
 
+/// A refusal of the schema registry.
+#[derive(Serialize, ToSchema)]
+#[schema(as = RegistryError)]
+pub(super) struct RegistryErrorBody {
+    /// The error code, as in Confluent's Schema Registry.
+    pub(super) error_code: u32,
+    /// A description of the error.
+    pub(super) message: String,
+}
+
 /// The error of one record in a partly successful produce request.
 #[derive(Debug, Serialize)]
 pub(super) struct RecordError<'a> {

@@ -65,8 +65,8 @@ pub(super) struct Inner {
     /// The rate limiter for the chunks of follow streams.
     pub(super) stream_pace: StreamPace,
     pub(super) shared_chunks: SharedChunks,
-    /// The schema registry, if one is configured.
-    pub(super) schema_decoder: Option<SchemaDecoder>,
+    /// The sources of schemas for decoding.
+    pub(super) schema_decoder: SchemaDecoder,
     request_limit: ConcurrencyLimit,
     read_limit: ConcurrencyLimit,
     request_budget: Budget,
@@ -114,7 +114,7 @@ impl HttpState {
             response_budget: response_budget.with_stream_limit(&follows),
             stream_pace: StreamPace::new(),
             shared_chunks: SharedChunks::default(),
-            schema_decoder: registry.map(SchemaDecoder::new),
+            schema_decoder: SchemaDecoder::new(broker.clone(), registry),
             callers: Arc::new(Callers::new(limits.caller_limits())),
             host_policy: access,
             console,

@@ -5,6 +5,9 @@ use axum::response::Response;
 use server_core::error::{Error, ErrorKind};
 use std::fmt;
 
+/// The media type of the schema registry.
+pub(crate) const REGISTRY_JSON: &str = "application/vnd.schemaregistry.v1+json";
+
 /// The media types in which records are sent and received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum MediaType {
@@ -114,13 +117,21 @@ pub(crate) fn accepts_explicitly(headers: &HeaderMap, name: &str) -> bool {
         .any(|accept| accept.weight > 0 && accept.range.eq_ignore_ascii_case(name))
 }
 
-/// Rejects a document whose content type is neither JSON nor a REST Proxy type such as `application/vnd.kafka.v2+json`,
-/// `application/vnd.kafka.json.v2+json` or `application/vnd.kafka+json`. Clients send the content type of their records
-/// with every request.
+/// Returns whether a request's body has this media type.
+pub(crate) fn has_content_type(headers: &HeaderMap, name: &str) -> bool {
+    let text = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    text.is_some_and(|text| strip_parameters(text).eq_ignore_ascii_case(name))
+}
+
+/// Rejects a document whose content type is not JSON, that of the schema registry, or a REST Proxy type such as
+/// `application/vnd.kafka.v2+json`, `application/vnd.kafka.json.v2+json` or `application/vnd.kafka+json`. Clients send
+/// the content type of their records with every request.
 pub(crate) fn check_json_content_type(headers: &HeaderMap) -> Result<(), Error> {
     let text = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let name = strip_parameters(text.unwrap_or("")).to_ascii_lowercase();
-    if name == MediaType::Json.name() || is_rest_proxy_type(&name) {
+    let is_registry_type =
+        [REGISTRY_JSON, "application/vnd.schemaregistry+json"].contains(&name.as_str());
+    if name == MediaType::Json.name() || is_registry_type || is_rest_proxy_type(&name) {
         return Ok(());
     }
     let message = format!(

@@ -11,6 +11,7 @@ use crate::codec::record::{IncomingRecord, JsonRecordFormat, RecordParser};
 use crate::codec::{idempotence, strict_json};
 use crate::extract::document::check_utf8;
 use crate::extract::{QueryParams, body};
+use crate::records::Encoder;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::{Request, State};
@@ -23,7 +24,6 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use server_broker::{Append, AtomicWrite, CommitOffsets, Idempotence, RequestKey};
-use server_core::client_limits;
 use server_core::coordinator::{Committer, GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Operation;
@@ -115,9 +115,12 @@ pub(super) async fn write(
     // The ACLs may have changed while the body arrived.
     let principal = principal.refreshed(&state);
     let bytes = received.bytes.len();
-    let (write, records) = client_limits::block_if_large(bytes, || {
-        parse(&state, &principal, compression, key.as_deref(), &received.bytes)
-    })?;
+    let (write, records) =
+        Encoder::new(&state, &principal, received.reservation().budget(), deadline)
+            .run(bytes, |encoder| {
+                parse(&state, &principal, encoder, compression, key.as_deref(), &received.bytes)
+            })
+            .await?;
     drop(received);
     let receipt = state.broker.transactions().write(write, deadline).await?;
     state.metrics.record_produce(records, bytes);
@@ -133,6 +136,7 @@ pub(super) async fn write(
 fn parse<'a>(
     state: &'a HttpState,
     principal: &RequestPrincipal,
+    encoder: &mut Encoder<'_>,
     compression: Compression,
     key: Option<&[u8]>,
     body: &[u8],
@@ -145,7 +149,7 @@ fn parse<'a>(
     let mut topics =
         TopicAppends { state, principal, compression, appends: BTreeMap::new(), records: 0 };
     if document.records.is_some() {
-        let push = |record: IncomingRecord<'_>| topics.push(&record);
+        let push = |record: IncomingRecord<'_>| topics.push(encoder, &record);
         RecordParser::new(JsonRecordFormat::Native, state.limits.json_depth_max, push)
             .parse_document_ignoring(text, OFFSET_FIELDS)?;
     }
@@ -191,7 +195,11 @@ impl NewTransaction<'_> {
 
 impl TopicAppends<'_, '_> {
     /// Adds a record, if the caller may write to its topic.
-    fn push(&mut self, record: &IncomingRecord<'_>) -> Result<(), Error> {
+    fn push(
+        &mut self,
+        encoder: &mut Encoder<'_>,
+        record: &IncomingRecord<'_>,
+    ) -> Result<(), Error> {
         let too_many = |limit: usize, what: &str| {
             let message = format!("more than {limit} {what} in one transaction");
             Err(Error::new(ErrorKind::BodyTooLarge, message))
@@ -213,7 +221,7 @@ impl TopicAppends<'_, '_> {
                 entry.insert(replicas.append(topic, None, self.compression, Idempotence::None)?)
             }
         };
-        record.push_into(append)
+        encoder.push(record, append)
     }
 }
 

@@ -13,12 +13,13 @@
 //! 207 with a result per record. A request that cannot be parsed completely appends nothing.
 
 use super::redirect;
+use crate::auth::RequestPrincipal;
 use crate::codec::idempotence;
 use crate::codec::media::MediaType;
 use crate::codec::record::shape::{Binary, Offsets, Records, V2Records};
 use crate::extract::body;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
-use crate::records::read_records;
+use crate::records::{Encoder, read_records};
 use crate::response::{RecordError, json};
 use crate::state::HttpState;
 use axum::extract::{Request, State};
@@ -217,7 +218,11 @@ async fn produce(
         idempotence,
     )?;
     let received = body::receive(state, &parts, body).await?;
-    let (append, counts) = read_records(state, append, media, headers, &received)?;
+    let budget = received.reservation().budget();
+    let mut encoder = Encoder::new(state, RequestPrincipal::of(&parts)?, budget, terms.deadline);
+    let (append, counts) =
+        read_records(state, &mut encoder, append, media, headers, &received).await?;
+    drop(encoder);
     drop(received);
     let result = append.send(terms).await?;
     state.metrics.record_produce(result.record_count(), result.bytes);

@@ -8,6 +8,7 @@
 //!   mirrors      the state and lag of mirrored topics
 //!   transactions commits, aborts, and the transactions that hold consumers back
 //!   queues       the records of work queues in each state
+//!   schemas      the size of the schema registry
 //!   memory       the usage and limit of each cache and queue
 //!   process      CPU time, memory, threads and file descriptors
 //! ```
@@ -18,6 +19,7 @@ mod node;
 mod partitions;
 mod process;
 mod queues;
+mod schemas;
 mod topics;
 mod transactions;
 
@@ -28,6 +30,7 @@ use node::NodeMetrics;
 use process::ProcessMetrics;
 use prometheus_client::registry::Registry;
 use queues::QueueMetrics;
+use schemas::SchemaMetrics;
 use server_broker::Broker;
 use server_core::security::Tls;
 use std::sync::Arc;
@@ -53,6 +56,7 @@ pub(crate) fn registry(
     registry.register_collector(Box::new(MirrorMetrics(broker.clone())));
     registry.register_collector(Box::new(TransactionMetrics(broker.clone())));
     registry.register_collector(Box::new(QueueMetrics(broker.clone())));
+    registry.register_collector(Box::new(SchemaMetrics(broker.clone())));
     registry.register_collector(Box::new(NodeMemory { broker: broker.clone(), reporters }));
     register(registry);
     root

@@ -7,13 +7,13 @@
 use super::page::{PageBounds, PageEnd, fill_page_before};
 use crate::codec::decompress::{self, RecordDecodeError};
 use crate::codec::record::{DecodedField, Decodings};
-use crate::decoding::{Decode, SchemaDecoder};
+use crate::decoding::{Decode, SchemaDecoder, SchemaSource};
 use crate::state::HttpState;
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, Ready, ready};
 use protocol::batch::RecordRef;
-use schema::{Frame, KEY_HEADER, Lookup, Registry, SchemaId, VALUE_HEADER};
+use schema::{Frame, KEY_HEADER, Lookup, Schema, SchemaId, VALUE_HEADER};
 use server_broker::{DecodedText, Fetched};
 use server_core::client_limits::{Budget, MemoryReservation, ResponseBuffer};
 use server_core::error::{Error, ErrorKind};
@@ -57,7 +57,8 @@ struct SchemaPage {
 
 /// The decoding of one response, which moves between a blocking thread and the request's task.
 struct Job {
-    registry: Registry,
+    source: SchemaSource,
+    is_rest_proxy: bool,
     fetched: Vec<Fetched>,
     pages: Vec<SchemaPage>,
     bounds: PageBounds,
@@ -99,8 +100,13 @@ impl SchemaDecoder {
                 Err(Stop::Missing(bytes, header)) => {
                     let frame =
                         Frame::parse(&bytes, header.as_deref()).expect("it was parsed before");
-                    let lookup = self.registry.lookup(&frame).await;
-                    job.schemas.insert(frame.id, lookup);
+                    if let Some(lookup) = job.source.fetch(&frame).await {
+                        job.schemas.insert(frame.id, lookup);
+                    }
+                    if job.is_rest_proxy {
+                        // These clients do not expect an error per record, and would commit past it.
+                        job.source.check_available()?;
+                    }
                     job.time_left = job.time_left.saturating_sub(started.elapsed());
                 }
                 Err(Stop::Busy(busy)) if job.records == 0 => return Err(busy),
@@ -121,23 +127,22 @@ impl SchemaDecoder {
 #[derive(Clone, Default)]
 pub(crate) struct PageDecoder {
     pub(crate) mode: Option<Decode>,
-    /// Set if the mode is `schema` and the node has a registry.
+    /// Set if the mode uses schemas.
     schemas: Option<SchemaDecoder>,
 }
 
 impl PageDecoder {
     pub(crate) fn new(mode: Option<Decode>, state: &HttpState) -> Self {
-        let schemas = state.schema_decoder.as_ref();
-        Self { mode, schemas: schemas.filter(|_| mode == Some(Decode::Schema)).cloned() }
+        let uses_schemas = matches!(mode, Some(Decode::Schema | Decode::RestProxy));
+        Self { mode, schemas: uses_schemas.then(|| state.schema_decoder.clone()) }
     }
 
-    /// Returns whether a record stays undecoded because the node has no registry.
+    /// Returns whether a record stays undecoded because the cluster has no schemas.
     pub(crate) fn lacks_registry_for(&self, record: &RecordRef<'_>) -> bool {
         let names_schema = |bytes: Option<&[u8]>, header| {
             bytes.is_some_and(|bytes| Frame::parse(bytes, last_header(record, header)).is_some())
         };
-        self.mode == Some(Decode::Schema)
-            && self.schemas.is_none()
+        self.schemas.as_ref().is_some_and(|decoder| !decoder.has_source())
             && (names_schema(record.key, KEY_HEADER) || names_schema(record.value, VALUE_HEADER))
     }
 
@@ -152,7 +157,9 @@ impl PageDecoder {
     ) -> Decoding {
         let value_as_json = self.mode == Some(Decode::Json);
         let plain = || Either::Left(ready(Ok(Decoded { value_as_json, ..Decoded::default() })));
-        let Some(decoder) = &self.schemas else { return plain() };
+        let Some(decoder) = self.schemas.as_ref().filter(|it| it.has_source()) else {
+            return plain();
+        };
         let fetched: Vec<Fetched> = pages.into_iter().cloned().collect();
         if fetched.iter().all(|page| page.batches.is_empty()) {
             return plain();
@@ -162,7 +169,8 @@ impl PageDecoder {
             ..SchemaPage::default()
         };
         let job = Job {
-            registry: decoder.registry.clone(),
+            source: decoder.source(),
+            is_rest_proxy: self.mode == Some(Decode::RestProxy),
             pages: fetched.iter().map(start).collect(),
             fetched,
             bounds,
@@ -252,11 +260,13 @@ impl Job {
         let Some(bytes) = bytes else { return Ok(None) };
         let header = last_header(record, header);
         let Some(frame) = Frame::parse(&bytes, header) else { return Ok(None) };
-        let known = self.schemas.get(&frame.id).cloned().or_else(|| self.registry.cached(&frame));
+        let known = self.schemas.get(&frame.id).cloned().or_else(|| self.source.get(&frame));
         let lookup =
             known.ok_or_else(|| Stop::Missing(bytes.clone(), header.map(<[u8]>::to_vec)))?;
-        let json = lookup.and_then(|schema| Ok((schema.format(), schema.decode(&frame)?)));
-        Ok(Some(DecodedField { id: frame.id, json }))
+        let message = lookup.as_ref().ok().and_then(|schema| schema.message_name(&frame));
+        let decode = if self.is_rest_proxy { Schema::decode_rest_proxy } else { Schema::decode };
+        let json = lookup.and_then(|schema| Ok((schema.format(), decode(&schema, &frame)?)));
+        Ok(Some(DecodedField { id: frame.id, message, json }))
     }
 }
 

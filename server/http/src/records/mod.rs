@@ -6,10 +6,12 @@
 //!   poll       the next records of a group member, from several topics
 //!   page       decoding fetched batches into a response, within limits
 //!   decode     decoding the records of a response with their schemas
+//!   encode     encoding the records of a request with schemas
 //!   selection  the topics and partitions named in a consumer group request
 //! ```
 
 mod decode;
+mod encode;
 mod fetch;
 mod page;
 mod poll;
@@ -17,6 +19,7 @@ mod produce;
 mod selection;
 
 pub(super) use decode::{Decoded, DecodedPage, PageDecoder};
+pub(super) use encode::{Encoder, ProxySchema, push_encoded};
 pub(super) use fetch::{PartitionRecords, fetch_until_shutdown, v2_page};
 pub(super) use page::{PageBounds, PageEnd, fill_page, record_bytes, write_separator};
 pub(super) use poll::{GroupPage, PageLimits, PartitionPosition, poll_page};

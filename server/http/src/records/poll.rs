@@ -5,7 +5,7 @@ use super::decode::{Decoded, DecodedPage, PageDecoder};
 use super::page::{PageBounds, PageEnd, write_separator};
 use crate::auth::RequestPrincipal;
 use crate::codec::media::MediaType;
-use crate::codec::record::{JsonRecordFormat, native_with_topic, v2};
+use crate::codec::record::{JsonRecordFormat, native_with_topic, v2_decoded};
 use crate::decoding::Decode;
 use crate::state::HttpState;
 use bytes::BufMut;
@@ -100,7 +100,8 @@ impl GroupPage {
                 |buf, record, decodings, index| match media {
                     MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
                         write_separator(buf, preceding + index);
-                        v2(buf, JsonRecordFormat::from_media_type(media), topic, partition, record);
+                        let format = JsonRecordFormat::from_media_type(media);
+                        v2_decoded(buf, format, topic, partition, record, decodings);
                     }
                     MediaType::Ndjson | MediaType::EventStream => {
                         native_with_topic(buf, topic, partition, record, decodings);

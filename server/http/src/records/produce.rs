@@ -1,5 +1,6 @@
 //! Parsing of a produce request's body into an append. The body is JSON, one raw value, or record batches.
 
+use super::encode::Encoder;
 use crate::codec::decompress::{self, RecordDecodeError};
 use crate::codec::media::MediaType;
 use crate::codec::record::{BASE64, Headers, IncomingRecord, JsonRecordFormat, RecordParser};
@@ -12,7 +13,6 @@ use bytes::Bytes;
 use protocol::batch::{BatchError, Compression, RecordBatch};
 use protocol::timestamp;
 use server_broker::Append;
-use server_core::client_limits;
 use server_core::client_limits::Budget;
 use server_core::error::{Error, ErrorKind};
 use std::borrow::Cow;
@@ -23,29 +23,34 @@ const RECORD_TIMESTAMP: HeaderName = HeaderName::from_static("record-timestamp")
 const RECORD_HEADER_PREFIX: &str = "record-header-";
 
 /// Parses the records of a body into `append`. For pre-built batches, also returns the number of records in each.
-pub(crate) fn read_records<'a>(
+pub(crate) async fn read_records<'a>(
     state: &HttpState,
-    append: Append<'a>,
-    media: MediaType,
-    headers: &HeaderMap,
-    received: &ReceivedBody,
-) -> Result<(Append<'a>, Vec<u32>), Error> {
-    client_limits::block_if_large(received.bytes.len(), || {
-        parse_records(state, append, media, headers, received)
-    })
-}
-
-fn parse_records<'a>(
-    state: &HttpState,
+    encoder: &mut Encoder<'_>,
     mut append: Append<'a>,
     media: MediaType,
     headers: &HeaderMap,
     received: &ReceivedBody,
 ) -> Result<(Append<'a>, Vec<u32>), Error> {
+    let parse = |encoder: &mut Encoder<'_>| {
+        append.clear();
+        parse_records(state, encoder, &mut append, media, headers, received)
+    };
+    let counts = encoder.run(received.bytes.len(), parse).await?;
+    Ok((append, counts))
+}
+
+fn parse_records(
+    state: &HttpState,
+    encoder: &mut Encoder<'_>,
+    append: &mut Append<'_>,
+    media: MediaType,
+    headers: &HeaderMap,
+    received: &ReceivedBody,
+) -> Result<Vec<u32>, Error> {
     let body = &received.bytes;
     let depth_max = state.limits.json_depth_max;
     let mut counts = Vec::new();
-    let push = |record: IncomingRecord<'_>| record.push_into(&mut append);
+    let push = |record: IncomingRecord<'_>| encoder.push(&record, append);
     match media {
         MediaType::Json
         | MediaType::V2
@@ -70,7 +75,7 @@ fn parse_records<'a>(
             counts.len()
         }
     };
-    Ok((append, counts))
+    Ok(counts)
 }
 
 /// Parses a single record whose value is the body and whose other fields are in request headers.
@@ -118,6 +123,8 @@ fn parse_raw_record(
         deliver_at: None,
         key,
         value: Some(body),
+        decoded_key: None,
+        decoded_value: None,
         headers: &record_headers,
     })
 }

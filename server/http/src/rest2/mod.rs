@@ -1,4 +1,4 @@
-//! The Confluent REST Proxy v2 API without schemas, plus Redpanda's stateless fetch. Existing clients work unchanged.
+//! The Confluent REST Proxy v2 API, plus Redpanda's stateless fetch. Existing clients work unchanged.
 //! Ottla adds three extensions: `application/json` is treated as `json.v2`, fetched records include their timestamp and
 //! headers, and a poll returns as soon as one record is available.
 
@@ -9,6 +9,7 @@ mod fetch_limits;
 mod partitions;
 mod produce;
 mod root;
+mod schema_formats;
 mod topics;
 
 use super::boxed::routes;

@@ -4,11 +4,13 @@
 //! error that rejects the whole request, such as an unknown topic or invalid JSON, has its own status.
 
 use super::negotiate;
+use super::schema_formats::{SchemaFormat, UsedSchemas};
+use crate::auth::RequestPrincipal;
 use crate::codec::media::MediaType;
 use crate::codec::record::shape::{V2Offsets, V2Records};
 use crate::extract::body;
 use crate::extract::{PartitionPath, TopicPath};
-use crate::records::read_records;
+use crate::records::{Encoder, read_records};
 use crate::response::with_content_type;
 use crate::state::HttpState;
 use axum::extract::{Request, State};
@@ -31,8 +33,8 @@ const RETRIABLE: u32 = 50003;
 #[derive(Serialize)]
 struct V2ProduceResponse<'a> {
     offsets: Vec<RecordOutcome<'a>>,
-    key_schema_id: Option<u32>,
-    value_schema_id: Option<u32>,
+    key_schema_id: Option<i32>,
+    value_schema_id: Option<i32>,
 }
 
 #[derive(Serialize)]
@@ -51,6 +53,9 @@ struct RecordOutcome<'a> {
         (V2Records = "application/vnd.kafka.json.v2+json"),
         (V2Records = "application/vnd.kafka.binary.v2+json"),
         (V2Records = "application/vnd.kafka.text.v2+json"),
+        (V2Records = "application/vnd.kafka.avro.v2+json"),
+        (V2Records = "application/vnd.kafka.protobuf.v2+json"),
+        (V2Records = "application/vnd.kafka.jsonschema.v2+json"),
         (V2Records = "application/json"),
     )),
     responses((status = 200, description = "An offset or an error for each record", content(
@@ -76,6 +81,9 @@ pub(super) async fn to_topic(
         (V2Records = "application/vnd.kafka.json.v2+json"),
         (V2Records = "application/vnd.kafka.binary.v2+json"),
         (V2Records = "application/vnd.kafka.text.v2+json"),
+        (V2Records = "application/vnd.kafka.avro.v2+json"),
+        (V2Records = "application/vnd.kafka.protobuf.v2+json"),
+        (V2Records = "application/vnd.kafka.jsonschema.v2+json"),
         (V2Records = "application/json"),
     )),
     responses((status = 200, description = "An offset or an error for each record", content(
@@ -98,15 +106,32 @@ async fn produce(
 ) -> Result<Response, Error> {
     let (parts, body) = request.into_parts();
     let response_type = negotiate(&parts.headers)?;
-    let request_type = MediaType::from_content_type(&parts.headers, CONTENT_TYPES)?;
+    let schema_format = SchemaFormat::of_request(&parts.headers);
+    let request_type = match schema_format {
+        Some(_) => MediaType::V2Json,
+        None => MediaType::from_content_type(&parts.headers, CONTENT_TYPES)?,
+    };
     let format = if request_type == MediaType::Json { MediaType::V2Json } else { request_type };
     let replicas = state.broker.replicas();
-    let append = replicas.append(topic, partition, Compression::None, Idempotence::None)?;
+    let mut append = replicas.append(topic, partition, Compression::None, Idempotence::None)?;
     let received = body::receive(state, &parts, body).await?;
-    let (append, _) = read_records(state, append, format, &parts.headers, &received)?;
+    let deadline = state.deadline(None)?;
+    let budget = received.reservation().budget();
+    let mut encoder = Encoder::new(state, RequestPrincipal::of(&parts)?, budget, deadline);
+    let mut schemas = UsedSchemas::default();
+    if let Some(format) = schema_format {
+        let depth_max = state.limits.json_depth_max;
+        schemas =
+            Box::pin(format.read_records(&mut encoder, &received.bytes, depth_max, &mut append))
+                .await?;
+    } else {
+        (append, _) =
+            read_records(state, &mut encoder, append, format, &parts.headers, &received).await?;
+    }
+    drop(encoder);
     drop(received);
     let acks = Acks::Quorum;
-    let terms = AppendOptions { acks, expected_end: None, deadline: state.deadline(None)? };
+    let terms = AppendOptions { acks, expected_end: None, deadline };
     let result = append.send(terms).await?;
     state.metrics.record_produce(result.record_count(), result.bytes);
     let offsets = result.records(acks).map(|record| {
@@ -122,8 +147,8 @@ async fn produce(
     });
     let response = V2ProduceResponse {
         offsets: offsets.collect(),
-        key_schema_id: None,
-        value_schema_id: None,
+        key_schema_id: schemas.key,
+        value_schema_id: schemas.value,
     };
     Ok(with_content_type(
         response_type.name(),

@@ -1,6 +1,8 @@
 //! `GET` and `POST /`: the connectivity check of v2 clients. A browser gets the console.
 
 use super::respond;
+use crate::codec::media::{REGISTRY_JSON, accepts_explicitly};
+use crate::response::with_content_type;
 use crate::state::HttpState;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -24,6 +26,10 @@ pub(super) async fn get(
     State(state): State<HttpState>,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
+    // Clients of the schema registry check their connection here too.
+    if accepts_explicitly(&headers, REGISTRY_JSON) {
+        return Ok(with_content_type(REGISTRY_JSON, "{}"));
+    }
     state.console.index(&headers).map_or_else(|| respond(&headers, &Nothing {}), Ok)
 }
 

@@ -8,6 +8,7 @@ mod cluster;
 mod config;
 mod documents;
 mod entry;
+mod entry_data;
 #[cfg(fuzzing)]
 pub(super) mod fuzzing;
 mod group;

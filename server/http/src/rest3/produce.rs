@@ -15,11 +15,13 @@
 use super::documents::DocumentSplitter;
 use super::entry::{Entry, RecordDeliveryReport};
 use super::link::Links;
+use crate::auth::RequestPrincipal;
 use crate::codec::media;
 use crate::codec::strict_json;
 use crate::extract::TopicPath;
 use crate::extract::body;
 use crate::extract::document::check_utf8;
+use crate::records::Encoder;
 use crate::response::with_content_type;
 use crate::state::HttpState;
 use axum::body::{Body, BodyDataStream};
@@ -35,7 +37,7 @@ use raft::Acks;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use server_broker::{AppendOptions, Idempotence};
-use server_core::client_limits::{ConcurrencyPermit, MemoryReservation};
+use server_core::client_limits::{Budget, ConcurrencyPermit, MemoryReservation};
 use server_core::error::{Error, ErrorKind};
 use server_core::stages::{self, Stage};
 use std::collections::BTreeSet;
@@ -89,6 +91,7 @@ pub(super) async fn stream(
         reported: 0,
         is_finished: false,
         _permit: state.response_budget(&parts.extensions).try_acquire_stream()?,
+        principal: RequestPrincipal::of(&parts)?.clone(),
         cluster: links.cluster,
         topic,
         state,
@@ -129,7 +132,10 @@ pub(super) async fn batch(
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let entries = entries.into_iter().map(Ok).collect();
-    let reports = append(&state, &links.cluster, &topic, entries).await;
+    let budget = received.reservation().budget();
+    let reports =
+        append(&state, RequestPrincipal::of(&parts)?, budget, &links.cluster, &topic, entries)
+            .await;
     let mut successes = Vec::new();
     let mut failures = Vec::new();
     for (id, report) in ids.into_iter().zip(reports) {
@@ -149,9 +155,11 @@ pub(super) async fn batch(
 /// Appends records and returns one report per entry, in order, including the entries that failed to parse.
 async fn append(
     state: &HttpState,
+    principal: &RequestPrincipal,
+    budget: &Budget,
     cluster: &str,
     topic: &TopicName,
-    entries: Vec<Result<Entry, Error>>,
+    mut entries: Vec<Result<Entry, Error>>,
 ) -> Vec<RecordDeliveryReport> {
     let count = entries.len();
     let all_failed =
@@ -164,11 +172,30 @@ async fn append(
     };
     let now_ms = jiff::Timestamp::now().as_millisecond();
     let depth_max = state.limits.json_depth_max;
-    let push = |entry: Result<Entry, Error>| {
-        let mut entry = entry?;
-        entry.push_into(&mut append, now_ms, depth_max).map(|()| entry)
+    let pushing = async {
+        let mut encoder = Encoder::new(state, principal, budget, state.deadline(None)?);
+        for result in &mut entries {
+            if let Ok(entry) = result
+                && let Err(error) = entry.resolve(&mut encoder, topic.as_str()).await
+            {
+                *result = Err(error);
+            }
+        }
+        let push_all = |encoder: &mut Encoder<'_>| {
+            for result in &mut entries {
+                if let Ok(entry) = result
+                    && let Err(error) = entry.push_into(&mut append, encoder, now_ms, depth_max)
+                {
+                    *result = Err(error);
+                }
+            }
+            Ok(())
+        };
+        encoder.run(0, push_all).await
     };
-    let entries: Vec<Result<Entry, Error>> = entries.into_iter().map(push).collect();
+    if let Err(error) = pushing.await {
+        return all_failed(&error);
+    }
     if entries.iter().all(Result::is_err) {
         return entries
             .iter()
@@ -209,6 +236,7 @@ async fn append(
 /// The state of a streaming produce request.
 struct ProduceStreamState {
     state: HttpState,
+    principal: RequestPrincipal,
     cluster: String,
     topic: TopicName,
     chunks: BodyDataStream,
@@ -231,7 +259,16 @@ impl ProduceStreamState {
         self.reported += u64::try_from(entries.len()).unwrap_or(u64::MAX);
         let mut reports = Vec::new();
         if !entries.is_empty() {
-            reports = append(&self.state, &self.cluster, &self.topic, entries).await;
+            let principal = self.principal.refreshed(&self.state);
+            reports = append(
+                &self.state,
+                &principal,
+                self.reservation.budget(),
+                &self.cluster,
+                &self.topic,
+                entries,
+            )
+            .await;
         }
         if let Some(failure) = &failure {
             self.is_finished = true;

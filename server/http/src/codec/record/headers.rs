@@ -51,6 +51,12 @@ impl<'a> Headers<'a> {
         self.list.iter().map(|(name, value)| (name.as_ref(), value.as_deref()))
     }
 
+    /// Returns the headers whose names are not excluded.
+    pub(crate) fn without(&self, is_excluded: impl Fn(&str) -> bool) -> Self {
+        let list = self.list.iter().filter(|(name, _)| !is_excluded(name)).cloned().collect();
+        Self { list, first_ambiguous: None }
+    }
+
     /// Returns the name of the first header that uses `key` without an `encoding`, and whose value could be either
     /// base64 or plain text.
     pub(super) fn ambiguous(&self) -> Option<&str> {

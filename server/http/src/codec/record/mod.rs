@@ -23,7 +23,7 @@ mod write;
 
 pub(crate) use headers::{HEADERS_MAX, Headers};
 pub(crate) use read::{IncomingRecord, RecordParser, json_bytes};
-pub(crate) use write::{DecodedField, Decodings, native, native_with_topic, v2};
+pub(crate) use write::{DecodedField, Decodings, native, native_with_topic, v2, v2_decoded};
 
 /// The JSON representation of keys and values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

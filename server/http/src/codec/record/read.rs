@@ -29,6 +29,10 @@ pub(crate) struct IncomingRecord<'a> {
     pub(crate) key: Option<&'a [u8]>,
     /// The value of the record.
     pub(crate) value: Option<&'a [u8]>,
+    /// The `key_schema` of a record that has no key.
+    pub(crate) decoded_key: Option<&'a RawValue>,
+    /// The `value_schema` of a record that has no value.
+    pub(crate) decoded_value: Option<&'a RawValue>,
     /// The headers of the record.
     pub(crate) headers: &'a Headers<'a>,
 }
@@ -68,10 +72,10 @@ struct RawJsonRecord<'a> {
     value_encoding: Option<ValueEncoding>,
     #[serde(default)]
     value_source: Option<String>,
-    #[serde(default)]
-    key_schema: Option<IgnoredAny>,
-    #[serde(default)]
-    value_schema: Option<IgnoredAny>,
+    #[serde(borrow, default)]
+    key_schema: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    value_schema: Option<&'a RawValue>,
     #[serde(borrow, default)]
     topic: Option<&'a RawValue>,
     // The other fields are ignored, so that a record from a fetch or a queue can be produced again unchanged.
@@ -215,8 +219,8 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
             is_json && json_value.is_some_and(|value| decoded::is_source_of(source, value))
         });
         let value = source.map(str::as_bytes).or(value);
-        decoded::check_bytes_kept("key", key.is_some(), raw.key_schema.is_some())
-            .and(decoded::check_bytes_kept("value", value.is_some(), raw.value_schema.is_some()))
+        decoded::check_unambiguous("key", key, raw.key_schema)
+            .and(decoded::check_unambiguous("value", value, raw.value_schema))
             .map_err(|reason| add_context(Error::new(ErrorKind::NotConvertible, reason)))?;
         let incoming = IncomingRecord {
             topic: raw.topic,
@@ -225,6 +229,8 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
             deliver_at,
             key,
             value,
+            decoded_key: raw.key_schema.filter(|_| key.is_none()),
+            decoded_value: raw.value_schema.filter(|_| value.is_none()),
             headers: &raw.headers,
         };
         (self.on_record)(incoming).map_err(add_context)

@@ -47,12 +47,12 @@ pub(crate) struct Record {
     /// With the encoding `json`, the text to store in place of `value`, provided that it is the same JSON.
     #[serde(default)]
     value_source: Option<String>,
-    /// Ignored, but rejected without a `key`, because Ottla does not encode to a schema.
+    /// Without a `key`, the JSON that the node encodes as the key. Otherwise it is ignored.
     #[serde(default)]
-    key_schema: Option<SchemaDecoding>,
-    /// Ignored, but rejected without a `value`, because Ottla does not encode to a schema.
+    key_schema: Option<SchemaEncoding>,
+    /// Without a `value`, the JSON that the node encodes as the value. Otherwise it is ignored.
     #[serde(default)]
-    value_schema: Option<SchemaDecoding>,
+    value_schema: Option<SchemaEncoding>,
     /// The target topic, which a transaction requires. A produce request ignores it, so that a fetched record can be
     /// produced again unchanged.
     #[serde(default)]
@@ -69,6 +69,21 @@ pub(crate) struct Record {
     /// Ignored, like `receipt`.
     #[serde(default)]
     locked_until: Option<i64>,
+}
+
+/// A key or value to encode with a schema of the built-in registry.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct SchemaEncoding {
+    /// The id of the schema as a number, or its GUID as a string. Without it, `subject` and `version` select one.
+    id: Option<serde_json::Value>,
+    /// The subject. Defaults to `TOPIC-key` or `TOPIC-value`.
+    subject: Option<String>,
+    /// The version of the subject. Defaults to the latest.
+    version: Option<i32>,
+    /// The full name of the Protobuf message. Defaults to the first of the schema.
+    message: Option<String>,
+    /// The key or value, in the form that `decode=schema` returns.
+    decoded: Option<serde_json::Value>,
 }
 
 /// Raw bytes.
@@ -254,6 +269,10 @@ pub(crate) struct SchemaDecoding {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     format: Option<String>,
+    /// For Protobuf, the full name of the message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    message: Option<String>,
     /// The key or value as JSON. Omitted on an error.
     #[serde(skip_serializing_if = "Option::is_none")]
     decoded: Option<serde_json::Value>,
@@ -280,6 +299,14 @@ pub(crate) struct V2Records {
     /// The records, in the order in which they are appended.
     #[schema(min_items = 1)]
     records: Vec<V2Record>,
+    /// For the formats with schemas: the schema of the keys, which is registered under `TOPIC-key`.
+    key_schema: Option<String>,
+    /// The id of the keys' schema, in place of `key_schema`.
+    key_schema_id: Option<i32>,
+    /// For the formats with schemas: the schema of the values, which is registered under `TOPIC-value`.
+    value_schema: Option<String>,
+    /// The id of the values' schema, in place of `value_schema`.
+    value_schema_id: Option<i32>,
 }
 
 /// A record in the REST Proxy v2 format. Depending on the content type, its key and value are JSON, base64 strings
@@ -363,9 +390,9 @@ pub(crate) struct V2Fetched {
 pub(crate) struct V2Offsets {
     /// The offset or error of each record, in request order.
     offsets: Vec<V2Offset>,
-    /// Always null: there is no schema registry.
+    /// The id of the keys' schema, if the request has one.
     key_schema_id: Option<i32>,
-    /// Always null: there is no schema registry.
+    /// The id of the values' schema, if the request has one.
     value_schema_id: Option<i32>,
 }
 

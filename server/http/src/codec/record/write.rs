@@ -17,6 +17,8 @@ const VALUE_DEPTH_MAX: usize = 100;
 #[derive(Debug)]
 pub(crate) struct DecodedField {
     pub(crate) id: SchemaId,
+    /// The full name of a Protobuf message.
+    pub(crate) message: Option<String>,
     /// The format of the schema and the decoded JSON, or the reason why decoding failed.
     pub(crate) json: Result<(Format, String), schema::Error>,
 }
@@ -34,6 +36,7 @@ impl DecodedField {
     /// Returns the memory that the JSON or the error takes.
     pub(crate) fn text_bytes(&self) -> usize {
         self.json.as_ref().map_or_else(|error| error.to_string().len(), |(_, json)| json.capacity())
+            + self.message.as_ref().map_or(0, String::len)
     }
 }
 
@@ -106,6 +109,10 @@ fn schema_field(buf: &mut BytesMut, name: &str, field: Option<&DecodedField>) {
         Ok((format, decoded)) => {
             field_name(buf, "format");
             json(buf, format.name());
+            if let Some(message) = &field.message {
+                field_name(buf, "message");
+                json(buf, message);
+            }
             field_name(buf, "decoded");
             buf.put_slice(decoded.as_bytes());
         }
@@ -125,9 +132,30 @@ pub(crate) fn v2(
     partition: u32,
     record: &RecordRef<'_>,
 ) {
+    v2_decoded(buf, format, topic, partition, record, Decodings::default());
+}
+
+/// Writes a record as [`v2`] does, with the decoded JSON in place of a key or value that has some.
+pub(crate) fn v2_decoded(
+    buf: &mut BytesMut,
+    format: JsonRecordFormat,
+    topic: &str,
+    partition: u32,
+    record: &RecordRef<'_>,
+    decodings: Decodings<'_>,
+) {
     buf.put_slice(b"{\"topic\":");
     json(buf, topic);
-    for (name, bytes) in [("key", record.key), ("value", record.value)] {
+    for (name, schema_name, bytes, decoded) in [
+        ("key", "key_schema", record.key, decodings.key),
+        ("value", "value_schema", record.value, decodings.value),
+    ] {
+        if let Some(DecodedField { json: Ok((_, text)), .. }) = decoded {
+            field_name(buf, name);
+            buf.put_slice(text.as_bytes());
+            continue;
+        }
+        schema_field(buf, schema_name, decoded);
         match (format, bytes) {
             (JsonRecordFormat::V2Json, Some(bytes)) => json_field(buf, name, bytes),
             (JsonRecordFormat::V2Binary, Some(bytes)) => {

@@ -5,6 +5,7 @@ use crate::auth::RequestPrincipal;
 use crate::extract::document::JsonBody;
 use crate::extract::{GroupPath, QueryParams};
 use crate::origin::BaseUrl;
+use crate::rest2::schema_formats::SchemaFormat;
 use crate::state::HttpState;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
@@ -12,6 +13,7 @@ use axum::response::Response;
 use protocol::path::segment;
 use serde::{Deserialize, Serialize};
 use server_broker::{JoinGroup, OffsetReset};
+use server_core::config::REGISTRY_LEVEL;
 use server_core::coordinator::{Delivery, MemberId, Subscription};
 use server_core::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
@@ -42,7 +44,7 @@ pub(super) struct NewInstance {
     /// A legacy alias of `name`.
     #[schema(max_length = 255)]
     id: Option<String>,
-    /// The embedded format: `binary` (default), `json` or `text`. Case-insensitive.
+    /// The embedded format: `binary` (default), `json`, `text`, `avro`, `protobuf` or `jsonschema`. Case-insensitive.
     #[schema(example = "json")]
     format: Option<String>,
     /// Where to start without a committed offset: `earliest` or `latest` (default).
@@ -164,7 +166,12 @@ impl NewInstance {
             None | Some("binary") => "binary",
             Some("json") => "json",
             Some("text") => "text",
-            Some(other) => return Err(invalid_option(FORMAT_KEY, &other, "binary, json, text")),
+            Some(other) => {
+                let expected = "binary, json, text, avro, protobuf, jsonschema";
+                SchemaFormat::named(other)
+                    .ok_or_else(|| invalid_option(FORMAT_KEY, &other, expected))?
+                    .name
+            }
         };
         let mut settings = BTreeMap::from([
             (FORMAT_KEY.to_owned(), format.to_owned()),
@@ -215,6 +222,16 @@ pub(super) async fn create(
     headers: HeaderMap,
     JsonBody(request): JsonBody<NewInstance>,
 ) -> Result<Response, Error> {
+    if request
+        .format
+        .as_ref()
+        .is_some_and(|it| SchemaFormat::named(&it.to_ascii_lowercase()).is_some())
+    {
+        // An older node would serve this instance in the binary format.
+        let supported =
+            state.broker.cluster().metadata().require_level(REGISTRY_LEVEL, "this format");
+        supported.map_err(|message| Error::new(ErrorKind::InvalidConsumer, message))?;
+    }
     let join = principal.attach_origin(request.into_join(path)?);
     let group = join.group.clone();
     let joined = state.broker.groups().join(join, state.deadline(None)?).await?;

@@ -5,10 +5,12 @@ use super::{InstancePath, v2_error};
 use crate::auth::RequestPrincipal;
 use crate::codec::media::{self, MediaType};
 use crate::codec::record::shape::V2Fetched;
+use crate::decoding::Decode;
 use crate::extract::QueryParams;
 use crate::records::{PageBounds, PageLimits, poll_page};
 use crate::response::with_content_type;
 use crate::rest2::fetch_limits;
+use crate::rest2::schema_formats::SchemaFormat;
 use crate::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, header};
@@ -43,6 +45,9 @@ pub(super) struct PollParams {
         (Vec<V2Fetched> = "application/vnd.kafka.binary.v2+json"),
         (Vec<V2Fetched> = "application/vnd.kafka.json.v2+json"),
         (Vec<V2Fetched> = "application/vnd.kafka.text.v2+json"),
+        (Vec<V2Fetched> = "application/vnd.kafka.avro.v2+json"),
+        (Vec<V2Fetched> = "application/vnd.kafka.protobuf.v2+json"),
+        (Vec<V2Fetched> = "application/vnd.kafka.jsonschema.v2+json"),
         (Vec<V2Fetched> = "application/vnd.kafka.v2+json"),
         (Vec<V2Fetched> = "application/json"),
     )))
@@ -56,8 +61,13 @@ pub(super) async fn poll(
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let view = state.broker.groups().member(&group, &member).await.map_err(v2_error)?;
-    let format = embedded_format(&view);
-    let response_type = negotiate(&headers, format)?;
+    let schema_format = view.settings.get(FORMAT_KEY).and_then(|name| SchemaFormat::named(name));
+    let format = if schema_format.is_some() { MediaType::V2Json } else { embedded_format(&view) };
+    let response_type = match schema_format {
+        Some(it) if media::accepts_explicitly(&headers, it.media_type) => it.media_type,
+        Some(_) => MediaType::negotiate(&headers, &[MediaType::V2, MediaType::Json])?.name(),
+        None => negotiate(&headers, format)?.name(),
+    };
     if view.topics.is_empty() && view.topic_pattern.is_none() && view.manual.is_empty() {
         let message =
             format!("instance {member} is neither subscribed to topics nor assigned partitions");
@@ -77,7 +87,8 @@ pub(super) async fn poll(
         decompressed_bytes_max: state.limits.inflated_bytes_max,
     };
     let limits = PageLimits { media: format, bounds, budget };
-    let polled = poll_page(&state, &principal, poll, ReadSource::Leader, limits, None).await;
+    let decode = schema_format.map(|_| Decode::RestProxy);
+    let polled = poll_page(&state, &principal, poll, ReadSource::Leader, limits, decode).await;
     let Delivered { answer: page, receipt, .. } = polled.map_err(v2_error)?;
     state.metrics.record_fetch(page.records, page.buf.len());
     let body = page.buf.finish_with(|records| {
@@ -87,7 +98,7 @@ pub(super) async fn poll(
         buf.put_u8(b']');
         buf.freeze()
     });
-    let mut response = with_content_type(response_type.name(), body);
+    let mut response = with_content_type(response_type, body);
     if let Some(receipt) = receipt {
         response.extensions_mut().insert(receipt);
     }

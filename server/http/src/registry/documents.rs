@@ -1,0 +1,263 @@
+//! The JSON bodies of the registry's requests and responses.
+
+use super::request::{RegistryRequest, Reply};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use server_core::registry::{
+    Catalog, ChangeOutcome, Config, Content, Level, Mode, RegistryError, SchemaReference,
+    SchemaType, StoredSchema, Version,
+};
+use server_core::security::Operation;
+use std::borrow::Cow;
+use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
+
+/// The part of a list to return. This type only describes the parameters.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "the fields are used only by the OpenAPI description")]
+pub(super) struct ListParams {
+    /// The number of items to skip.
+    offset: Option<i32>,
+    /// The maximum number of items. By default, all are returned.
+    limit: Option<i32>,
+    /// Whether soft-deleted versions are included.
+    deleted: Option<bool>,
+}
+
+/// A schema to register, find or check.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct NewSchema {
+    /// The text of the schema. Protobuf may also be a file descriptor in base64.
+    #[schema(example = "\"string\"", required = true, nullable = false)]
+    schema: Option<String>,
+    /// `AVRO` (default), `PROTOBUF` or `JSON`.
+    #[schema(example = "AVRO")]
+    schema_type: Option<String>,
+    /// The schemas that it depends on.
+    references: Option<Vec<SchemaReference>>,
+    /// Tags and properties, which are stored with the schema and are part of its identity.
+    metadata: Option<Value>,
+    /// Must be empty, because data rules are not supported.
+    rule_set: Option<Value>,
+    /// In `IMPORT` mode, the id that the schema gets.
+    pub(super) id: Option<i32>,
+    /// In `IMPORT` mode, the GUID that the schema gets.
+    pub(super) guid: Option<String>,
+    /// In `IMPORT` mode, the number that the version gets.
+    pub(super) version: Option<i32>,
+}
+
+/// A stored schema.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct RegisteredSchema<'a> {
+    /// The subject, unless the schema was read by its id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<&'a str>,
+    /// The version within the subject.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<i32>,
+    /// The id, unless the schema was read by it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<i32>,
+    /// The GUID, if the request has the header `Confluent-Accept-Unknown-Properties`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    guid: Option<Uuid>,
+    /// `PROTOBUF` or `JSON`. Omitted for Avro.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    schema_type: Option<SchemaType>,
+    /// The schemas that it depends on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    references: Option<Vec<SchemaReference>>,
+    /// The metadata that it was registered with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<Value>,
+    /// The data rules that another registry has stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule_set: Option<Value>,
+    /// The text of the schema.
+    pub(super) schema: Cow<'a, str>,
+    /// With `fetchMaxId=true`, the highest id of the registry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_id: Option<i32>,
+}
+
+/// The result of a registration.
+#[derive(Serialize, ToSchema)]
+pub(super) struct RegisteredId {
+    /// The id of the schema.
+    id: i32,
+    /// Its version, if the request has the header `Confluent-Accept-Unknown-Properties`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<i32>,
+    /// Its GUID, under the same condition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    guid: Option<Uuid>,
+}
+
+/// The settings of a subject or of the registry.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct RegistryConfig {
+    /// The compatibility level.
+    #[schema(value_type = String)]
+    compatibility_level: Level,
+    /// Whether every registration behaves as with `normalize=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    normalize: Option<bool>,
+}
+
+/// The settings that a request has changed.
+#[derive(Serialize, ToSchema)]
+pub(super) struct ChangedRegistryConfig {
+    /// The compatibility level.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    compatibility: Option<Level>,
+    /// Whether every registration behaves as with `normalize=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    normalize: Option<bool>,
+}
+
+/// The mode of a subject or of the registry.
+#[derive(Serialize, ToSchema)]
+pub(super) struct RegistryMode {
+    /// `READWRITE`, `READONLY`, `READONLY_OVERRIDE` or `IMPORT`.
+    #[schema(value_type = String)]
+    pub(super) mode: Mode,
+}
+
+impl NewSchema {
+    /// Returns the schema, if the caller may read those that it references.
+    pub(super) fn into_content(self, request: &RegistryRequest) -> Result<Content, RegistryError> {
+        let text = self.schema.filter(|text| !text.trim().is_empty());
+        let text = text.ok_or_else(|| {
+            RegistryError::invalid_schema("the field `schema` is missing or empty")
+        })?;
+        if self.rule_set.as_ref().is_some_and(has_content) {
+            return Err(RegistryError::invalid_schema("data rules (ruleSet) are not supported"));
+        }
+        let references = self.references.unwrap_or_default();
+        for reference in &references {
+            request.principal.check_subject(Operation::Describe, &reference.subject)?;
+        }
+        let schema_type = self.schema_type.as_deref().filter(|name| !name.is_empty());
+        Ok(Content {
+            schema_type: schema_type.map(SchemaType::parse).transpose()?.unwrap_or_default(),
+            text,
+            references,
+            metadata: self.metadata.filter(has_content).as_ref().map(Value::to_string),
+            rule_set: None,
+        })
+    }
+}
+
+/// Returns false for the nulls and empty values that clients send for the features that they do not use.
+pub(super) fn has_content(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => false,
+        Value::Bool(true) | Value::Number(_) => true,
+        Value::String(text) => !text.is_empty(),
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(fields) => fields.values().any(has_content),
+    }
+}
+
+impl<'a> RegisteredSchema<'a> {
+    pub(super) fn of_schema(
+        request: &RegistryRequest,
+        catalog: &Catalog,
+        schema: &'a StoredSchema,
+    ) -> Self {
+        let Content { schema_type, text, references, metadata, rule_set } = &schema.content;
+        Self {
+            subject: None,
+            version: None,
+            id: None,
+            guid: request.accepts_new_fields.then_some(schema.guid),
+            schema_type: schema_type.unless_default(),
+            references: Some(references.clone()).filter(|it| !it.is_empty()),
+            metadata: metadata.as_ref().and_then(|json| json.parse().ok()),
+            rule_set: rule_set.as_ref().and_then(|json| json.parse().ok()),
+            schema: text.into(),
+            max_id: request.flag("fetchMaxId").then(|| catalog.last_id()),
+        }
+    }
+
+    pub(super) fn of_version(
+        request: &RegistryRequest,
+        catalog: &Catalog,
+        version: &'a Version,
+    ) -> Self {
+        Self {
+            subject: Some(&version.subject),
+            version: Some(version.number),
+            id: Some(version.schema.id),
+            ..Self::of_schema(request, catalog, &version.schema)
+        }
+    }
+}
+
+impl From<Config> for RegistryConfig {
+    fn from(Config { level, normalize }: Config) -> Self {
+        Self { compatibility_level: level.unwrap_or_default(), normalize }
+    }
+}
+
+/// What a response shows of a version.
+#[derive(Clone, Copy)]
+pub(super) enum Detail {
+    Text,
+    Schema,
+    Version,
+}
+
+/// Responds with a version. With `format=serialized`, a Protobuf schema is sent as a file descriptor.
+pub(super) async fn respond_version(
+    request: RegistryRequest,
+    catalog: &Catalog,
+    version: &Version,
+    detail: Detail,
+) -> Reply {
+    let is_protobuf = version.schema.content.schema_type == SchemaType::Protobuf;
+    let mut descriptor = None;
+    if is_protobuf && request.parameter("format") == Some("serialized") {
+        let catalog = catalog.clone();
+        let version = version.clone();
+        let serialize = move || Ok(catalog.definition(&version.schema.content)?.serialized());
+        descriptor = request.state.broker.schemas().evaluate(request.deadline, serialize).await?;
+    }
+    let mut body = match detail {
+        Detail::Version => RegisteredSchema::of_version(&request, catalog, version),
+        Detail::Text | Detail::Schema => {
+            RegisteredSchema::of_schema(&request, catalog, &version.schema)
+        }
+    };
+    if let Some(descriptor) = descriptor {
+        body.schema = descriptor.into();
+    }
+    match detail {
+        Detail::Text => request.respond_text(&body.schema, !is_protobuf),
+        Detail::Schema | Detail::Version => request.respond(&body),
+    }
+}
+
+/// Responds with the outcome of a change.
+pub(super) fn respond_outcome(request: &RegistryRequest, outcome: ChangeOutcome) -> Reply {
+    match outcome {
+        ChangeOutcome::Registered { id, guid, version } => {
+            let (version, guid) = request.accepts_new_fields.then_some((version, guid)).unzip();
+            request.respond(&RegisteredId { id, version, guid })
+        }
+        ChangeOutcome::VersionDeleted(number) => request.respond(&number),
+        ChangeOutcome::SubjectDeleted(numbers) => request.respond(&numbers),
+        ChangeOutcome::ConfigSet(Config { level, normalize }) => {
+            request.respond(&ChangedRegistryConfig { compatibility: level, normalize })
+        }
+        ChangeOutcome::ConfigReset(previous) => request.respond(&RegistryConfig::from(previous)),
+        ChangeOutcome::Mode(mode) => request.respond(&RegistryMode { mode }),
+    }
+}

@@ -1,0 +1,56 @@
+//! The API of Confluent's Schema Registry.
+//!
+//! ```text
+//!   subjects       /subjects…        registers, finds and deletes versions
+//!   schemas        /schemas…         reads by id
+//!   compatibility  /compatibility…   checks a schema without registering it
+//!   settings       /config…, /mode…
+//!   request        the parts of a request that all handlers need, and their responses
+//!   documents      the JSON bodies
+//! ```
+//!
+//! Unlike the native API, this one ignores unknown fields and parameters, because every client release adds some.
+
+mod compatibility;
+mod documents;
+mod request;
+mod schemas;
+mod settings;
+mod subjects;
+
+use super::boxed::routes;
+use super::state::HttpState;
+use utoipa_axum::router::OpenApiRouter;
+
+/// Returns all routes of the schema registry.
+pub(super) fn routes() -> OpenApiRouter<HttpState> {
+    OpenApiRouter::new()
+        .routes(routes!(subjects::list))
+        .routes(routes!(subjects::find, subjects::delete))
+        .routes(routes!(subjects::versions, subjects::register))
+        .routes(routes!(subjects::version, subjects::delete_version))
+        .routes(routes!(subjects::text))
+        .routes(routes!(subjects::referrers))
+        .routes(routes!(schemas::list))
+        .routes(routes!(schemas::types))
+        .routes(routes!(schemas::contexts))
+        .routes(routes!(schemas::by_id))
+        .routes(routes!(schemas::by_guid))
+        .routes(routes!(schemas::text))
+        .routes(routes!(schemas::subjects))
+        .routes(routes!(schemas::versions))
+        .routes(routes!(compatibility::with_subject))
+        .routes(routes!(compatibility::with_version))
+        .routes(routes!(
+            settings::global_config,
+            settings::set_global_config,
+            settings::reset_global_config
+        ))
+        .routes(routes!(settings::config, settings::set_config, settings::reset_config))
+        .routes(routes!(
+            settings::global_mode,
+            settings::set_global_mode,
+            settings::reset_global_mode
+        ))
+        .routes(routes!(settings::mode, settings::set_mode, settings::reset_mode))
+}

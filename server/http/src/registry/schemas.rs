@@ -1,0 +1,168 @@
+//! `/schemas`: schemas by their ids.
+
+use super::documents::{Detail, ListParams, RegisteredSchema, respond_version};
+use super::request::{RegistryRequest, Reply};
+use schema::SchemaId;
+use serde::Serialize;
+use server_core::registry::{Catalog, RegistryError, SchemaType, Version};
+use std::collections::BTreeSet;
+use utoipa::ToSchema;
+
+/// A version that uses a schema.
+#[derive(Serialize, ToSchema)]
+struct SubjectVersion<'a> {
+    /// The subject.
+    subject: &'a str,
+    /// The number of the version.
+    version: i32,
+}
+
+/// Lists the versions of all subjects that the caller may read.
+#[utoipa::path(
+    get, path = "/schemas", tag = "schemas",
+    params(
+        ("subjectPrefix" = Option<String>, Query, description = "The start of the subjects to list"),
+        ("latestOnly" = Option<bool>, Query, description = "Whether only the latest version of each subject is listed"),
+        ListParams,
+    ),
+    responses((status = 200, description = "The versions", body = Vec<RegisteredSchema<'static>>))
+)]
+pub(super) async fn list(request: RegistryRequest) -> Reply {
+    let catalog = request.catalog().await?;
+    let list = move |request: &RegistryRequest| {
+        let listed_versions = |subject| -> Vec<&Version> {
+            let versions = catalog.versions(subject, request.deleted());
+            if request.flag("latestOnly") {
+                versions.rev().take(1).collect()
+            } else {
+                versions.collect()
+            }
+        };
+        let versions = catalog.subjects().filter(|it| request.lists(it)).flat_map(listed_versions);
+        request.respond_list(versions.map(|it| RegisteredSchema::of_version(request, &catalog, it)))
+    };
+    request.evaluate(list).await
+}
+
+/// Lists the schema formats.
+#[utoipa::path(
+    get, path = "/schemas/types", tag = "schemas",
+    responses((status = 200, description = "The formats", body = Vec<String>))
+)]
+pub(super) async fn types(request: RegistryRequest) -> Reply {
+    request.respond(&[SchemaType::Json, SchemaType::Protobuf, SchemaType::Avro])
+}
+
+/// Lists the schema contexts. There is only the default one.
+#[utoipa::path(
+    get, path = "/contexts", tag = "schemas",
+    responses((status = 200, description = "The contexts", body = Vec<String>))
+)]
+pub(super) async fn contexts(request: RegistryRequest) -> Reply {
+    request.respond(&["."])
+}
+
+/// Returns the schema with an id. A node serves the ids that it knows even without a quorum.
+#[utoipa::path(
+    get, path = "/schemas/ids/{id}", tag = "schemas",
+    params(
+        ("id" = i32, Path, description = "The id of the schema"),
+        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64"),
+    ),
+    responses((status = 200, description = "The schema", body = RegisteredSchema<'static>))
+)]
+pub(super) async fn by_id(request: RegistryRequest) -> Reply {
+    let id = number(&request)?;
+    read_schema(request, SchemaId::Number(id), Detail::Schema).await
+}
+
+/// Returns the schema with a GUID.
+#[utoipa::path(
+    get, path = "/schemas/guids/{guid}", tag = "schemas",
+    params(
+        ("guid" = String, Path, description = "The GUID of the schema"),
+        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64"),
+    ),
+    responses((status = 200, description = "The schema", body = RegisteredSchema<'static>))
+)]
+pub(super) async fn by_guid(request: RegistryRequest) -> Reply {
+    let text = request.path.get("guid")?;
+    let guid = text.parse().map_err(|_invalid| RegistryError::schema_not_found(text))?;
+    read_schema(request, SchemaId::Guid(guid), Detail::Schema).await
+}
+
+/// Returns only the text of the schema with an id.
+#[utoipa::path(
+    get, path = "/schemas/ids/{id}/schema", tag = "schemas",
+    params(
+        ("id" = i32, Path, description = "The id of the schema"),
+        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64"),
+    ),
+    responses((status = 200, description = "The schema", content((Value = "application/json"), (String = "text/plain"))))
+)]
+pub(super) async fn text(request: RegistryRequest) -> Reply {
+    let id = number(&request)?;
+    read_schema(request, SchemaId::Number(id), Detail::Text).await
+}
+
+async fn read_schema(request: RegistryRequest, id: SchemaId, detail: Detail) -> Reply {
+    let mut catalog = request.state.broker.schemas().cached();
+    if request.flag("fetchMaxId") || request.principal.readable_version(&catalog, id).is_err() {
+        catalog = request.catalog().await?;
+    }
+    // If another registry has used an id for two schemas, the subject tells them apart.
+    let subject = request.parameter("subject").filter(|it| request.principal.sees_subject(it));
+    let version = match subject.and_then(|subject| catalog.version_with(subject, id)) {
+        Some(version) => version,
+        None => request.principal.readable_version(&catalog, id)?,
+    };
+    respond_version(request, &catalog, version, detail).await
+}
+
+/// Lists the subjects that use a schema.
+#[utoipa::path(
+    get, path = "/schemas/ids/{id}/subjects", tag = "schemas",
+    params(
+        ("id" = i32, Path, description = "The id of the schema"),
+        ListParams,
+    ),
+    responses((status = 200, description = "The subjects", body = Vec<String>))
+)]
+pub(super) async fn subjects(request: RegistryRequest) -> Reply {
+    let catalog = request.catalog().await?;
+    let subjects: BTreeSet<&str> = uses(&request, &catalog)?.map(|it| &*it.subject).collect();
+    request.respond_list(subjects)
+}
+
+/// Lists the versions that use a schema.
+#[utoipa::path(
+    get, path = "/schemas/ids/{id}/versions", tag = "schemas",
+    params(
+        ("id" = i32, Path, description = "The id of the schema"),
+        ListParams,
+    ),
+    responses((status = 200, description = "The versions", body = Vec<SubjectVersion<'static>>))
+)]
+pub(super) async fn versions(request: RegistryRequest) -> Reply {
+    let catalog = request.catalog().await?;
+    let versions = uses(&request, &catalog)?;
+    request.respond_list(
+        versions.map(|it| SubjectVersion { subject: &it.subject, version: it.number }),
+    )
+}
+
+fn uses<'a>(
+    request: &'a RegistryRequest,
+    catalog: &'a Catalog,
+) -> Result<impl Iterator<Item = &'a Version>, RegistryError> {
+    let id = number(request)?;
+    request.principal.readable_version(catalog, SchemaId::Number(id))?;
+    let is_shown =
+        |it: &&Version| request.deleted().shows(it) && request.principal.sees_subject(&it.subject);
+    Ok(catalog.versions_of(id).filter(is_shown))
+}
+
+fn number(request: &RegistryRequest) -> Result<i32, RegistryError> {
+    let text = request.path.get("id")?;
+    text.parse().map_err(|_invalid| RegistryError::schema_not_found(text))
+}
