@@ -13,6 +13,7 @@ use crate::transfer::log::{Log, RemoteLog};
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::queues::ClusterQueues;
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster, is_deleted};
+use crate::transfer::schemas;
 use crate::transfer::source::{SourceTopic, TopicPattern};
 use bucket::{Listing, Storage};
 use client::Client;
@@ -20,6 +21,7 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use protocol::api::Inventory;
 use serde::Serialize;
+use server_core::registry;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::interval;
@@ -93,6 +95,7 @@ pub async fn create(
     let writer = BackupWriter::new(storage, &existing, reporter);
     let mut result = backup.save(&writer, reporter).await;
     if result.is_ok() {
+        Box::pin(backup.check_registry(&cluster, options)).await;
         result = Box::pin(backup.check_transactions(&cluster, reporter)).await;
     }
     let mut snapshot = backup.current_snapshot();
@@ -210,6 +213,9 @@ impl<'a> Backup<'a> {
             );
         }
         if let Some(pattern) = &options.topics {
+            if !is_selected(registry::TOPIC) && inventory.topics.iter().any(schemas::is_registry) {
+                reporter.warn(&schemas::describe_left_out());
+            }
             inventory.topics.retain(|topic| pattern.matches(&topic.name));
             if inventory.topics.is_empty() {
                 return Err(Error::new(
@@ -281,6 +287,21 @@ impl<'a> Backup<'a> {
             .with_required_version()
     }
 
+    /// Marks the backup as incomplete if the first schema was registered while it ran.
+    async fn check_registry(&mut self, cluster: &RemoteCluster, options: &BackupOptions) {
+        let is_selected = options.topics.as_ref().is_none_or(|it| it.matches(registry::TOPIC));
+        if !is_selected || self.omission_kind.is_some() || self.topics.contains_key(registry::TOPIC)
+        {
+            return;
+        }
+        let reason = match schemas::history(cluster).await {
+            Ok(None) => return,
+            Ok(Some(_)) => "it was created during the backup; run the backup again".to_owned(),
+            Err(failure) => failure.message,
+        };
+        self.omit(ErrorKind::Unavailable, format!("topic {}: {reason}", registry::TOPIC));
+    }
+
     /// Reports what open transactions keep out of the backup, and replaces the group offsets that may be ahead of it.
     async fn check_transactions(
         &mut self,
@@ -288,10 +309,10 @@ impl<'a> Backup<'a> {
         reporter: &dyn Reporter,
     ) -> Result<(), Error> {
         let jobs = self.topics.values().flat_map(|(_, jobs)| jobs);
-        let cuts = jobs.filter(|job| job.saved.lock().is_complete).map(|job| PartitionCut {
-            source: job.log.clone(),
-            stable_end: job.saved.lock().stable_end(),
-            source_end: job.target_end.unwrap_or(u64::MAX),
+        let cuts = jobs.filter(|job| job.saved.lock().is_complete).map(|job| {
+            let saved = job.saved.lock();
+            let source_end = job.target_end.or(saved.offsets_end).unwrap_or(u64::MAX);
+            PartitionCut { source: job.log.clone(), stable_end: saved.stable_end(), source_end }
         });
         let mut report = match cut::check(cluster, &cuts.collect::<Vec<_>>()).await {
             Ok(report) => report,
@@ -331,10 +352,14 @@ impl<'a> Backup<'a> {
                 .topics
                 .iter()
                 .flat_map(|(name, (_, jobs))| jobs.iter().map(move |it| (name, it)));
-            let saving = stream::iter(jobs).map(|(topic, job)| async move {
-                (topic.clone(), job.log.name(), writer.save(job).await)
+            let (registry, others): (Vec<_>, Vec<_>) =
+                jobs.partition(|(topic, _)| *topic == registry::TOPIC);
+            let mut saving = stream::iter([others, registry]).flat_map(|jobs| {
+                let saving = stream::iter(jobs).map(|(topic, job)| async move {
+                    (topic.clone(), job.log.name(), writer.save(job).await)
+                });
+                saving.buffer_unordered(CONCURRENT_REQUESTS_MAX)
             });
-            let mut saving = saving.buffer_unordered(CONCURRENT_REQUESTS_MAX);
             let mut progress = interval(PROGRESS_INTERVAL);
             let mut failed = Vec::new();
             let mut checkpoints = Box::pin(self.write_checkpoints());
@@ -397,7 +422,10 @@ fn partition_jobs<'a>(
     let jobs = partitions.map(|((number, log), ends)| PartitionSaveJob {
         log,
         directory: snapshot::directory(topic.name.as_str(), topic.id, number),
-        target_end: ends.map(|ends| ends.high_watermark),
+        // The registry is saved last and up to its end at that time, so that it covers all saved records.
+        target_end: ends
+            .filter(|_| topic.name.as_str() != registry::TOPIC)
+            .map(|ends| ends.high_watermark),
         created_at: tokio::time::Instant::now(),
         is_compacted_only: topic.settings().is_compacted_only(),
         saved: Mutex::new(SavedPartition {

@@ -18,6 +18,7 @@ use crate::transfer::partition::PartitionCopy;
 use crate::transfer::plan::{Planner, TopicPlan};
 use crate::transfer::queue_plan::{QueueCopyMode, QueuePlan, QueuePlanner};
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
+use crate::transfer::schemas;
 use crate::transfer::session::{Session, SessionOptions};
 use crate::transfer::source::{SourceTopic, with_topic_name};
 use bucket::Storage;
@@ -25,6 +26,8 @@ use client::{Client, Commit, TopicName};
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{CopyKind, ImportMode, Inventory, InventoryTopic};
 use serde::Serialize;
+use server_core::metadata::settings::SCHEMA_REGISTRY_BUILTIN;
+use server_core::registry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use uuid::Uuid;
@@ -163,8 +166,25 @@ impl<'a> Restore<'a> {
             sources.push(open_topic(storage, &listing, self.snapshot, name)?);
         }
         let can_abort = self.session.target().supports_copied_transactions();
+        // Producers choose timestamps, so a record from before `--until` can name a schema from after it.
+        let keeps_schemas = self.options.until.is_some() && sources.len() > 1;
+        let mut uncut: Vec<_> = sources
+            .extract_if(.., |(it, _)| keeps_schemas && it.settings().is_registry())
+            .collect();
         let ends = ends::choose(&mut sources, self.options.until, can_abort, reporter).await?;
         let (cluster_state, mut lines) = self.plan_cluster_state().await?;
+        if !uncut.is_empty() {
+            // No timestamp is this late, so the files are only verified.
+            ends::choose(&mut uncut, Some(i64::MAX), can_abort, reporter).await?;
+            lines.push(format!(
+                "= topic {} is restored whole, so that every record has its schema",
+                registry::TOPIC
+            ));
+            sources.append(&mut uncut);
+        }
+        if self.leaves_out_schemas() {
+            lines.push(format!("! {}", schemas::describe_left_out()));
+        }
         lines.extend(self.session.warning());
         let mut plan = Plan {
             cluster_state,
@@ -178,6 +198,7 @@ impl<'a> Restore<'a> {
             // Groups and queues stay with the original name. On the copy they would process its records a second time.
             for (source, _) in &mut sources {
                 source.name = new_name.clone();
+                source.config.remove(SCHEMA_REGISTRY_BUILTIN);
             }
             self.plan_topics(sources, &mut plan).await?;
             plan.lines.extend(ends.lines);
@@ -212,6 +233,14 @@ impl<'a> Restore<'a> {
         combine_failures(queues.conflicts)?;
         plan.offset_topics = offset_topics;
         Ok(())
+    }
+
+    /// Returns whether records go to another cluster without the registry that the backup has.
+    fn leaves_out_schemas(&self) -> bool {
+        let selected = &self.options.topics;
+        self.inventory.cluster_id != self.snapshot.cluster_id
+            && self.snapshot.topics.contains_key(registry::TOPIC)
+            && !(selected.is_empty() || selected.contains(&registry::topic_name()))
     }
 
     fn selected_topics(&self) -> Result<Vec<&'a str>, Error> {
@@ -368,7 +397,8 @@ impl<'a> Restore<'a> {
         let target = self.session.target();
         let options = self.options;
         let mut is_intact = existing.is_some_and(|topic| topic.id == source.id)
-            && options.until.is_none()
+            && (options.until.is_none()
+                || (options.topics.is_empty() && source.settings().is_registry()))
             && (options.topics.is_empty() || options.rewind_groups);
         for (original, log) in RemoteLog::all(target, source).iter().zip(logs) {
             let saved = log.saved();
@@ -519,33 +549,39 @@ impl<'a> Restore<'a> {
         plan.cluster_state.apply(target).await?;
         let applied = stream::iter(&plan.topics).map(|(topic, _)| session.apply(topic));
         let ids: Vec<Uuid> = applied.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
-        let mut copies = Vec::new();
+        let mut registry = Vec::new();
+        let mut others = Vec::new();
         for ((topic, logs), id) in plan.topics.iter().zip(ids) {
             plan.target_ids.insert(topic.source.id, id);
+            let is_registry = topic.source.name.as_str() == registry::TOPIC;
+            let copies = if is_registry { &mut registry } else { &mut others };
             copies.extend(PartitionCopy::all(session, topic, id, logs));
         }
-        let partitions = copies.len();
+        let partitions = registry.len() + others.len();
         let display = reporter.progress("writing");
         let records = AtomicU64::default();
         let bytes = AtomicU64::default();
-        let copying = stream::iter(copies).map(|mut copy| {
-            let records = &records;
-            let bytes = &bytes;
-            let display = &display;
-            let ends = copy.source().ends();
-            async move {
-                while copy.is_behind(ends.log_start_offset..ends.high_watermark) {
-                    let step = copy.step().await?;
-                    records.fetch_add(step.records, Ordering::Relaxed);
-                    let written = bytes.fetch_add(step.bytes, Ordering::Relaxed) + step.bytes;
-                    display.set_message(format!("{} written", Size(written)));
+        // The schemas come first, so that an interrupted restore leaves no record without its schema.
+        for copies in [registry, others] {
+            let copying = stream::iter(copies).map(|mut copy| {
+                let records = &records;
+                let bytes = &bytes;
+                let display = &display;
+                let ends = copy.source().ends();
+                async move {
+                    while copy.is_behind(ends.log_start_offset..ends.high_watermark) {
+                        let step = copy.step(async { Ok(()) }).await?;
+                        records.fetch_add(step.records, Ordering::Relaxed);
+                        let written = bytes.fetch_add(step.bytes, Ordering::Relaxed) + step.bytes;
+                        display.set_message(format!("{} written", Size(written)));
+                    }
+                    copy.abort_unfinished().await?;
+                    copy.source().release();
+                    Ok::<_, Error>(())
                 }
-                copy.abort_unfinished().await?;
-                copy.source().release();
-                Ok::<_, Error>(())
-            }
-        });
-        copying.buffer_unordered(CONCURRENT_PARTITIONS_MAX).try_collect::<()>().await?;
+            });
+            copying.buffer_unordered(CONCURRENT_PARTITIONS_MAX).try_collect::<()>().await?;
+        }
         drop(display);
         let rows = plan.offsets.into_iter().filter_map(|((group, id, partition), position)| {
             Some(((group, *plan.target_ids.get(&id)?, partition), position))

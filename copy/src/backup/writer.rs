@@ -55,7 +55,7 @@ pub(super) struct BackupWriter<'a> {
 pub(super) struct PartitionSaveJob<'a> {
     pub(super) log: RemoteLog<'a>,
     pub(super) directory: String,
-    /// The partition's high watermark when the backup started, or `None` if it had no leader.
+    /// The partition's high watermark when the backup started, or `None` to save all that it has when its turn comes.
     pub(super) target_end: Option<u64>,
     /// When the wait for open transactions began.
     pub(super) created_at: Instant,

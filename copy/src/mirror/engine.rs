@@ -1,6 +1,7 @@
 //! The state that the tasks of a mirror share, and the steps that are common to continuous mirroring and `--once`.
 
 use super::progress::Progress;
+use super::schemas::SchemaBarrier;
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::text::pluralize;
@@ -9,13 +10,16 @@ use crate::transfer::log::{Log, RemoteLog};
 use crate::transfer::partition::{CopyStepOutcome, PartitionCopy};
 use crate::transfer::plan::{self, PartitionPlan, Planner, TopicPlan};
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
+use crate::transfer::schemas;
 use crate::transfer::session::{Session, SessionOptions};
 use crate::transfer::source::SourceTopic;
 use client::TopicName;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::{CopyKind, Inventory, InventoryTopic};
+use server_core::registry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
@@ -76,8 +80,9 @@ pub(super) struct Mirror<'a> {
     /// The latest view of the target.
     pub(super) target: watch::Sender<Option<Arc<TargetView>>>,
     pub(super) reporter: &'a dyn Reporter,
+    pub(super) schemas: SchemaBarrier,
     progress: Mutex<Progress>,
-    /// The caveats that were reported: at most one per partition and one per cluster.
+    /// The caveats that were reported: at most one per partition and two per cluster.
     caveats: Mutex<BTreeSet<String>>,
     poll_permits: Semaphore,
     plan_permits: Semaphore,
@@ -100,6 +105,7 @@ impl<'a> Mirror<'a> {
             target: watch::Sender::new(None),
             reporter,
             progress: Mutex::new(Progress::new(Instant::now())),
+            schemas: SchemaBarrier::default(),
             caveats: Mutex::default(),
             poll_permits: Semaphore::new(1),
             plan_permits: Semaphore::new(CONCURRENT_REQUESTS_MAX),
@@ -113,10 +119,24 @@ impl<'a> Mirror<'a> {
         self.progress.lock()
     }
 
+    fn warn_once(&self, caveat: &str) {
+        if self.caveats.lock().insert(caveat.to_owned()) {
+            self.reporter.warn(caveat);
+        }
+    }
+
     /// Polls the source, records the offsets of the selected topics for lag tracking, and returns those topics.
     pub(super) async fn poll_source(&self) -> Result<Inventory, Error> {
         let polled_at = Instant::now();
         let mut inventory = self.source.inventory().await?;
+        let registry = inventory.topics.iter().find(|topic| topic.name == registry::TOPIC);
+        let is_built_in = registry.map(schemas::is_registry);
+        self.schemas.is_foreign.store(is_built_in == Some(false), Ordering::Relaxed);
+        let is_left_out =
+            self.options.pattern.is_some() && !(self.options.is_selected)(registry::TOPIC);
+        if is_built_in == Some(true) && is_left_out {
+            self.warn_once(&schemas::describe_left_out());
+        }
         inventory.topics.retain(|topic| (self.options.is_selected)(&topic.name));
         let mut progress = self.progress();
         for topic in &inventory.topics {
@@ -203,17 +223,23 @@ impl<'a> Mirror<'a> {
         copy: &mut PartitionCopy<'_, RemoteLog<'_>>,
         is_retry: bool,
     ) -> Result<CopyStepOutcome, Error> {
-        let permit =
-            if is_retry { &self.retry_permits } else { &self.copy_permits }.acquire().await;
-        let outcome = Box::pin(copy.step()).await?;
-        drop(permit);
         let (topic, partition) = copy.source().topic_partition();
+        let is_registry = topic.as_str() == registry::TOPIC;
+        let permits = if is_retry { &self.retry_permits } else { &self.copy_permits };
+        // The pages that wait for the registry's copy may hold all permits.
+        let permit = if is_registry { None } else { Some(permits.acquire().await) };
+        let await_schemas = async {
+            if is_registry || !(self.options.is_selected)(registry::TOPIC) {
+                return Ok(());
+            }
+            Box::pin(self.schemas.wait(self.source, &self.progress)).await
+        };
+        let outcome = Box::pin(copy.step(await_schemas)).await?;
+        drop(permit);
         let number = usize::try_from(partition.0).unwrap_or(usize::MAX);
         self.progress().advance(topic.as_str(), number, copy.stable_end(), &outcome);
-        if let Some(caveat) = &outcome.caveat
-            && self.caveats.lock().insert(caveat.clone())
-        {
-            self.reporter.warn(caveat);
+        if let Some(caveat) = &outcome.caveat {
+            self.warn_once(caveat);
         }
         if let Some(missed) = &outcome.missed {
             self.reporter.warn(&plan::describe_gap(

@@ -5,6 +5,7 @@
 //!   engine    the state that all tasks share, and the steps common to both modes
 //!   once      a single pass, and a dry run
 //!   follow    the tasks of a running mirror
+//!   schemas   when records with a schema id are safe to copy
 //!   offsets   when group offsets are safe to copy
 //!   sync      commits them, and copies users, ACLs and quotas
 //!   queues    the settings, topics and start offsets of queues
@@ -22,6 +23,7 @@ mod progress;
 mod promote;
 mod queues;
 mod run;
+mod schemas;
 mod stale_queues;
 mod status;
 mod sync;

@@ -20,8 +20,10 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use protocol::api::{ImportMode, InventoryTopic, PartitionEnds};
 use serde::Serialize;
+use server_core::registry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 /// The maximum number of topics that are copied concurrently.
@@ -55,9 +57,6 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
         mirror.reporter.warn(&format!("skipped {groups}: this user lacks the describe permission"));
     }
 
-    let copies = stream::iter(&topics).map(|topic| copy_topic(mirror, topic, start));
-    let failures =
-        copies.buffer_unordered(CONCURRENT_TOPICS_MAX).filter_map(async |result| result.err());
     let display = mirror.reporter.progress("copying");
     let show_progress = async {
         loop {
@@ -66,7 +65,7 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
         }
     };
     let mut failures: Vec<Error> = tokio::select! {
-        failures = failures.collect() => failures,
+        failures = Box::pin(copy_topics(mirror, &topics, start)) => failures,
         never = show_progress => never,
     };
     drop(display);
@@ -76,6 +75,39 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
     mirror.progress().offsets_synced = start;
     combine_failures(failures)?;
     Ok(mirror.progress().totals())
+}
+
+/// Copies the topics, and returns the failures. The registry comes first, and again whenever a page of another topic
+/// may name a schema that was registered since.
+async fn copy_topics(mirror: &Mirror<'_>, topics: &[InventoryTopic], start: Instant) -> Vec<Error> {
+    let mut failures = Vec::new();
+    if let Some(registry) = topics.iter().find(|topic| topic.name == registry::TOPIC) {
+        failures.extend(copy_topic(mirror, registry, start).await.err());
+    }
+    let (done, mut is_done) = oneshot::channel::<()>();
+    let copy_others = async {
+        let others = topics.iter().filter(|topic| topic.name != registry::TOPIC);
+        let copies = stream::iter(others).map(|topic| copy_topic(mirror, topic, start));
+        let results: Vec<_> = copies.buffer_unordered(CONCURRENT_TOPICS_MAX).collect().await;
+        drop(done);
+        results
+    };
+    let follow_registry = async {
+        loop {
+            tokio::select! {
+                biased;
+                _ = &mut is_done => return Ok(()),
+                () = mirror.schemas.wanted.notified() => {}
+            }
+            let topics = mirror.source.inventory().await?.topics;
+            if let Some(registry) = topics.iter().find(|topic| topic.name == registry::TOPIC) {
+                copy_topic(mirror, registry, Instant::now()).await?;
+            }
+        }
+    };
+    let (results, followed) = tokio::join!(Box::pin(copy_others), Box::pin(follow_registry));
+    failures.extend(results.into_iter().chain([followed]).filter_map(Result::err));
+    failures
 }
 
 /// Reports what the copies lack, and commits the group offsets that are safe for them.

@@ -12,6 +12,7 @@
 //!   session        claims topics and applies their plans
 //!   partition      copies the records of one partition
 //!   cut            checks what the ends of a copy mean for transactions
+//!   schemas        keeps records together with their schemas
 //!   offsets        reads and commits the offsets of many groups
 //!   queues         reads the settings, topics and start offsets of queues
 //!   queue_plan     plans and applies them
@@ -35,5 +36,6 @@ pub mod queue_plan;
 pub(crate) mod queue_progress;
 pub mod queues;
 pub mod remote;
+pub(crate) mod schemas;
 pub(crate) mod session;
 pub mod source;

@@ -13,7 +13,7 @@ use super::lineage::{self, Lineage};
 use super::log::{Log, Page, RemoteLog, TombstoneHorizon, read_with_history};
 use super::plan::{PartitionPlan, TopicPlan};
 use super::session::Session;
-use super::{compare, cut};
+use super::{compare, cut, schemas};
 use crate::error::{Error, ErrorKind};
 use planted::planted;
 use protocol::api::{PartitionHistory, TransactionSpans};
@@ -136,8 +136,11 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             || self.state.checked_epoch.is_some_and(|checked| checked >= leader_epoch)
     }
 
-    /// Copies the next page.
-    pub(crate) async fn step(&mut self) -> Result<CopyStepOutcome, Error> {
+    /// Copies the next page. If its records may name schemas, they are written only after `await_schemas` succeeds.
+    pub(crate) async fn step(
+        &mut self,
+        await_schemas: impl Future<Output = Result<(), Error>>,
+    ) -> Result<CopyStepOutcome, Error> {
         let from = self.state.end;
         if from == 0 && self.horizon.is_none() {
             self.horizon = TombstoneHorizon::of(&self.source.history().await?.partition);
@@ -185,6 +188,9 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             self.held_at = Some(history.last_stable_offset);
         }
         if !range.is_empty() {
+            if page.batches.iter().any(schemas::may_name_schemas) {
+                await_schemas.await?;
+            }
             self.append(page, range, &history, &mut outcome).await?;
         }
         if !self.is_compacted_only && from == 0 {

@@ -16,6 +16,7 @@ use protocol::api::{
 use protocol::batch::RecordBatch;
 use reqwest::Method;
 use serde::Deserialize;
+use server_core::config::REGISTRY_LEVEL;
 use server_core::queue::{QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -132,6 +133,11 @@ impl RemoteCluster {
     /// Returns whether the cluster reports where transactions end, and hides copied ones until they are complete.
     pub(crate) fn supports_copied_transactions(&self) -> bool {
         self.feature_level.load(Ordering::Relaxed) >= COPIED_TRANSACTIONS_LEVEL
+    }
+
+    /// Returns whether the cluster's feature level includes the built-in schema registry.
+    pub(crate) fn supports_registry(&self) -> bool {
+        self.feature_level.load(Ordering::Relaxed) >= REGISTRY_LEVEL
     }
 
     /// Retries an idempotent request after transient errors, until the retry timeout expires.

@@ -1,0 +1,69 @@
+//! Holds back records until the target has every schema that they can name.
+//!
+//! A schema is registered before a record names it. The end of `_schemas`, read after a page of records, therefore covers
+//! all schemas of that page.
+
+use super::progress::Progress;
+use crate::error::{Error, ErrorKind};
+use crate::transfer::remote::RemoteCluster;
+use crate::transfer::schemas;
+use parking_lot::Mutex;
+use planted::planted;
+use server_core::registry::TOPIC;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+/// How long a page waits for the copy of `_schemas`.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// The interval at which it checks that copy.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The condition that pages of records wait for.
+#[derive(Default)]
+pub(super) struct SchemaBarrier {
+    /// Whether another registry owns the source's `_schemas`. Its topic is then mirrored like any other.
+    pub(super) is_foreign: AtomicBool,
+    /// Signals that a page waits, for a mirror that does not follow `_schemas` by itself.
+    pub(super) wanted: Notify,
+}
+
+impl SchemaBarrier {
+    /// Waits until the target has all schemas that the source has now.
+    pub(super) async fn wait(
+        &self,
+        source: &RemoteCluster,
+        progress: &Mutex<Progress>,
+    ) -> Result<(), Error> {
+        if planted!(RecordsBeforeSchemas) {
+            return Ok(());
+        }
+        let is_foreign = || self.is_foreign.load(Ordering::Relaxed);
+        if is_foreign() {
+            return Ok(());
+        }
+        let Some(history) = schemas::history(source).await? else { return Ok(()) };
+        let deadline = Instant::now() + WAIT_MAX;
+        while !is_foreign() {
+            let mut has_failed = Instant::now() >= deadline;
+            if let Some(copy) = progress.lock().topics.get(TOPIC) {
+                let is_running = copy.ids.is_some_and(|(source, _)| source == history.topic_id);
+                if is_running && copy.ends.first() >= Some(&history.ends.high_watermark) {
+                    break;
+                }
+                has_failed |= !copy.errors.is_empty();
+            }
+            if has_failed {
+                let message = format!(
+                    "its records may name schemas that the target lacks, because topic {TOPIC} is not \
+                     copied; to copy them anyway, leave that topic out with --topics"
+                );
+                return Err(Error::new(ErrorKind::Unavailable, message));
+            }
+            self.wanted.notify_one();
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
