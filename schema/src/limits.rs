@@ -42,3 +42,6 @@ pub const ENCODE_STEPS_MAX: usize = 20_000_000;
 pub const PATTERNS_MAX: usize = 500;
 /// The maximum memory for the compiled regular expressions of a JSON Schema. Each gets an equal share.
 pub const PATTERN_MEMORY_MAX: usize = 32 << 20;
+/// The maximum product of a JSON Schema's `unevaluatedProperties` and `unevaluatedItems` keywords and its references and
+/// branches. Each such keyword is compiled with all the schemas that it can reach.
+pub const UNEVALUATED_LINKS_MAX: usize = 500_000;

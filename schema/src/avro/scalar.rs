@@ -2,7 +2,7 @@
 
 use super::temporal::Temporal;
 use super::types::{DURATION_UNITS, Type};
-use crate::encoding::{Decimal, Fit, Json, Payload, Rejection, double, float, integer};
+use crate::encoding::{Decimal, Digits, Fit, Json, Payload, Rejection, double, float, integer};
 use std::str::FromStr;
 use uuid::Uuid;
 
@@ -41,7 +41,7 @@ pub(super) fn has_shape(kind: &Type, json: &Json<'_>) -> bool {
     }
 }
 
-/// Returns the number of bytes and symbols that [`write`] may have to scan.
+/// Returns the number of bytes and symbols that [`write()`] may have to scan.
 pub(super) fn cost(kind: &Type, json: &Json<'_>) -> usize {
     let length = |json: &Json<'_>| json.text().map_or(0, str::len);
     let input = if let Json::Object(members) = json {
@@ -51,8 +51,9 @@ pub(super) fn cost(kind: &Type, json: &Json<'_>) -> usize {
     };
     if let Type::Enum(symbols) = kind {
         input + symbols.len()
-    } else if let Type::Decimal { size: Some(size), .. } = kind {
-        input.saturating_add(*size)
+    } else if let Type::Decimal { size, scale, .. } = kind {
+        let zeros = json.text().and_then(Digits::parse).map_or(0, |it| it.padding(*scale));
+        (input + zeros).saturating_add(size.unwrap_or(0))
     } else {
         input
     }

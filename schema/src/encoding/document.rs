@@ -13,9 +13,9 @@ use std::collections::HashSet;
 use std::fmt;
 
 /// The estimated memory of a parsed value, including the spare capacity of its container.
-const VALUE_BYTES: usize = 64;
+pub(crate) const VALUE_BYTES: usize = 64;
 /// The estimated memory of an object without its values.
-const OBJECT_BYTES: usize = 512;
+pub(crate) const OBJECT_BYTES: usize = 512;
 /// The number of characters of a value that a message quotes.
 const QUOTED_CHARS_MAX: usize = 48;
 

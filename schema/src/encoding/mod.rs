@@ -10,7 +10,7 @@ pub(crate) mod time;
 
 pub(crate) use budget::Budget;
 pub(crate) use decimal::Decimal;
-pub(crate) use document::{Json, Member};
+pub(crate) use document::{Json, Member, OBJECT_BYTES, VALUE_BYTES};
 pub(crate) use number::{Digits, Fit, double, float, integer};
 pub(crate) use payload::Payload;
 pub(crate) use rejection::Rejection;

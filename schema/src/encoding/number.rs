@@ -65,6 +65,11 @@ impl Digits {
         [sign, &self.significant, &zeros].concat().parse().ok()
     }
 
+    /// Returns the number of zeros that [`shifted`](Self::shifted) may append.
+    pub(crate) fn padding(&self, places: i64) -> usize {
+        usize::try_from(self.exponent.saturating_add(places)).unwrap_or(0).min(DIGITS_MAX)
+    }
+
     fn has_magnitude_of(&self, text: &str) -> bool {
         Self::parse(text)
             .is_some_and(|it| it.significant == self.significant && it.exponent == self.exponent)

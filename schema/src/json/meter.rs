@@ -12,9 +12,12 @@ use std::panic::{self, AssertUnwindSafe};
 const STACK_BYTES_MAX: usize = 768 << 10;
 /// The number of states of a regular expression that are charged like one plain pass over the text.
 const STATES_PER_SCAN: usize = 4;
+/// The number of a schema's references and branches that add one step to every look at a value.
+const BRANCHES_PER_STEP: usize = 64;
 
-#[derive(Default)]
 struct Meter {
+    /// The number of errors that the validator may still build.
+    errors_left: usize,
     budget: Budget,
     weights: Weights,
     stack_start: usize,
@@ -28,9 +31,10 @@ thread_local! {
 pub(super) fn run<T>(
     budget: Budget,
     weights: Weights,
+    errors_left: usize,
     work: impl FnOnce() -> T,
 ) -> Result<T, Rejection> {
-    METER.set(Some(Meter { budget, weights, stack_start: stack_position() }));
+    METER.set(Some(Meter { errors_left, budget, weights, stack_start: stack_position() }));
     let outcome = panic::catch_unwind(AssertUnwindSafe(work));
     METER.set(None);
     outcome.map_err(|cause| {
@@ -40,6 +44,14 @@ pub(super) fn run<T>(
 
 pub(super) fn spend(steps: usize) {
     charge(|meter| meter.budget.spend(steps));
+}
+
+pub(super) fn build_error() {
+    charge(|meter| {
+        let left = meter.errors_left.checked_sub(1);
+        meter.errors_left = left.ok_or_else(|| Rejection::limit("too many errors"))?;
+        meter.budget.spend(1)
+    });
 }
 
 pub(super) fn scan(text: &str) {
@@ -65,7 +77,7 @@ fn charge(pay: impl FnOnce(&mut Meter) -> Result<(), Rejection>) {
         Some(meter) if meter.stack_start.abs_diff(stack_position()) > STACK_BYTES_MAX => Err(Rejection::limit(format_args!(
             "following the schema's references exceeds the limit of {STACK_BYTES_MAX} bytes of stack"
         ))),
-        Some(meter) => pay(meter),
+        Some(meter) => pay(meter).and_then(|()| meter.budget.spend(meter.weights.branches / BRANCHES_PER_STEP)),
         None => Ok(()),
     });
     if let Err(rejection) = paid {

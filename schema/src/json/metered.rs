@@ -7,9 +7,6 @@ use serde_json::{Map, Number, Value, map};
 use std::borrow::Cow;
 use std::{iter, slice};
 
-/// The steps for building an error. The charge bounds the memory of the errors that an `anyOf` collects.
-const ERROR_STEPS: usize = 32;
-
 /// Names the representation.
 #[derive(Debug)]
 pub(super) struct MeteredJson;
@@ -86,7 +83,8 @@ impl<'a> Node<'a, MeteredJson> for Metered<&'a Value> {
     }
 
     fn to_value(&self) -> Cow<'a, Value> {
-        meter::spend(ERROR_STEPS);
+        // The validator asks for this when it builds an error.
+        meter::build_error();
         Cow::Borrowed(self.0)
     }
 

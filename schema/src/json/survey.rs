@@ -2,8 +2,9 @@
 //!
 //! A `$ref` can point anywhere in a document, so every object counts as a schema.
 
+use crate::encoding::{OBJECT_BYTES, VALUE_BYTES};
 use crate::error::Error;
-use crate::limits::{DEFINITIONS_MAX, PATTERNS_MAX};
+use crate::limits::{DEFINITIONS_MAX, PATTERNS_MAX, UNEVALUATED_LINKS_MAX};
 use serde_json::{Map, Value};
 use std::collections::HashSet;
 
@@ -25,22 +26,30 @@ const IN_PLACE_KEYWORDS: [&str; 10] = [
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     objects: usize,
+    unevaluated: usize,
     /// The number of schemas with one of the [`IN_PLACE_KEYWORDS`].
     pub(super) links: usize,
     pub(super) patterns: HashSet<String>,
     pub(super) weights: Weights,
 }
 
-/// The worst cost of matching one byte, in states of regular expressions.
+/// The factors by which a schema can multiply the cost of looking at a value.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Weights {
+    /// The states of regular expressions that one byte of a string can visit.
     pub(super) string: usize,
+    /// The same for one byte of a property's name.
     pub(super) name: usize,
+    /// The references and branches, which the validator can pass between two looks.
+    pub(super) branches: usize,
+    /// The estimated memory of the schema, of which an error can copy any part.
+    pub(super) schema_bytes: usize,
 }
 
 impl Survey {
     /// Adds a document. The parser of `serde_json` has limited its depth.
     pub(super) fn add(&mut self, value: &Value) -> Result<(), Error> {
+        self.weights.schema_bytes += VALUE_BYTES + value.as_str().map_or(0, str::len);
         match value {
             Value::Array(items) => items.iter().try_for_each(|item| self.add(item)),
             Value::Object(members) => {
@@ -54,6 +63,11 @@ impl Survey {
     fn add_keywords(&mut self, schema: &Map<String, Value>) -> Result<(), Error> {
         self.objects += 1;
         self.links += usize::from(IN_PLACE_KEYWORDS.iter().any(|it| schema.contains_key(*it)));
+        self.unevaluated += schema.keys().filter(|key| key.starts_with("unevaluated")).count();
+        self.weights.schema_bytes += OBJECT_BYTES + schema.keys().map(String::len).sum::<usize>();
+        for applied in IN_PLACE_KEYWORDS.iter().filter_map(|it| schema.get(*it)) {
+            self.weights.branches += applied.as_array().map_or(1, Vec::len);
+        }
         if let Some(Value::String(pattern)) = schema.get("pattern") {
             self.weights.string = self.weights.string.max(expanded_length(pattern));
             self.patterns.insert(pattern.clone());
@@ -65,6 +79,11 @@ impl Survey {
         }
         if self.objects > DEFINITIONS_MAX {
             return Err(Error::too_many_definitions());
+        }
+        if self.unevaluated.saturating_mul(self.weights.branches) > UNEVALUATED_LINKS_MAX {
+            return Err(Error::new(format_args!(
+                "its unevaluated keywords times its references and branches exceed the limit of {UNEVALUATED_LINKS_MAX}"
+            )));
         }
         if self.patterns.len() > PATTERNS_MAX {
             return Err(Error::new(format_args!(

@@ -5,7 +5,7 @@ use super::metered::{Metered, MeteredJson};
 use super::survey::{Survey, Weights};
 use crate::encoding::{Budget, Rejection};
 use crate::error::Error;
-use crate::limits::PATTERN_MEMORY_MAX;
+use crate::limits::{JSON_MEMORY_MAX, PATTERN_MEMORY_MAX};
 use crate::reference::Reference;
 use crate::stack::with_stack;
 use jsonschema::error::ValidationErrorKind;
@@ -56,12 +56,14 @@ impl Validator {
         let value: Value = serde_json::from_str(json).map_err(Error::new)?;
         let budget = Budget::for_record(json);
         let validate = || {
-            if meter::run(budget, self.weights, || compiled.is_valid(Metered(&value)))? {
+            if meter::run(budget, self.weights, usize::MAX, || compiled.is_valid(Metered(&value)))?
+            {
                 return Ok(());
             }
-            // Finding the reason can take far more steps than finding the verdict.
+            // Finding the reason can take far more steps than finding the verdict, and an `anyOf` keeps all its errors.
+            let errors_max = 1 + JSON_MEMORY_MAX / self.weights.schema_bytes;
             let explain = || compiled.validate(Metered(&value)).err().map(|it| locate(&it, &value));
-            let reason = meter::run(budget, self.weights, explain).ok().flatten();
+            let reason = meter::run(budget, self.weights, errors_max, explain).ok().flatten();
             Err(reason.unwrap_or_else(|| Rejection::new("it does not match the schema")).into())
         };
         if self.is_deep { with_stack(DEEP_STACK_BYTES, validate)? } else { validate() }

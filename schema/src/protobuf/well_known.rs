@@ -1,7 +1,8 @@
 //! Converts between the short JSON forms of well-known types and their fields.
 
 use crate::encoding::time::{self, NANOS_PER_SECOND};
-use crate::encoding::{Decimal, Digits, Json, Member, Rejection};
+use crate::encoding::{Decimal, Digits, Json, Member, Rejection, VALUE_BYTES};
+use crate::limits::JSON_MEMORY_MAX;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use prost_reflect::{DynamicMessage, ReflectMessage, Value};
@@ -89,6 +90,10 @@ fn duration(text: &str) -> Option<Members> {
 }
 
 fn field_mask(text: &str) -> Option<Members> {
+    // The paths become values, which the parser of the JSON has not counted.
+    if text.matches(',').count() > JSON_MEMORY_MAX / VALUE_BYTES {
+        return None;
+    }
     let mut snake_case = String::new();
     for char in text.chars() {
         match char {

@@ -123,3 +123,22 @@ fn chains_of_references_do_not_overflow_the_stack() {
         assert!(encode(&schema, &nested(DEPTH_MAX, "1")).is_err());
     }
 }
+
+#[test]
+fn branches_that_ignore_the_value_count_as_work() {
+    let schema = compile(&json!({"items": {"allOf": vec![json!({"not": false}); 19_000]}}));
+    assert_rejected(&schema, &json!(vec![1; 1000]).to_string(), "steps");
+}
+
+#[test]
+fn errors_do_not_copy_a_large_schema_without_bound() {
+    let large = json!({"not": {"description": "x".repeat(900_000)}});
+    let schema = chain(8, |next| json!({"anyOf": [next, next]}), large);
+    assert_rejected(&schema, "1", "it does not match the schema");
+}
+
+#[test]
+fn a_schema_that_compiles_in_quadratic_time_is_refused() {
+    let link = |next| json!({"allOf": [next], "unevaluatedProperties": false});
+    assert_rejected(&chain(1000, link, json!(true)), "{}", "unevaluated keywords");
+}
