@@ -588,7 +588,8 @@ public class Client extends Parts {
         same(nodes, Set.of(1, 2, 3));
         require(nodes.contains(get(cluster.controller()).id()), get(cluster.controller()));
         same(get(admin.describeFeatures().featureMetadata()).finalizedFeatures(),
-                Map.of("transaction.version", new FinalizedVersionRange((short) 2, (short) 2)));
+                Map.of("transaction.version", new FinalizedVersionRange((short) 2, (short) 2),
+                        "share.version", new FinalizedVersionRange((short) 1, (short) 1)));
         var rules = admin.describeAcls(AclBindingFilter.ANY).values();
         if (CONNECTION.containsKey("security.protocol")) {
             get(rules);
