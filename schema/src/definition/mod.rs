@@ -17,9 +17,9 @@ mod report;
 use crate::compile::{COMPILE_STACK_BYTES, Format, Schema, check_size};
 use crate::error::Error;
 use crate::reference::Reference;
+use crate::stack::with_stack;
 use report::{Path, Report};
 use sha2::{Digest, Sha256};
-use std::thread;
 
 pub use report::{Budget, Incompatibility};
 
@@ -120,7 +120,8 @@ impl Definition {
                 on_large_stack(|| json::compare(reader, writer, &mut report))?;
             }
             _ => {
-                let (reader, writer) = (self.format().name(), writer.format().name());
+                let reader = self.format().name();
+                let writer = writer.format().name();
                 let message =
                     format_args!("the reader's format is {reader}, but the writer's is {writer}");
                 report.add(&Path::root(), "SCHEMA_TYPE_CHANGED", message);
@@ -150,9 +151,5 @@ fn hash(format: Format, text: &str) -> [u8; 32] {
 
 /// Runs recursive code, whose frames are large in unoptimized builds.
 fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
-    thread::scope(|scope| {
-        let builder = thread::Builder::new().name("schema".into()).stack_size(COMPILE_STACK_BYTES);
-        let running = builder.spawn_scoped(scope, work).map_err(Error::new)?;
-        running.join().map_err(|_panic| Error::new("an internal error occurred"))?
-    })
+    with_stack(COMPILE_STACK_BYTES, work).flatten()
 }

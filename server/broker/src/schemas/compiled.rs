@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use schema::{Lookup, Schema};
 use server_core::error::Error;
-use server_core::registry::{Catalog, StoredSchema};
+use server_core::registry::{Catalog, SchemaType, StoredSchema};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -11,6 +11,8 @@ use std::sync::Arc;
 const SCHEMAS_MAX: usize = 4096;
 /// The maximum total size of their texts, including those of their references.
 const TEXT_BYTES_MAX: usize = 8 << 20;
+/// The size that a JSON Schema with patterns counts as at least. Short patterns can compile to many megabytes.
+const PATTERN_SCHEMA_BYTES: usize = TEXT_BYTES_MAX / 16;
 
 #[derive(Default)]
 pub(super) struct CompiledSchemas(Mutex<Cache>);
@@ -37,7 +39,12 @@ impl CompiledSchemas {
             .map_err(|error| schema::Error::new(Error::from(error)))?;
         let lookup = Schema::compile(content.schema_type.format(), &content.text, &dependencies)
             .map(Arc::new);
-        let bytes = content.bytes() + dependencies.iter().map(|it| it.text.len()).sum::<usize>();
+        let mut bytes =
+            content.bytes() + dependencies.iter().map(|it| it.text.len()).sum::<usize>();
+        let mut texts = dependencies.iter().map(|it| &it.text).chain([&content.text]);
+        if content.schema_type == SchemaType::Json && texts.any(|it| it.contains("\"pattern")) {
+            bytes = bytes.max(PATTERN_SCHEMA_BYTES);
+        }
         self.0.lock().insert(Arc::clone(stored), lookup.clone(), bytes);
         lookup
     }
