@@ -9,7 +9,9 @@ use std::io::{self, BufWriter};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use crate::cluster::name_of;
 use crate::history::queue::{Action, Delivery, QueueNote, QueueStep};
+use crate::history::schema::SchemaStep;
 use crate::history::transaction::Step;
 use crate::history::{Detail, Event, Header, Key, Kind, Micro, Operation, Process, Writer};
 use crate::index::OpKind;
@@ -40,6 +42,7 @@ struct Counts {
     /// The confirmed decisions of a queue's workers.
     decisions: u64,
     long_locks: BTreeSet<Delivery>,
+    schema_ids: BTreeSet<u32>,
 }
 
 impl Counts {
@@ -152,6 +155,20 @@ impl Recorder {
     /// Returns the deliveries whose locks may have been extended, and are not known to be released.
     pub(crate) fn long_locks(&self) -> Vec<Delivery> {
         self.lock().counts.long_locks.iter().cloned().collect()
+    }
+
+    /// Writes one step of the `schemas` workload, with the node that got the request.
+    pub(crate) fn record_schema_step(&self, node: Option<u8>, step: SchemaStep) {
+        if let SchemaStep::Registered(registration) = &step {
+            self.lock().counts.schema_ids.insert(registration.id);
+        }
+        let detail = Detail { node: node.map(name_of), ..Detail::default() };
+        self.record(Process::Observer, Kind::Info, Operation::Schema(step), detail);
+    }
+
+    /// Returns the ids that the schema registry has acknowledged so far.
+    pub(crate) fn schema_ids(&self) -> Vec<u32> {
+        self.lock().counts.schema_ids.iter().copied().collect()
     }
 
     fn time(&self) -> u64 {

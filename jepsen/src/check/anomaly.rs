@@ -107,6 +107,10 @@ names! {
     WrongDeadLetter "wrong-dead-letter" "a dead letter has no cause, has a wrong delivery count, or is a duplicate",
     WrongQueueTotals "wrong-queue-totals" "the totals of a queue contradict what its workers saw",
     StuckQueue "stuck-queue" "a queue in a healthy cluster does not finish its records",
+    SharedSchemaId "shared-schema-id" "one id was assigned to two schemas",
+    DuplicateSchema "duplicate-schema" "one schema got two ids",
+    SharedSchemaVersion "shared-schema-version" "one version of a subject was assigned to two schemas",
+    LostSchema "lost-schema" "a lookup of an acknowledged id found no schema, or another one",
 }
 
 impl Name {
@@ -180,7 +184,11 @@ impl Name {
             | Name::KeyOutOfOrder
             | Name::WrongDeadLetter
             | Name::WrongQueueTotals
-            | Name::StuckQueue => false,
+            | Name::StuckQueue
+            | Name::SharedSchemaId
+            | Name::DuplicateSchema
+            | Name::SharedSchemaVersion
+            | Name::LostSchema => false,
         }
     }
 
@@ -257,7 +265,11 @@ impl Name {
             | Name::KeyOutOfOrder
             | Name::WrongDeadLetter
             | Name::WrongQueueTotals
-            | Name::StuckQueue => None,
+            | Name::StuckQueue
+            | Name::SharedSchemaId
+            | Name::DuplicateSchema
+            | Name::SharedSchemaVersion
+            | Name::LostSchema => None,
         }
     }
 

@@ -7,6 +7,7 @@
 //! | stricter rules for groups and metadata | `two_owners` … `nonlinear_register` |
 //! | rules for transactions | `transactions` |
 //! | rules for queues | `queues` |
+//! | rules for the schema registry | `schemas` |
 //! | the cluster's guarantees during a fault | `broken_promise` |
 //!
 //! Offsets determine the order of records, so only the two register checks need to search for an order. All other
@@ -46,6 +47,7 @@ mod refused_inside;
 mod register;
 mod replica_divergence;
 mod running_maxima;
+mod schemas;
 mod stale_fetch;
 mod steps;
 mod summary;
@@ -111,6 +113,7 @@ const CHECKS: &[fn(&Index) -> Findings] = &[
     fault_guarantees::check,
     transactions::check,
     queues::check,
+    schemas::check,
 ];
 
 /// Runs all checks on a history and returns the summary with the verdict.

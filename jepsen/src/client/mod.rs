@@ -15,6 +15,7 @@ mod http;
 mod kafka;
 pub mod payload;
 mod queue;
+mod schema;
 pub(crate) mod tls;
 mod topic;
 mod transaction;
@@ -29,6 +30,7 @@ use raft::transport::Network;
 use reqwest::header::HeaderMap;
 use reqwest::{Method, Response, StatusCode};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::cluster::{RACK, error_chain, scheme};
@@ -278,10 +280,14 @@ impl Client {
     }
 
     fn request_to(&self, method: Method, node: u8, path: &str) -> PendingRequest {
+        self.root_request(method, node, &format!("v1/{path}"))
+    }
+
+    fn root_request(&self, method: Method, node: u8, path: &str) -> PendingRequest {
         let address = self.addresses.iter().find(|(id, _)| *id == node);
         let address = address.map_or_else(String::new, |(_, address)| address.to_string());
         let scheme = scheme(&self.security);
-        self.http.request(method, format!("{scheme}://{address}/v1/{path}"))
+        self.http.request(method, format!("{scheme}://{address}/{path}"))
     }
 
     fn partition_request(
@@ -430,6 +436,18 @@ impl ReportedState {
             log_start: number("log-start-offset"),
         }
     }
+}
+
+async fn send<T: DeserializeOwned>(request: PendingRequest) -> Result<T, Failure> {
+    let response = request.send().await.map_err(|error| classify_no_response(&error))?;
+    parse_response(response).await
+}
+
+async fn parse_response<T: DeserializeOwned>(response: Response) -> Result<T, Failure> {
+    if !response.status().is_success() {
+        return Err(classify_response(response).await);
+    }
+    response.json().await.map_err(|error| Failure::Info(error_chain(&error)))
 }
 
 /// Classifies a write that received no response.

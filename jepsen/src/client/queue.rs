@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use protocol::api::{ClusterView, QueuePartitionView, QueueView, ReceiptStatus};
 use reqwest::Method;
 use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::http::PendingRequest;
-use super::{AppendBody, Client, Failure, classify_no_response, classify_response};
-use crate::cluster::error_chain;
+use super::{AppendBody, Client, Failure, send};
 use crate::history::Key;
 use crate::history::queue::{
     Action, DELIVERIES_MAX, DeadLetter, Delivery, LONG_LOCK_MS, PARTITIONS, Position, key_of,
@@ -233,12 +232,4 @@ impl Client {
 
 pub(super) fn parse_job(value: &str) -> u64 {
     value.trim_end().parse().unwrap_or(0)
-}
-
-async fn send<T: DeserializeOwned>(request: PendingRequest) -> Result<T, Failure> {
-    let response = request.send().await.map_err(|error| classify_no_response(&error))?;
-    if !response.status().is_success() {
-        return Err(classify_response(response).await);
-    }
-    response.json().await.map_err(|error| Failure::Info(error_chain(&error)))
 }

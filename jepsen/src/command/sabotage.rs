@@ -96,6 +96,7 @@ fn run_trials(arguments: &Arguments) -> io::Result<Table> {
         Workload::Group,
         Workload::Transactions,
         Workload::Queues,
+        Workload::Schemas,
     ];
     let controls = workloads.into_iter().map(|workload| BugSearch::Control(workload, &all));
     let bugs = trials.into_iter().map(BugSearch::Bug);

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::{Budget, Claim, Kind};
 use crate::cluster::{Cluster, name_of};
 use crate::environment::{Host, Layer, ProcessState};
-use crate::history::{Detail, Fault, FaultStage, Guarantee, Key, Operation, Process};
+use crate::history::{Detail, Fault, FaultStage, Guarantee, Key, Operation, Process, schema};
 use crate::recorder::Recorder;
 use crate::timeouts::ScaledDeadline;
 use crate::workload::GROUPS;
@@ -119,8 +119,10 @@ impl FaultInjection {
     }
 
     /// Picks a random partition whose leader is unclaimed, and returns it with its leader and term.
+    /// It prefers one whose leader also leads the schema registry, so that the fault hits both.
     pub(super) async fn pick_partition(&mut self) -> Result<(Key, u8, u64), InjectionError> {
         let mut deadline = ScaledDeadline::after(LEADER_TIMEOUT);
+        let registry_leader = self.registry_leader().await;
         let context = Arc::clone(&self.context);
         let found = deadline.until(async || {
             let view = context.cluster.view().await;
@@ -129,9 +131,21 @@ impl FaultInjection {
                 let free = context.budget.is_free(leader);
                 free.then_some((*key, leader, view.leader_epoch?))
             });
-            candidates.choose(&mut self.rng).ok_or_else(|| "no leader is unclaimed".to_owned())
+            let preferred =
+                candidates.clone().filter(|(_, leader, _)| Some(*leader) == registry_leader);
+            let picked =
+                preferred.choose(&mut self.rng).or_else(|| candidates.choose(&mut self.rng));
+            picked.ok_or_else(|| "no leader is unclaimed".to_owned())
         });
         found.await.map_err(InjectionError::Skipped)
+    }
+
+    /// Returns the leader of the schema registry's topic, if the workload uses it.
+    async fn registry_leader(&self) -> Option<u8> {
+        if self.recorder().schema_ids().is_empty() {
+            return None;
+        }
+        self.cluster().view_of(schema::TOPIC).await.get(&Key(0))?.leader?.try_into().ok()
     }
 
     /// Picks one of the workload's groups whose coordinator is unclaimed, and returns it with its coordinator.

@@ -23,6 +23,7 @@ mod operation;
 pub mod queue;
 mod reader;
 mod replica;
+pub mod schema;
 pub mod transaction;
 mod writer;
 

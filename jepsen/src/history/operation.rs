@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::queue::QueueStep;
+use super::schema::SchemaStep;
 use super::transaction::Step;
 use super::{Commit, Committed, Fault, GroupView, Key, Membership, Micro, Replica, State};
 
@@ -85,6 +86,8 @@ pub enum Operation {
     Transaction(Step),
     /// `queue` of the process `observer`: a step of the `queues` workload.
     Queue(QueueStep),
+    /// `schema` of the process `observer`: a step of the `schemas` workload.
+    Schema(SchemaStep),
 }
 
 impl Operation {
@@ -117,6 +120,7 @@ impl Operation {
             Operation::State(_) => "state",
             Operation::Transaction(_) => "transaction",
             Operation::Queue(_) => "queue",
+            Operation::Schema(_) => "schema",
         }
     }
 

@@ -70,6 +70,9 @@ impl Builder {
             (_, Operation::Queue(step)) => {
                 self.index.queue_steps.push((event_index(event.index), step.clone()));
             }
+            (_, Operation::Schema(step)) => {
+                self.index.schema_steps.push((event_index(event.index), step.clone()));
+            }
             (Process::Client(process), _) => self.client_event(process, event),
             (Process::Nemesis | Process::Observer, _) => {}
         }

@@ -34,6 +34,7 @@ pub use reading::Reading;
 pub use crate::compat::index::*;
 
 use crate::history::queue::{QueueNote, QueueStep};
+use crate::history::schema::SchemaStep;
 use crate::history::transaction::Step;
 use crate::history::{
     Entry, Fault, Header, InvalidRecord, Key, Outcome, Reader, ReaderError, State, Tail,
@@ -84,6 +85,7 @@ pub struct Index {
     transaction_steps: Vec<(u32, Step)>,
     queue_steps: Vec<(u32, QueueStep)>,
     queue_notes: Vec<(u32, QueueNote)>,
+    schema_steps: Vec<(u32, SchemaStep)>,
 }
 
 impl Index {
@@ -166,6 +168,11 @@ impl Index {
     /// Returns the notes of the `queues` workload, each with its event index.
     pub(crate) fn queue_notes(&self) -> &[(u32, QueueNote)] {
         &self.queue_notes
+    }
+
+    /// Returns the steps of the `schemas` workload, each with its event index.
+    pub(crate) fn schema_steps(&self) -> &[(u32, SchemaStep)] {
+        &self.schema_steps
     }
 
     /// Returns the first value that was observed at an offset of a partition.

@@ -72,7 +72,8 @@ impl OpKind {
             | Operation::Fault(_)
             | Operation::State(_)
             | Operation::Transaction(_)
-            | Operation::Queue(_) => OpKind::Other,
+            | Operation::Queue(_)
+            | Operation::Schema(_) => OpKind::Other,
         }
     }
 

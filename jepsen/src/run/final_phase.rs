@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, name_of};
 use crate::environment::ProcessState;
 use crate::fault::InjectionError;
 use crate::timeouts::ScaledDeadline;
-use crate::workload::{Workload, drain_queue, read_transaction_topics};
+use crate::workload::{Workload, drain_queue, read_transaction_topics, resolve_schemas};
 
 /// How long the cluster may take to recover.
 pub(super) const HEAL_TIMEOUT: Duration = Duration::from_mins(1);
@@ -58,6 +58,7 @@ impl FinalPhase {
         let result = match self.workload {
             Workload::Transactions => read_transaction_topics(client, recorder).await,
             Workload::Queues => Box::pin(drain_queue(client, recorder)).await,
+            Workload::Schemas => Box::pin(resolve_schemas(client, recorder)).await,
             Workload::Log
             | Workload::Idempotent
             | Workload::Group

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::client::{Client, Failure, FetchOptions};
+use crate::history::schema::SCHEMA_IDS_MIN;
 use crate::history::{Key, ReadMode};
 use crate::index::OpKind;
 use crate::recorder::Recorder;
@@ -24,7 +25,7 @@ const QUEUE_DECISIONS_MIN: u64 = 300;
 /// Returns the required number of successful operations of each kind.
 const fn required_operations(workload: Workload) -> &'static [(OpKind, u64)] {
     match workload {
-        Workload::Log | Workload::Transactions | Workload::Queues => {
+        Workload::Log | Workload::Transactions | Workload::Queues | Workload::Schemas => {
             &[(OpKind::Send, 150), (OpKind::Poll, 100)]
         }
         Workload::Idempotent | Workload::Compacted => &[(OpKind::Send, 150)],
@@ -56,6 +57,7 @@ pub(super) async fn wait_reached(
                 ended.ok >= TRANSACTION_COMMITS_MIN && ended.fail >= TRANSACTION_ABORTS_MIN
             }
             Workload::Queues => recorder.decisions() >= QUEUE_DECISIONS_MIN,
+            Workload::Schemas => recorder.schema_ids().len() >= SCHEMA_IDS_MIN,
             Workload::Log | Workload::Topics => true,
         };
         if done { Ok(()) } else { Err(workload.to_string()) }

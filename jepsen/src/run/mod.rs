@@ -230,7 +230,7 @@ pub(crate) fn server_under_test(settings: &Settings) -> ServerUnderTest {
         flags: if settings.flags.is_empty() {
             let flags = if matches!(
                 settings.workload,
-                Workload::Compacted | Workload::Transactions | Workload::Queues
+                Workload::Compacted | Workload::Transactions | Workload::Queues | Workload::Schemas
             ) {
                 COMPACTION_FLAGS
             } else {
@@ -253,7 +253,11 @@ async fn prepare_topics(workload: Workload, client: &Client) -> io::Result<()> {
         Workload::Compacted => enable_compaction(client).await,
         Workload::Transactions => create_transaction_topics(client).await.map_err(io::Error::other),
         Workload::Queues => create_queue(client).await.map_err(io::Error::other),
-        Workload::Log | Workload::Idempotent | Workload::Group | Workload::Topics => Ok(()),
+        Workload::Log
+        | Workload::Idempotent
+        | Workload::Group
+        | Workload::Topics
+        | Workload::Schemas => Ok(()),
     }
 }
 

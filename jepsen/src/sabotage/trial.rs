@@ -113,6 +113,15 @@ const fn queues(
     Trial { workload: Workload::Queues, partitions: 1, load: 15, ..log(bug, acts, signs) }
 }
 
+/// Returns a trial with clients of the schema registry, whose registrations race on their own.
+const fn schemas(
+    bug: &'static str,
+    acts: &'static [(u64, Kind, u64)],
+    signs: &'static [Symptom],
+) -> Trial {
+    Trial { workload: Workload::Schemas, ..log(bug, acts, signs) }
+}
+
 /// Restarts that make every replica restore its checkpoint.
 const RESTARTS: &[(u64, Kind, u64)] =
     &[(8_000, Kind::RollingRestart, 300), (12_000, Kind::RollingRestart, 300)];
@@ -451,6 +460,12 @@ pub const TRIALS: &[Trial] = &[
     queues("deliveries-forgotten", RESTARTS, &[Symptom::Anomaly(Name::WrongDeliveryCount)]),
     queues("locks-forgotten", RESTARTS, &[Symptom::Anomaly(Name::BrokenLock)]),
     queues("delivered-early", &[], &[Symptom::Anomaly(Name::BrokenLock)]),
+    schemas("schema-id-shared", &[], &[Symptom::Anomaly(Name::SharedSchemaId)]),
+    schemas(
+        "schema-read-stale",
+        &[(2_000, Kind::IsolateLeader, 4_000)],
+        &[Symptom::Anomaly(Name::LostSchema)],
+    ),
 ];
 
 impl fmt::Display for Trial {
@@ -503,7 +518,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`, they are detected
     /// by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 29] = [
+    const DETECTED_ELSEWHERE: [Bug; 30] = [
         Bug::RewindPastCommit,
         Bug::ReplacedUnfenced,
         Bug::MemberUnchecked,
@@ -533,6 +548,7 @@ mod tests {
         Bug::CopyTakesAborted,
         Bug::CutSplitsTransaction,
         Bug::OffsetsAheadOfOutput,
+        Bug::RecordsBeforeSchemas,
     ];
 
     #[test]

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::actor::Actor;
 use super::pace::OperationSchedule;
-use super::{AdminWorker, Consumer, LoadConfig, Workload, Writer, queues, transactions};
+use super::{AdminWorker, Consumer, LoadConfig, Workload, Writer, queues, schemas, transactions};
 use crate::client::Client;
 use crate::history::Key;
 use crate::recorder::Recorder;
@@ -76,6 +76,9 @@ impl Load {
         if config.workload == Workload::Queues {
             queues::start(config.seed, http, kafka, source, recorder, &mut tasks, &stop)?;
         }
+        if config.workload == Workload::Schemas {
+            schemas::start(config.seed, http, source, recorder, &mut tasks, &stop)?;
+        }
         Ok(Self { stop, tasks, values })
     }
 
@@ -97,7 +100,8 @@ fn role_of(workload: Workload, slot: u32) -> ClientRole {
         | Workload::Compacted
         | Workload::Topics
         | Workload::Transactions
-        | Workload::Queues => ClientRole::Write,
+        | Workload::Queues
+        | Workload::Schemas => ClientRole::Write,
     }
 }
 

@@ -7,6 +7,7 @@ mod load;
 mod pace;
 mod producer;
 mod queues;
+mod schemas;
 mod transactions;
 mod writer;
 
@@ -16,6 +17,7 @@ use std::fmt;
 pub use load::Load;
 pub(crate) use pace::seeded_rng;
 pub use queues::{QueueClient, create_queue, drain_queue};
+pub use schemas::resolve_schemas;
 pub use transactions::{create_transaction_topics, read_transaction_topics};
 
 #[doc(hidden)]
@@ -56,6 +58,8 @@ pub enum Workload {
     Transactions,
     /// Clients append and read. Additional clients fill a queue on a topic of their own, and work on its records.
     Queues,
+    /// Clients append and read. Additional clients register, delete and look up schemas.
+    Schemas,
 }
 
 impl fmt::Display for Workload {
@@ -68,6 +72,7 @@ impl fmt::Display for Workload {
             Self::Topics => "topics",
             Self::Transactions => "transactions",
             Self::Queues => "queues",
+            Self::Schemas => "schemas",
         })
     }
 }
@@ -90,9 +95,12 @@ impl Workload {
         header.kept = match self {
             // Retention or compaction deletes records in these workloads.
             Self::Topics | Self::Compacted => RetentionMode::Limited,
-            Self::Log | Self::Idempotent | Self::Group | Self::Transactions | Self::Queues => {
-                RetentionMode::UntilTrimmed
-            }
+            Self::Log
+            | Self::Idempotent
+            | Self::Group
+            | Self::Transactions
+            | Self::Queues
+            | Self::Schemas => RetentionMode::UntilTrimmed,
         };
         if self == Self::Group {
             header.subscribed_by = SubscribedBy::Subscribe;

@@ -8,12 +8,12 @@ use jepsen::check::Summary;
 use jepsen::client::{Client, Failure, MemberAssignment};
 use jepsen::cluster::name_of;
 use jepsen::history::queue::QueueStep;
-use jepsen::history::{Header, Key, Partition};
+use jepsen::history::{Header, Key, Partition, schema};
 use jepsen::recorder::Recorder;
 use jepsen::run::FinalReader;
 use jepsen::workload::{
     Load, LoadConfig, Workload, create_queue, create_transaction_topics, drain_queue,
-    read_transaction_topics,
+    read_transaction_topics, resolve_schemas,
 };
 use protocol::TopicName;
 use raft::NodeId;
@@ -95,8 +95,9 @@ impl Round {
     pub fn random(rng: &mut StdRng, number: u64) -> Self {
         let drawn = WORKLOADS[rng.random_range(0..WORKLOADS.len())];
         let workload = selected_workload().unwrap_or(drawn);
-        // The clients of transactions and queues come on top of these.
-        let has_extra_clients = matches!(workload, Workload::Transactions | Workload::Queues);
+        // The clients of transactions, queues and schemas come on top of these.
+        let has_extra_clients =
+            matches!(workload, Workload::Transactions | Workload::Queues | Workload::Schemas);
         let (clients, rate) = if has_extra_clients { (4, 10) } else { (8, 40) };
         Self {
             number,
@@ -191,6 +192,9 @@ impl Round {
             let drill = cluster.draw_queue_drill();
             cluster.queue_drill(drill, self.number).await;
         }
+        if config.workload == Workload::Schemas {
+            self.delete_registry(cluster).await;
+        }
         cluster.drill(&TopicName::new(&format!("drill-{}", self.number)).unwrap()).await;
         if has_transactions {
             let drill = cluster.draw_transaction_drill();
@@ -204,6 +208,20 @@ impl Round {
             read_transaction_topics(http, recorder).await.unwrap();
         } else if self.config.workload == Workload::Queues {
             drain_queue(http, recorder).await.unwrap();
+        } else if self.config.workload == Workload::Schemas {
+            resolve_schemas(http, recorder).await.unwrap();
+        }
+    }
+
+    /// Deletes the registry's topic, so that the next round creates it under faults. A move may also have left it with
+    /// one replica, which a later loss of a disk would destroy.
+    async fn delete_registry(&self, cluster: &Cluster) {
+        let topic = TopicName::new(schema::TOPIC).unwrap();
+        let (node, process) = cluster.processes().next().unwrap();
+        if process.server.broker().cluster().metadata().topic(&topic).is_ok() {
+            let (http, _) = self.clients(&topic, &[node], cluster);
+            http.set(http.nodes()[0], "schema.registry.builtin", "false").await.unwrap();
+            cluster.delete_topic(&topic).await;
         }
     }
 
@@ -315,7 +333,8 @@ async fn request_assignment(
 /// Returns the workload that the environment selects, if any.
 fn selected_workload() -> Option<Workload> {
     let name = std::env::var(WORKLOAD_VARIABLE).ok()?;
-    let workload = WORKLOADS.into_iter().find(|workload| workload.to_string() == name);
+    let mut selectable = WORKLOADS.into_iter().chain([Workload::Schemas]);
+    let workload = selectable.find(|workload| workload.to_string() == name);
     Some(workload.unwrap_or_else(|| panic!("{WORKLOAD_VARIABLE}: no workload {name:?}")))
 }
 
