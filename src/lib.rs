@@ -12,6 +12,7 @@
 //!   group        list, describe, reset, delete
 //!   queue        create, alter, list, describe, delete, receive, ack, release, reject, extend, redrive, reset
 //!   transaction  list, describe, abort
+//!   schema       list, describe, get, register, check, delete, compatibility, mode
 //!   config       cluster-wide broker settings that need no restart
 //!   cluster      health, info, safe-to-stop, balance, finalize
 //!   top, events  live activity and recent events
@@ -133,7 +134,7 @@ enum Command {
     Topic(topic::TopicCommand),
     /// Append lines from standard input or a file to a topic
     #[command(aliases = ["pub", "publish"])]
-    Produce(commands::produce::ProduceArgs),
+    Produce(Box<commands::produce::ProduceArgs>),
     /// Print the records of topics and follow new ones
     #[command(aliases = ["sub", "subscribe"])]
     Consume(commands::consume::ConsumeArgs),
@@ -148,6 +149,9 @@ enum Command {
     /// List, describe and abort transactions
     #[command(subcommand, aliases = ["transactions", "txn"])]
     Transaction(commands::transaction::TransactionCommand),
+    /// Register, check and delete Avro, Protobuf and JSON schemas
+    #[command(subcommand, aliases = ["schemas", "registry"])]
+    Schema(commands::schema::SchemaCommand),
     /// Check the health of the cluster, show its brokers, and run cluster-wide operations
     #[command(subcommand)]
     Cluster(commands::cluster::ClusterCommand),
@@ -265,7 +269,7 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
             unreachable!("these commands need no client and were handled earlier")
         }
         Command::Topic(command) => or_interrupt(topic::run(command, client, output)).await,
-        Command::Produce(args) => commands::produce::run(args, client, output).await,
+        Command::Produce(args) => Box::pin(commands::produce::run(*args, client, output)).await,
         Command::Consume(args) => Box::pin(commands::consume::run(args, client, output)).await,
         Command::Search(args) => or_interrupt(commands::search::run(args, client, output)).await,
         Command::Group(command) => {
@@ -276,6 +280,9 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
         }
         Command::Transaction(command) => {
             or_interrupt(commands::transaction::run(command, client, output)).await
+        }
+        Command::Schema(command) => {
+            or_interrupt(Box::pin(commands::schema::run(command, client, output))).await
         }
         Command::Cluster(command) => {
             or_interrupt(commands::cluster::run(command, client, output)).await

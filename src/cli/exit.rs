@@ -11,7 +11,7 @@ pub enum Exit {
     Failed,
     /// The command line is invalid.
     Usage,
-    /// The topic, partition, group or file does not exist.
+    /// The topic, partition, group, schema or file does not exist.
     NotFound,
     /// The resource already exists, or a precondition failed.
     Conflict,
@@ -36,8 +36,8 @@ Exit codes:
     0  done
     1  failed; search: no record matched
     2  invalid usage; search: also any failure that has no other code
-    3  no such topic, partition, group or file
-    5  already exists, or a precondition failed
+    3  no such topic, partition, group, schema or file
+    5  already exists, or a precondition failed; schema: the registry refuses it
     6  no broker or leader available, a timeout, or an unknown outcome
     7  the cluster is not healthy
    10  server: the disk is full

@@ -10,7 +10,10 @@ pub(crate) const WIDTH_MAX: usize = 100;
 /// The headings of the help, each with its commands.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Startup commands", &["tour", "demo", "dev", "server"]),
-    ("Data commands", &["topic", "produce", "consume", "search", "group", "queue", "transaction"]),
+    (
+        "Data commands",
+        &["topic", "produce", "consume", "search", "group", "queue", "transaction", "schema"],
+    ),
     ("Cluster commands", &["cluster", "broker", "partition", "config"]),
     ("Security commands", &["security", "user", "token", "acl", "quota"]),
     ("Backup and recovery commands", &["backup", "mirror", "recover"]),

@@ -180,6 +180,10 @@ pub(crate) struct ParsedRecord<'a> {
     pub(crate) value: Option<Cow<'a, [u8]>>,
     /// The headers of the record, in order.
     pub(crate) headers: Vec<NameAndValue<'a>>,
+    /// The JSON of the line's `key_schema`.
+    pub(crate) key_schema: Option<&'a str>,
+    /// The JSON of the line's `value_schema`.
+    pub(crate) value_schema: Option<&'a str>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -225,10 +229,10 @@ struct JsonInputLine<'a> {
     value: Option<&'a RawValue>,
     #[serde(default)]
     value_source: Option<String>,
-    #[serde(default)]
-    key_schema: Option<IgnoredAny>,
-    #[serde(default)]
-    value_schema: Option<IgnoredAny>,
+    #[serde(borrow, default)]
+    key_schema: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    value_schema: Option<&'a RawValue>,
     #[serde(default)]
     key_encoding: Encoding,
     #[serde(default)]
@@ -267,8 +271,9 @@ pub(crate) fn parse(line: &[u8]) -> Result<ParsedRecord<'_>, String> {
         }
         (encoding, value, _) => decode_field("value", value, encoding)?,
     };
-    decoded::check_bytes_kept("key", key.is_some(), line.key_schema.is_some())?;
-    decoded::check_bytes_kept("value", value.is_some(), line.value_schema.is_some())?;
+    decoded::check_unambiguous("key", key.as_deref(), line.key_schema)
+        .and(decoded::check_unambiguous("value", value.as_deref(), line.value_schema))
+        .map_err(|remedy| format!("is ambiguous: {remedy}"))?;
     let headers = line.headers.unwrap_or_default().into_iter().map(|header| {
         let value =
             decode_field(&format!("header {:?}", header.name), header.value, header.encoding)?;
@@ -280,6 +285,8 @@ pub(crate) fn parse(line: &[u8]) -> Result<ParsedRecord<'_>, String> {
         key,
         value,
         headers: headers.collect::<Result<_, String>>()?,
+        key_schema: line.key_schema.map(RawValue::get),
+        value_schema: line.value_schema.map(RawValue::get),
     })
 }
 

@@ -97,6 +97,8 @@ struct Ready {
     kafka: Option<String>,
     /// The advertised HTTP address.
     http: String,
+    /// The value for a client's `schema.registry.url`.
+    schema_registry: String,
     data: String,
     pid: u32,
 }
@@ -285,7 +287,8 @@ fn announce(cluster: &Cluster, data: &Path, output: &mut Output) -> Result<(), F
     let kafka = config.kafka.iter().find_map(|listener| broker.kafka.get(&listener.name)).cloned();
     let data = data.display().to_string();
     let pid = std::process::id();
-    let ready = Ready { kafka, http: broker.http, data, pid };
+    let schema_registry = format!("http://{}", broker.http);
+    let ready = Ready { kafka, http: broker.http, schema_registry, data, pid };
     output.json(&ready)?;
     output.flush()?;
     if output.shows_progress() {

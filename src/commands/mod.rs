@@ -29,6 +29,7 @@ pub(crate) mod produce;
 pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod recover;
+pub(crate) mod schema;
 pub(crate) mod search;
 pub(crate) mod security;
 pub(crate) mod server;

@@ -58,6 +58,7 @@ pub(super) fn parse(line: &[u8]) -> Result<ParsedRecord<'static>, String> {
         key: owned(&envelope.key),
         value: owned(&envelope.payload),
         headers: headers.ok_or("has headers that are not pairs of a name and a value")?,
+        ..ParsedRecord::default()
     })
 }
 

@@ -23,8 +23,7 @@ const PAGE_RECORDS_MAX: u64 = 4096;
 /// The total size of the kept pages, above which they are dropped.
 const PAGES_BYTES_MAX: usize = 64 << 20;
 
-const NO_REGISTRY: &str =
-    "the node has no schema registry; start every node with --schema-registry URL";
+const NO_SCHEMAS: &str = "the cluster has no schemas; if they are in an external registry, start every node with --schema-registry URL";
 const REMOVED: &str = "the record was removed from the log before it was decoded";
 
 /// Asks the nodes for the decoded form of records.
@@ -60,6 +59,8 @@ struct Decoding {
     id: SchemaId,
     #[serde(skip_serializing_if = "Option::is_none")]
     format: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<String>,
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     decoded: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -95,9 +96,14 @@ impl Decoder {
         }
         let at = TopicPartition::new(record.topic().clone(), record.partition());
         let found = self.find(at, record.offset()).await?;
-        let reason = if found.is_some() { NO_REGISTRY } else { REMOVED };
-        let failed =
-            |id| Decoding { id, format: None, decoded: None, error: Some(reason.to_owned()) };
+        let reason = if found.is_some() { NO_SCHEMAS } else { REMOVED };
+        let failed = |id| Decoding {
+            id,
+            format: None,
+            message: None,
+            decoded: None,
+            error: Some(reason.to_owned()),
+        };
         let key = found.and_then(|it| it.key_schema.clone()).or_else(|| key_id.map(failed));
         let value = found.and_then(|it| it.value_schema.clone()).or_else(|| value_id.map(failed));
         Ok(DecodedRecord { record, key, value })

@@ -16,7 +16,7 @@ pub(crate) struct PrintArgs {
     /// Format string for each record, or json for one JSON object per line [default: %v\n]
     #[arg(long = "output", short = 'f', value_name = "FORMAT")]
     record_format: Option<RecordFormat>,
-    /// Show Avro, Protobuf and JSON Schema records as JSON, using the nodes' --schema-registry
+    /// Show Avro, Protobuf and JSON Schema records as JSON, using the cluster's schema registry
     #[arg(long)]
     pub(crate) decode: bool,
 }

@@ -305,10 +305,11 @@ fn print_cluster(
     }
     let examples =
         if is_secured { secured_next_steps(plan, &security) } else { next_steps(plan, pids) };
+    let console = console_url(plan, data);
     output.line(format!(
-        "{}\n\nConsole: {}\n\n{examples}",
+        "{}\n\nConsole: {console}\nSchema registry: {}\n\n{examples}",
         table.render(),
-        console_url(plan, data)
+        console.trim_end_matches('/')
     ))?;
     Ok(())
 }

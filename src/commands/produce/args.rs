@@ -4,6 +4,7 @@ use super::header::Header;
 use super::input::{Input, KeySource, NullRules};
 use super::read::{CsvArgs, Framing};
 use super::schedule::Schedule;
+use super::schema_args::SchemaArgs;
 use crate::cli::acks::AcksArg;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -27,7 +28,8 @@ If the input is JSON that spans several lines, each value or array element is a 
 
 With --input json, each line is a record as `ottla consume --format json` prints it. The key, value,
 headers and timestamp are preserved, including nulls and binary data. Records without a key that
-came from the same partition go to the same partition.
+came from the same partition go to the same partition. A record that has value_schema.decoded but no
+value is encoded with its schema, and so is a key.
 
 A batch is retried until --timeout expires, and is stored only once. With --acks leader or none,
 duplicates cannot be detected: if the outcome of a batch is unknown, the command reports the affected
@@ -40,6 +42,7 @@ Examples:
   git log --format='%an:%s' | ottla produce commits --key-separator :
   ottla produce commits commits.json --key-field author.name
   ottla produce orders orders.csv --input csv --key-field id --types price=number
+  ottla produce orders orders.json --value-schema --key-field id
   echo 'ada:' | ottla produce users --key-separator : --tombstone
   ottla consume users --no-follow --format json | ottla produce copy --input json")]
 pub(crate) struct ProduceArgs {
@@ -81,6 +84,8 @@ pub(crate) struct ProduceArgs {
     other_tools: OtherToolArgs,
     #[command(flatten)]
     csv: CsvArgs,
+    #[command(flatten)]
+    pub(super) schemas: SchemaArgs,
 }
 
 /// The topic and the input file. With `--topic`, the first positional argument is the file.
@@ -231,6 +236,9 @@ impl ProduceArgs {
             (None, None, None) => KeySource::None,
             (Some(key), None, None) => KeySource::Fixed(key.clone().into_bytes()),
             (None, Some(separator), None) => KeySource::Separator(separator.into_bytes()),
+            (None, None, Some(field)) if self.schemas.key().is_some() => {
+                KeySource::JsonField(field.clone())
+            }
             (None, None, Some(field)) => KeySource::Field(field.clone()),
             _ => return Err(usage("parse.key cannot be combined with --key or --key-field")),
         };

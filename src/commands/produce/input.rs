@@ -26,6 +26,8 @@ pub(super) enum KeySource {
     Separator(Vec<u8>),
     /// The line is a JSON object, and the key is this field of it. The value is the whole line.
     Field(String),
+    /// The same, but a string keeps its quotes, because the key is encoded with a schema.
+    JsonField(String),
 }
 
 /// The rules for which keys and values become null.
@@ -53,7 +55,9 @@ impl Input {
                 "--input json reads records with the fields key, value and headers; pass --input json-values to \
                  send each JSON value as it is",
             ),
-            Self::Json | Self::Text(KeySource::Field(_), _) => csv_hint(line),
+            Self::Json | Self::Text(KeySource::Field(_) | KeySource::JsonField(_), _) => {
+                csv_hint(line)
+            }
             Self::Text(..) => None,
         }
     }
@@ -65,7 +69,9 @@ impl Input {
         line: &'a [u8],
     ) -> Result<Option<ParsedRecord<'a>>, String> {
         match self {
-            Self::Json | Self::Text(KeySource::Field(_), _) if line.trim_ascii().is_empty() => {
+            Self::Json | Self::Text(KeySource::Field(_) | KeySource::JsonField(_), _)
+                if line.trim_ascii().is_empty() =>
+            {
                 Ok(None)
             }
             Self::Text(KeySource::Separator(separator), _)
@@ -123,6 +129,9 @@ impl KeySource {
                 Ok((Some(Cow::Borrowed(key)), value))
             }
             Self::Field(field) => Ok((extract_key(line, field)?.map(Cow::Owned), line)),
+            Self::JsonField(field) => {
+                Ok((key_json(line, field)?.map(|json| json.as_bytes().into()), line))
+            }
         }
     }
 }
@@ -138,18 +147,21 @@ fn split_once<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8
 /// Extracts the key from a JSON line. A string yields its text. Any other value yields its canonical JSON, so that
 /// equivalent JSON gives the same key.
 fn extract_key(line: &[u8], field: &str) -> Result<Option<Vec<u8>>, String> {
-    let found =
-        find_field(line, field).map_err(|error| format!("is not a JSON object: {error}"))?;
-    let json = found.ok_or_else(|| format!("has no field {field:?}"))?.get();
-    if json == "null" {
-        return Ok(None);
-    }
+    let Some(json) = key_json(line, field)? else { return Ok(None) };
     if json.starts_with('"') {
         let text = serde_json::from_str::<String>(json);
         return text.map(|text| Some(text.into_bytes())).map_err(|error| error.to_string());
     }
     let canonical_json = canonical::canonicalize(json).map_err(|error| error.to_string())?;
     Ok(Some(canonical_json.into_owned().into_bytes()))
+}
+
+/// Returns the JSON of a line's key field, unless it is null.
+fn key_json<'a>(line: &'a [u8], field: &str) -> Result<Option<&'a str>, String> {
+    let found =
+        find_field(line, field).map_err(|error| format!("is not a JSON object: {error}"))?;
+    let json = found.ok_or_else(|| format!("has no field {field:?}"))?.get();
+    Ok((json != "null").then_some(json))
 }
 
 /// Looks up a field of a JSON object. If no field has the exact name, dots in the name select nested objects.

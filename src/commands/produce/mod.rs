@@ -1,8 +1,8 @@
 //! `ottla produce`: reads lines, JSON values or CSV rows, and sends them to a topic in batches.
 //!
 //! ```text
-//!   read (splitting) ── input (parsing) ── the client's producer ── broker
-//!                                              └── deliveries ── pending ── summary
+//!   read (splitting) ── input (parsing) ── encode ── the client's producer ── broker
+//!                                                        └── deliveries ── pending ── summary
 //! ```
 //!
 //! Invariants:
@@ -13,11 +13,13 @@
 //!   `--acks leader` or `none` it is not idempotent, and retries such a batch only with `--retry-unknown`.
 
 mod args;
+mod encode;
 mod header;
 mod input;
 mod pending;
 mod read;
 mod schedule;
+mod schema_args;
 mod summary;
 
 pub(crate) use args::ProduceArgs;
@@ -33,6 +35,7 @@ use crate::cli::stop::ctrl_c;
 use crate::cli::{clock, program};
 use client::Client;
 use client::producer::{NewRecord, TopicWriter};
+use encode::RecordEncoder;
 use header::Header;
 use input::Input;
 use pending::PendingBatches;
@@ -71,6 +74,7 @@ pub(crate) async fn run(
             format!("topic {} has no partition {partition}: it has {partition_count}", topic.name);
         return Err(Failure::new(Exit::NotFound, message));
     }
+    let encoder = RecordEncoder::new(&args.schemas, &name, client).await?;
     let is_idempotent = args.acks == AcksArg::Quorum;
     let producer = client
         .producer()
@@ -97,6 +101,7 @@ pub(crate) async fn run(
         reader: Reader::start(source, source_name, framing, args.encoding)?,
         has_records: false,
         input,
+        encoder,
         schedule: args.schedule,
         destination: Destination {
             topic: name,
@@ -138,6 +143,7 @@ struct ProduceRunState {
     /// Whether any record has been passed to the writer.
     has_records: bool,
     input: Input,
+    encoder: RecordEncoder,
     schedule: Schedule,
     destination: Destination,
     writer: TopicWriter,
@@ -280,8 +286,15 @@ impl ProduceRunState {
                 let hint = self.input.format_hint(item).filter(|_| !self.has_records);
                 self.with_progress(Failure { hint: hint.map(str::to_owned), ..failure }, unit)
             })?;
-            let Some(record) = record else { continue };
+            let Some(mut record) = record.filter(|it| !self.encoder.skips(item, it)) else {
+                continue;
+            };
+            let stale_headers = self.encoder.encode(&mut record).await.map_err(|failure| {
+                let message = format!("{} {number} {}", unit.noun(), failure.message);
+                self.with_progress(Failure { message, ..failure }, unit)
+            })?;
             let mut record = self.destination.record(&record, now_ms);
+            record.headers.retain(|(name, _)| !stale_headers.contains(name));
             if let Some(time) = &deliver_at {
                 record.headers.retain(|(name, _)| *name != DELIVER_AT_HEADER);
                 record.headers.push((DELIVER_AT_HEADER, Some(time.as_bytes())));

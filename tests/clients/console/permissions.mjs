@@ -36,7 +36,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     await page.getByRole('dialog').getByRole('button', { name: 'Log in' }).click();
     await page.getByRole('row', { name: /^orders-eu healthy/ }).waitFor();
     const links = (name) => page.getByRole('navigation', { name }).getByRole('link').allInnerTexts();
-    assert.deepEqual(await links('Pages'), ['Topics', 'Consumer groups', 'Queues', 'Brokers', 'API']);
+    assert.deepEqual(await links('Pages'), ['Topics', 'Schemas', 'Consumer groups', 'Queues', 'Brokers', 'API']);
     assert.doesNotMatch(await page.locator('main').innerText(), /salaries|Records in/);
     await expectOnlyReading('the start page');
 
@@ -47,6 +47,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     await expectOnlyReading('the topic');
     for (const [path, text] of [
         ['groups', 'no consumer groups that you have permission to see'],
+        ['schemas', 'There are no subjects to show'],
         ['queues', 'There are no queues to show'],
         ['brokers', 'serves this page'],
         ['security', 'requires the permission Describe on the cluster'],

@@ -18,6 +18,7 @@ import { recordTools } from './records.mjs';
 import { renderer } from './renderer.mjs';
 import { decodedRecords } from './schemas.mjs';
 import { HOSTILE, seed, traffic } from './seed.mjs';
+import { subjects } from './subjects.mjs';
 import { transactions } from './transactions.mjs';
 
 const { values, positionals } = parseArgs({
@@ -36,6 +37,7 @@ const PAGES = [
     ['topics/orders/partitions', 'Partition leaders', 'partitions'],
     ['topics/orders/consumers', 'billing', 'consumers'],
     ['topics/orders/settings', 'retention.ms', 'settings'],
+    ['schemas', 'There are no subjects', 'schemas'],
     ['groups', 'billing', 'groups'],
     ['groups/billing', 'Records behind', 'group'],
     ['queues', 'There are no queues', 'queues'],
@@ -89,6 +91,7 @@ try {
     await lostQuorum(page, base, others[1].pid);
     await fullDisk(browser, positionals[0]);
     await decodedRecords(browser, positionals[0]);
+    await subjects(browser, positionals[0], accessible);
     await queues(browser, positionals[0], accessible);
     await transactions(browser, positionals[0], accessible);
     await layout(browser, positionals[0], accessible);

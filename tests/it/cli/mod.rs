@@ -12,6 +12,7 @@ mod held_back;
 pub mod log;
 pub mod queues;
 pub mod records;
+mod schemas;
 pub mod search;
 pub mod selection;
 pub mod spellings;

@@ -59,10 +59,10 @@ macro_rules! files {
 }
 
 const SOURCES: &[(&str, &[u8])] = files! {
-    "activity.js" "api.js" "chart.js" "events.js" "export.js" "format.js" "health.js" "html.js" "icon.svg" "json.js" "live.js"
+    "activity.js" "api.js" "chart.js" "diff.js" "events.js" "export.js" "format.js" "health.js" "html.js" "icon.svg" "json.js" "live.js"
     "main.js" "parts.js" "permissions.js" "queues.js" "route.js" "style.css" "table.js" "value.js"
     "pages/api.js" "pages/brokers.js" "pages/dead-records.js" "pages/gaps.js" "pages/group.js" "pages/groups.js"
-    "pages/held-back.js" "pages/moves.js" "pages/overview.js"
+    "pages/held-back.js" "pages/moves.js" "pages/overview.js" "pages/schema-text.js" "pages/schemas.js" "pages/subject.js"
     "pages/produce.js" "pages/queues.js" "pages/record-list.js" "pages/records.js" "pages/search.js" "pages/security.js" "pages/settings.js"
     "pages/tail.js" "pages/timeline.js" "pages/topic.js" "pages/topic-queues.js" "pages/topics.js" "pages/transactions.js" "pages/window.js"
     "renderer/dom.js" "renderer/hooks.js" "renderer/template.js" "renderer/tree.js"

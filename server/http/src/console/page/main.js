@@ -17,6 +17,7 @@ import { go, href, useRoute } from './route.js';
 const PAGES = {
     overview: { key: 'o', name: 'Overview', describesCluster: true, load: () => import('./pages/overview.js') },
     topics: { key: 't', name: 'Topics', load: () => import('./pages/topics.js') },
+    schemas: { key: 'r', name: 'Schemas', load: () => import('./pages/schemas.js') },
     groups: { key: 'c', name: 'Consumer groups', load: () => import('./pages/groups.js') },
     queues: { key: 'q', name: 'Queues', load: () => import('./pages/queues.js') },
     transactions: { key: 'x', name: 'Transactions', describesIds: true, load: () => import('./pages/transactions.js') },

@@ -6,6 +6,7 @@ import { CopyButton } from './export.js';
 import { size } from './format.js';
 import { html, useMemo, useState } from './html.js';
 import { stringify, structure } from './json.js';
+import { href } from './route.js';
 
 /** Letters and bytes that are drawn before somebody asks for all. */
 const SHOWN_MAX = 65_536;
@@ -20,9 +21,9 @@ const MEMBERS = 100;
 
 /** The number of levels of a JSON document that are open at first. */
 const OPEN_LEVELS = 2;
-const FORMAT_NAMES = { avro: 'Avro', protobuf: 'Protobuf', json: 'JSON Schema' };
+export const FORMAT_NAMES = { avro: 'Avro', protobuf: 'Protobuf', json: 'JSON Schema' };
 
-/** @typedef {{ id: number, format?: keyof typeof FORMAT_NAMES, decoded?: unknown, error?: string }} Schema
+/** @typedef {{ id: number | string, format?: keyof typeof FORMAT_NAMES, message?: string, decoded?: unknown, error?: string }} Schema
  *     The result of decoding with a schema from the registry: `format` and `decoded`, or `error`.
  * @typedef {{ text: string | null, encoding?: string, schema?: Schema }} Bytes `encoding` is `base64` where they are no text */
 
@@ -37,7 +38,7 @@ const formatName = ({ format }) => (format && FORMAT_NAMES[format]) ?? format;
 
 /** A text in which characters that draw nothing, or turn the direction of others round, are seen as their numbers.
  * @param {string} text */
-const visible = (text) =>
+export const visible = (text) =>
     text.replace(
         /[\u0000-\u0008\u000e-\u001f\u007f\u200b-\u200f\u202a-\u202e\u2060-\u2069\ufeff]/g,
         (letter) => `\\u${letter.charCodeAt(0).toString(16).padStart(4, '0')}`,
@@ -140,7 +141,8 @@ export function Value({ text, encoding, schema, name }) {
         <div class="tools">
             <div class="segments" role="group" aria-label=${`Format of the ${name}`}>
                 ${forms.map((each) => html`<button aria-pressed=${form === each} onClick=${() => setWanted(each)}>${names[each]}</button>`)}</div>
-            ${schema && json !== undefined && html`<span class="pill faint">${formatName(schema)}, schema ${schema.id}</span>`}
+            ${schema && json !== undefined && html`<a class="pill" href=${href(['schemas'], { id: schema.id })}>${formatName(schema)}, schema ${schema.id}</a>`}
+            ${schema?.message && html`<bdi class="mono faint">${visible(schema.message)}</bdi>`}
             ${copy}
         </div>
         ${schema?.error !== undefined && html`<p class="notice">Not decoded with schema ${schema.id}: <bdi>${visible(schema.error)}</bdi></p>`}

@@ -117,6 +117,13 @@ function Delete({ name, records, isRestricted, close }) {
     </${Action}>`;
 }
 
+/** Links to a subject if it exists. A subject sorts before all others that start with its name.
+ * @param {{ subject: string, label: string }} props */
+function SchemaLink({ subject, label }) {
+    const first = useLive(`subjects?subjectPrefix=${path(subject)}&limit=1`, 30_000).data?.[0];
+    return first === subject && html`<a class="pill" href=${href(['schemas', subject])}>${label}</a>`;
+}
+
 export default function Topic({ name, route, cluster }) {
     const may = usePermissions({ topic: name });
     const topic = useLive(may.topic('describe') ? `v1/topics/${path(name)}` : null, 5000);
@@ -150,6 +157,11 @@ export default function Topic({ name, route, cluster }) {
                 topic.data &&
                 html`${!topic.error && html`<${TopicHealthLabel} health=${healthOf(topic.data, blocked)} />`}<${Pill}>${plural(topic.data.partitions.length, 'partition')}</${Pill}>
                 <${Pill}>${isCounted ? plural(records, 'record') : 'record count unknown'}</${Pill}>`
+            }
+            ${
+                topic.data &&
+                !lacksQuorum(cluster) &&
+                html`<${SchemaLink} subject=${`${name}-key`} label="Key schema" /><${SchemaLink} subject=${`${name}-value`} label="Value schema" />`
             }
             ${
                 mayWrite &&

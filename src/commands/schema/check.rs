@@ -1,0 +1,114 @@
+//! `ottla schema check`.
+
+use super::file::{NewSchema, SchemaFileArgs};
+use super::registry::{LATEST, RegisteredSchema, Registry, code, subject_path, tolerate};
+use super::settings::MODE;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use protocol::path::segment;
+use serde::Deserialize;
+use serde_json::json;
+use server::security::terminal::escape_line;
+
+/// Flags of `ottla schema check`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Exits with code 0 if `ottla schema register` would accept the schema, with 5 if it would refuse it,
+and with 6 if the cluster is unavailable. The check needs only the permission Describe.
+
+Examples:
+  ottla schema check orders-value order.avsc
+  git show main:order.proto | ottla schema check orders-value - --type protobuf")]
+pub(crate) struct CheckArgs {
+    #[command(flatten)]
+    schema: SchemaFileArgs,
+}
+
+#[derive(Deserialize)]
+struct Verdict {
+    /// The reasons why the schema is incompatible.
+    messages: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct SubjectConfig {
+    #[serde(default)]
+    normalize: bool,
+}
+
+/// Prints whether a registration would succeed, and the reasons if it would not.
+pub(super) async fn run(
+    args: CheckArgs,
+    registry: &Registry,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let subject = &args.schema.subject;
+    let reasons = match find_reasons(registry, subject, &args.schema.read().await?).await {
+        Err(failure) if failure.error_code == Some(code::INVALID_SCHEMA) => {
+            if let Some(hint) = args.schema.type_hint() {
+                output.note(format!("note: {hint}"));
+            }
+            vec![failure.message]
+        }
+        result => result?,
+    };
+    let verdict = json!({ "subject": subject, "accepted": reasons.is_empty(), "reasons": reasons });
+    if !reasons.is_empty() {
+        let lines: Vec<_> = reasons.iter().map(|reason| escape_line(reason)).collect();
+        let printed = output.result(&verdict, |_| {
+            format!("{subject} would refuse the schema:\n  {}", lines.join("\n  "))
+        });
+        // A closed pipe ends other commands with code 0, which would read as an acceptance here.
+        drop(printed);
+        return Err(Failure::new(Exit::Conflict, ""));
+    }
+    // A misspelled subject accepts every schema.
+    if tolerate(&[code::NO_SUBJECT], registry.live_version(subject, LATEST).await)?.is_none() {
+        output.note(format!("note: {subject} has no version to compare the schema with"));
+    }
+    output.done(&verdict, |_| format!("{subject} would accept the schema"))?;
+    Ok(Exit::Done)
+}
+
+async fn find_reasons(
+    registry: &Registry,
+    subject: &str,
+    body: &NewSchema<'_>,
+) -> Result<Vec<String>, Failure> {
+    let target = format!("/compatibility{}/versions?verbose=true", subject_path(subject));
+    let Verdict { messages: mut reasons } = registry.call(body.post(target)).await?;
+    // That route only compares schemas. A new version must meet two more conditions.
+    let mut obstacles = Vec::new();
+    let mode = MODE.read(registry, Some(subject)).await?.value;
+    if mode != "READWRITE" {
+        obstacles.push(format!("the subject is in {mode} mode"));
+    }
+    for reference in body.references {
+        let live = registry.live_version(&reference.subject, reference.version).await;
+        if tolerate(&[code::NO_SUBJECT, code::NO_VERSION], live)?.is_none() {
+            obstacles.push(format!("the reference {:?} names a deleted version", reference.name));
+        }
+    }
+    if !obstacles.is_empty() && !is_registered(registry, subject, body).await? {
+        reasons.extend(obstacles);
+    }
+    Ok(reasons)
+}
+
+/// Returns whether a registration would find an existing version.
+async fn is_registered(
+    registry: &Registry,
+    subject: &str,
+    body: &NewSchema<'_>,
+) -> Result<bool, Failure> {
+    let found = registry.call::<RegisteredSchema>(body.post(subject_path(subject))).await;
+    let Some(found) = tolerate(&[code::NO_SUBJECT, code::NO_SCHEMA], found)? else {
+        return Ok(false);
+    };
+    // A search always normalizes the schema, but a registration does so only if the subject asks for it.
+    let config: SubjectConfig =
+        registry.get(format!("/config/{}?defaultToGlobal=true", segment(subject))).await?;
+    let fingerprint = |text| schema::fingerprint(body.schema_type.format(), text);
+    Ok(config.normalize || fingerprint(&found.schema) == fingerprint(&body.schema))
+}
