@@ -7,7 +7,7 @@
 //!   http      request headers and produce bodies      auth         SASL, tokens, certificates, settings
 //!   json      canonical JSON and timestamps           memory       memory bounds for decoders
 //!   peers     frames, calls and Raft messages         memory_disk  an in-memory disk for recovery
-//!   schemas   Avro and Protobuf
+//!   schemas   Avro, Protobuf and JSON Schema
 //! ```
 //!
 //! The environment variable `DECODER` selects the target. If it is unset, the program lists the targets.
@@ -47,6 +47,7 @@ const TARGETS: &[Target] = &[
     ("journal", disk::journal),
     ("avro", schemas::avro),
     ("protobuf", schemas::protobuf),
+    ("definitions", schemas::definitions),
     #[cfg(feature = "server")]
     ("json-bodies", http::bodies),
     #[cfg(feature = "server")]

@@ -1,4 +1,4 @@
-//! Fuzzes the compilation of Avro and Protobuf schemas, and the decoding of their records.
+//! Fuzzes the compilation and comparison of schemas, and the decoding and encoding of their records.
 //!
 //! An input is a schema's text, a zero byte and a payload. An input that starts with the zero byte uses a built-in schema
 //! with every kind of type.
@@ -6,7 +6,7 @@
 use crate::json::parse_reference;
 use crate::memory::MemoryBound;
 use schema::limits::{MESSAGE_MEMORY_MAX, RECORD_BYTES_MAX};
-use schema::{Format, Frame, Schema};
+use schema::{Budget, Definition, Format, Frame, Schema};
 use std::sync::LazyLock;
 
 /// The memory bound for compiling. The fixed part covers the built-in Protobuf files and the parsers' tables.
@@ -47,6 +47,25 @@ pub fn avro(input: &[u8]) {
 pub fn protobuf(input: &[u8]) {
     static SCHEMA: LazyLock<Schema> = LazyLock::new(|| built_in(Format::Protobuf, PROTOBUF));
     run(&SCHEMA, input);
+}
+
+/// Fuzzes what the registry does with a schema of any format. The payload is tried as a second schema, and as JSON to encode.
+pub fn definitions(input: &[u8]) {
+    let Ok(input) = std::str::from_utf8(input) else { return };
+    let (text, payload) = input.split_once('\0').unwrap_or((input, ""));
+    for format in [Format::Avro, Format::Protobuf, Format::Json] {
+        let Ok(definition) = Definition::parse(format, text, &[]) else { continue };
+        let stored =
+            Definition::parse(format, definition.text(), &[]).expect("a stored text parses");
+        assert_eq!(stored.text(), definition.text());
+        if let Ok(other) = Definition::parse(format, payload, &[]) {
+            drop(stored.can_read(&other, &mut Budget::default()));
+        }
+        let schema = Schema::compile(format, stored.text(), &[]).expect("a stored text compiles");
+        if let Ok(record) = schema.encode(1, None, payload) {
+            decode(&schema, &record[5..]);
+        }
+    }
 }
 
 fn built_in(format: Format, text: &str) -> Schema {

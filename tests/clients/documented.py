@@ -65,13 +65,13 @@ def produce():
     for type in (JSON_V2, TEXT_V2):
         call("POST", "/topics/documented?async=true", 200, {"records": [strimzi]}, type, holds=ok(1))
     for type in ("avro", "jsonschema", "protobuf"):
-        call("POST", "/topics/documented", 415, {"value_schema": "{}", "records": [{"value": 1}]},
+        call("POST", "/topics/documented", 422, {"value_schema": "{", "records": [{"value": 1}]},
              f"application/vnd.kafka.{type}.v2+json")
     fetched = call("GET", "/topics/documented/partitions/0/records?offset=0&timeout=1000&max_bytes=100000", 200, accept=JSON_V2)
     assert [each["headers"] for each in fetched if each["key"] == "key1"] == [headers] * 2, fetched
     call("POST", "/admin/topics", 404, {"topic_name": "t", "partitions_count": 1, "replication_factor": 1}, JSON)
-    for path in ("/subjects", "/schemas/ids/1", "/config"):
-        call("GET", path, 404)
+    for path, status in (("/subjects", 200), ("/schemas/ids/1", 404), ("/config", 200)):
+        call("GET", path, status)
 
 
 def consumer(group, options, accept, first):
@@ -113,7 +113,7 @@ def consumers():
                "fetch.min.bytes": 512, "consumer.request.timeout.ms": 30000, "isolation.level": "read_committed"}
     # It commits the offset to go on at, the others the one of the last record.
     assert consumer("strimzi", strimzi, TEXT_V2, has("value", "value1")) == 1
-    call("POST", "/consumers/g", 422, {"format": "avro"})
+    call("POST", "/consumers/g", 422, {"format": "xml"})
     call("POST", "/consumers/g", 400, {"topic.metadata.refresh.interval.ms": 1})
     made = call("POST", "/consumers/pattern", 200, {})["instance_id"]
     call("POST", f"/consumers/pattern/instances/{made}/subscription", 204, {"topic_pattern": "docu.*"})

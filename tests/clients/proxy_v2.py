@@ -68,7 +68,7 @@ def errors():
     assert error["error_code"] == 40401 and error["message"], error
     error = check(requests.get(f"{BASE}/consumers/none/instances/none/records"), 404)
     assert error["error_code"] == 40403, error
-    check(requests.post(f"{BASE}/topics/python", headers={"Content-Type": "application/vnd.kafka.avro.v2+json"},
+    check(requests.post(f"{BASE}/topics/python", headers={"Content-Type": "application/vnd.kafka.xml.v2+json"},
                         data='{"records":[]}'), 415)
     check(requests.post(f"{BASE}/topics/python", headers={"Content-Type": JSON_V2}, data=""), 400)
 

@@ -34,4 +34,5 @@ mod logs;
 mod observability;
 mod queues;
 mod repo;
+mod schemas;
 mod security;

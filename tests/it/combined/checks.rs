@@ -17,6 +17,7 @@ impl World {
         for at in self.model.logs.keys().copied().collect::<Vec<_>>() {
             self.check_epochs(at).await;
         }
+        self.check_schemas(&self.source).await;
         if self.has(Feature::Queues) {
             self.check_queue().await;
         }

@@ -110,6 +110,7 @@ impl World {
             .await;
         }
         self.check_copied_offsets(target).await;
+        self.check_schemas(target).await;
     }
 
     /// Checks that a copier which resumes in the target skips no input whose output the target lacks.

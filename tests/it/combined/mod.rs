@@ -13,6 +13,7 @@ mod copies;
 mod model;
 mod operations;
 mod queue;
+mod schemas;
 mod world;
 mod writers;
 
@@ -44,9 +45,10 @@ enum Feature {
     Restarts,
     Backups,
     Mirrors,
+    Schemas,
 }
 
-const FEATURES: [Feature; 16] = [
+const FEATURES: [Feature; 17] = [
     Feature::Transactions,
     Feature::Idempotence,
     Feature::Groups,
@@ -63,6 +65,7 @@ const FEATURES: [Feature; 16] = [
     Feature::Restarts,
     Feature::Backups,
     Feature::Mirrors,
+    Feature::Schemas,
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -86,6 +89,8 @@ enum Step {
     Restart,
     BackUp,
     Mirror,
+    RegisterSchema,
+    ProduceWithoutSchema,
     Check,
 }
 
@@ -110,6 +115,8 @@ const STEPS: &[(Step, u32, &[Feature])] = &[
     (Step::Restart, 3, &[Feature::Restarts]),
     (Step::BackUp, 3, &[Feature::Backups]),
     (Step::Mirror, 3, &[Feature::Mirrors]),
+    (Step::RegisterSchema, 4, &[Feature::Schemas]),
+    (Step::ProduceWithoutSchema, 2, &[Feature::Schemas]),
     (Step::Check, 8, &[]),
 ];
 
@@ -174,6 +181,8 @@ impl World {
             Step::Restart => self.restart().await,
             Step::BackUp => self.back_up_and_restore().await,
             Step::Mirror => self.mirror().await,
+            Step::RegisterSchema => self.register_schema().await,
+            Step::ProduceWithoutSchema => self.produce_without_schema().await,
             Step::Check => self.check().await,
         }
     }

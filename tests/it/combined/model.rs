@@ -13,6 +13,8 @@ pub type At = (&'static str, usize);
 
 #[derive(Clone, Default)]
 pub struct Model {
+    /// The text of each schema, from id 1 on.
+    pub schemas: Vec<String>,
     pub logs: BTreeMap<At, Log>,
 }
 

@@ -34,6 +34,9 @@ impl World {
         if let Some(age) = cleanup.age {
             config["retention.ms"] = age.as_millis().to_string().into();
         }
+        if self.has(Feature::Schemas) {
+            config["confluent.value.schema.validation"] = "true".into();
+        }
         self.note(format!("create {topic} with {config}"));
         let partitions = if topic == OUTPUT.0 { 1 } else { 2 };
         let body = json!({ "partitions": partitions, "replication_factor": 3, "config": config });
@@ -105,7 +108,9 @@ impl World {
 
     /// Replaces the leader's replica with one on the node that has none.
     pub async fn move_replica(&mut self) {
-        let (topic, partition) = self.any_partition();
+        let moves_registry = self.has(Feature::Schemas) && self.rng.random_bool(0.3);
+        let (topic, partition) =
+            if moves_registry { ("_schemas", 0) } else { self.any_partition() };
         let cluster = &self.source.cluster;
         let leader = cluster.nodes[cluster.leader(topic, partition).await].id;
         let replicas: Vec<u64> =

@@ -66,6 +66,9 @@ impl World {
         if world.has(Feature::Mirrors) {
             world.mirrored = Some(Site::start(1, &[]).await);
         }
+        if world.has(Feature::Schemas) {
+            world.register_schema().await;
+        }
         for topic in [OUTPUT.0, INPUTS[0], INPUTS[1]] {
             world.create(topic).await;
         }

@@ -2,6 +2,7 @@
 
 use super::Feature;
 use super::model::{At, Fate, Job, Write};
+use super::schemas::framed;
 use super::world::{OUTPUT, World};
 use crate::harness::records::now_ms;
 use crate::harness::transactions::TransactionalProducer;
@@ -18,6 +19,8 @@ const KEYS: u32 = 5;
 pub struct Writers {
     /// A logical clock in milliseconds. It numbers the records, requests and transactions.
     pub clock: i64,
+    /// The schema that new values name.
+    pub schema_id: Option<u8>,
     producers: BTreeMap<usize, Producer>,
     /// The requests to repeat, with their responses.
     requests: Vec<SentRequest>,
@@ -39,7 +42,7 @@ struct SentRequest {
 
 impl Writers {
     pub fn new() -> Self {
-        Self { clock: now_ms(), producers: BTreeMap::new(), requests: Vec::new() }
+        Self { clock: now_ms(), schema_id: None, producers: BTreeMap::new(), requests: Vec::new() }
     }
 
     pub fn forget_topic(&mut self, topic: &str) {
@@ -55,10 +58,11 @@ impl Writers {
     /// Returns a write that has no offset yet.
     pub fn draft(&mut self, key: &str, padding: usize) -> Write {
         let timestamp = self.tick();
+        let text = format!("{timestamp}{}", ".".repeat(padding));
         Write {
             offset: 0,
             key: key.to_owned(),
-            value: Some(format!("{timestamp}{}", ".".repeat(padding))),
+            value: Some(self.schema_id.map(|id| framed(id, &text)).unwrap_or(text)),
             timestamp,
             transaction: None,
             fate: Fate::Committed,

@@ -55,6 +55,7 @@ const SCRIPTS: &[(&[&str], &str)] = &[
     (&["docs/develop/http.md"], "retry: 1000"),
     (&["docs/develop/http-consumers.md"], r#""lag":"#),
     (&["docs/develop/queues.md"], r#"{"results":["ok"]}"#),
+    (&["docs/develop/schemas.md", "docs/develop/schema-records.md"], r#"{"tea":"assam"}"#),
     (&["docs/develop/rest-proxy.md"], "base_uri"),
     (&["docs/concepts/consumer-groups.md"], "offset-retention-ms"),
     (&["docs/develop/command-line.md"], "COMMITTED"),

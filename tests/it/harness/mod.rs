@@ -116,7 +116,7 @@ pub struct Cluster {
     pub client: reqwest::Client,
     /// The URL scheme of the nodes.
     pub scheme: &'static str,
-    options: Options,
+    pub options: Options,
     dir: TempDir,
 }
 

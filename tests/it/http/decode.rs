@@ -375,7 +375,10 @@ async fn a_decoded_page_is_produced_again_with_the_same_bytes() {
     let request = node.0.client.post(node.0.url(0, "/v1/topics/t/records")).json(&only_decoded);
     let response = request.send().await.unwrap();
     assert_eq!(response.status(), 422);
-    assert!(response.text().await.unwrap().contains("keep value and value_encoding"));
+    assert!(response.text().await.unwrap().contains("external registry"));
+    let request = node.0.client.post(node.0.url(0, "/subjects/s/versions"));
+    let response = request.json(&json!({"schema": TEA})).send().await.unwrap();
+    assert!(response.text().await.unwrap().contains("register the schema there"));
 }
 
 async fn lookup_error(registry: &Registry, id: i32) -> String {

@@ -228,7 +228,7 @@ async fn group_errors(observed: &mut ObservedErrors, client: &Client) {
                 .header("accept", "application/vnd.kafka.json.v2+json"),
         ),
         (ErrorKind::IllegalState, client.get(&format!("{consumer}/records"))),
-        (ErrorKind::InvalidConsumer, instance(json!({ "format": "avro" }))),
+        (ErrorKind::InvalidConsumer, instance(json!({ "format": "xml" }))),
         (ErrorKind::InvalidConsumer, instance(json!({ "auto.commit.enable": "maybe" }))),
         (ErrorKind::InvalidConsumer, instance(json!({ "fetch.min.bytes": "all" }))),
         (

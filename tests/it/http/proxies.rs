@@ -217,7 +217,7 @@ async fn each_consumer_instance_option_is_honored_or_rejected() {
         (json!({ "auto.commit.enable": "True" }), 200),
         (json!({ "auto.offset.reset": "EARLIEST", "isolation.level": "read_committed" }), 200),
         (json!({ "auto.commit.enable": "true", "enable.auto.commit": false }), 422),
-        (json!({ "format": "avro" }), 422),
+        (json!({ "format": "xml" }), 422),
         (json!({ "isolation.level": "none" }), 422),
         (json!({ "fromat": "json" }), 400),
     ]

@@ -1,0 +1,160 @@
+#!/usr/bin/env python3
+"""Measures the schema registry on loopback. docs/reference/benchmarks.md has the results. Needs wrk.
+
+Usage: schemas.py OTTLA lookups KARAPACE   lookups by id, against the Karapace whose program is KARAPACE
+       schemas.py OTTLA load               the time in which a node loads 50,000 schemas
+       schemas.py OTTLA validation         batched writes with and without the validation of schema ids
+"""
+
+import json
+import os
+import re
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+OTTLA = sys.argv[1]
+PAIRS = 7
+SECONDS = 3
+SCHEMAS = 50_000
+FIELDS = [f"field_{number}" for number in range(10)]
+BATCH_RECORDS = 600
+BATCHES = "application/vnd.kafka.recordbatch.v2"
+
+
+@contextmanager
+def cluster(nodes: int) -> Iterator[list[dict[str, str]]]:
+    """Runs a temporary cluster, and yields the addresses of its nodes."""
+    with tempfile.TemporaryDirectory() as data:
+        command = [OTTLA, "demo", "--nodes", str(nodes), "--any-port", "--data", f"{data}/demo", "--format", "json"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+            try:
+                assert process.stdout
+                yield json.loads(process.stdout.readline())["nodes"]
+            finally:
+                process.terminate()
+
+
+def call(method: str, url: str, body: object = None, accept: str = "application/json") -> bytes:
+    data = None if body is None else json.dumps(body).encode()
+    headers = {"content-type": "application/json", "accept": accept}
+    with urllib.request.urlopen(urllib.request.Request(url, data, headers, method=method)) as response:
+        return bytes(response.read())
+
+
+def schema(number: int) -> dict[str, str]:
+    """Returns a schema with ten fields. The formats take turns, starting with Avro."""
+    name = f"Record{number}"
+    if number % 3 == 0:
+        fields = [{"name": field, "type": "string"} for field in FIELDS]
+        return {"schema": json.dumps({"type": "record", "name": name, "fields": fields})}
+    if number % 3 == 1:
+        lines = "".join(f"  string {field} = {tag};\n" for tag, field in enumerate(FIELDS, 1))
+        return {"schemaType": "PROTOBUF", "schema": f'syntax = "proto3";\nmessage {name} {{\n{lines}}}\n'}
+    properties = {field: {"type": "string"} for field in FIELDS}
+    return {"schemaType": "JSON", "schema": json.dumps({"title": name, "type": "object", "properties": properties})}
+
+
+def request_rate(*arguments: str) -> float:
+    output = subprocess.check_output(["wrk", "-t1", "-c16", f"-d{SECONDS}s", *arguments], text=True)
+    assert "Non-2xx" not in output, output
+    return float(re.findall(r"Requests/sec:\s+(\S+)", output)[0])
+
+
+def compare(name: str, measured: Callable[[], float], baseline: Callable[[], float]) -> None:
+    """Prints the ratio of two rates, from pairs of runs in alternating order. The first pair only warms up."""
+    pairs = [(measured(), baseline()) if number % 2 else (baseline(), measured())[::-1] for number in range(PAIRS + 1)][1:]
+    ratios = sorted(first / second for first, second in pairs)
+    rates = " against ".join(f"{statistics.median(side):,.0f}" for side in zip(*pairs, strict=True))
+    print(f"{name}: {rates} requests/s; ratio {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})")
+
+
+def lookups(karapace: str) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+    with cluster(1) as [node]:
+        call("POST", f"http://{node['http']}/subjects/s/versions", schema(0))
+        ours, theirs = (f"http://{address}/schemas/ids/1" for address in [node["http"], f"127.0.0.1:{port}"])
+        settings = {
+            "KARAPACE_BOOTSTRAP_URI": node["kafka"],
+            "KARAPACE_KARAPACE_REGISTRY": "true",
+            "KARAPACE_HOST": "127.0.0.1",
+            "KARAPACE_PORT": str(port),
+            "KARAPACE_LOG_LEVEL": "ERROR",
+        }
+        with subprocess.Popen([karapace], env=os.environ | settings, stdout=subprocess.DEVNULL) as process:
+            try:
+                # Karapace reads the topic again after it has become the primary.
+                is_ready = False
+                while not is_ready and process.poll() is None:
+                    time.sleep(1)
+                    with suppress(OSError):
+                        is_ready = json.loads(call("GET", f"http://127.0.0.1:{port}/master_available"))["master_available"]
+                compare("lookups", partial(request_rate, ours), partial(request_rate, theirs))
+            finally:
+                process.terminate()
+
+
+def load() -> None:
+    """A node reads a topic that it does not own at the first request, so that request times the replay."""
+    with cluster(3) as nodes:
+        topic = f"http://{nodes[0]['http']}/v1/topics/_schemas"
+        call("PUT", topic, {"partitions": 1})
+        for first in range(1, SCHEMAS, 10):
+            records = []
+            for version, number in enumerate(range(first, first + 10), 1):
+                place = {"subject": f"s{first}", "version": version}
+                key = {"keytype": "SCHEMA", **place, "magic": 1}
+                records.append({"key": key, "value": {**place, "id": number, **schema(number)}})
+            call("POST", f"{topic}/records", {"records": records})
+        for node in nodes:
+            started = time.monotonic()
+            call("GET", f"http://{node['http']}/schemas/ids/{SCHEMAS}")
+            print(f"load: {time.monotonic() - started:.2f} s")
+
+
+def batch_rate(base: str, script: Path, is_validated: bool) -> float:
+    topic = f"{base}/v1/topics/t"
+    call("PUT", topic, {"partitions": 1, "config": {"confluent.value.schema.validation": str(is_validated)}})
+    leader = json.loads(call("GET", topic))["partitions"][0]["leader"]
+    brokers = json.loads(call("GET", f"{base}/v1/cluster"))["brokers"]
+    address = next(broker["http"] for broker in brokers if broker["id"] == (leader or 1))
+    rate = request_rate("-s", str(script), f"http://{address}/v1/topics/t/partitions/0/records")
+    call("DELETE", topic)
+    return rate
+
+
+def validation() -> None:
+    with cluster(3) as nodes, tempfile.TemporaryDirectory() as work:
+        base = f"http://{nodes[0]['http']}"
+        call("POST", f"{base}/subjects/t-value/versions", schema(0))
+        values = [{field: f"{field[-1]}-{number:07}" for field in FIELDS} for number in range(BATCH_RECORDS)]
+        records = [{"value_schema": {"id": 1, "decoded": value}} for value in values]
+        for codec in ["none", "lz4", "zstd"]:
+            sample = f"{base}/v1/topics/{codec}"
+            call("PUT", sample, {"partitions": 1})
+            call("POST", f"{sample}/records?compression={codec}", {"records": records})
+            batch = call("GET", f"{sample}/partitions/0/records?offset=0", accept=BATCHES)
+            body = "".join(f"\\{byte}" for byte in batch)
+            script = Path(work, "produce.lua")
+            script.write_text(f'wrk.method = "POST"\nwrk.headers["content-type"] = "{BATCHES}"\nwrk.body = "{body}"\n')
+            compare(f"validation, {codec}", partial(batch_rate, base, script, True), partial(batch_rate, base, script, False))
+
+
+match sys.argv[2:]:
+    case ["lookups", program]:
+        lookups(program)
+    case ["load"]:
+        load()
+    case ["validation"]:
+        validation()
+    case _:
+        sys.exit(__doc__)

@@ -1,0 +1,69 @@
+//! The registry on several nodes. The fault harness has a workload for it as well.
+
+use super::{ORDER, refusal, register, variant};
+use crate::copies::site::Site;
+use crate::harness::eventually;
+use crate::harness::http::send;
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_nodes_agree_on_ids_and_serve_known_ones_without_a_quorum() {
+    let mut site = Site::start(3, &[]).await;
+    let cluster = &site.cluster;
+    let register_through = async |number: usize| {
+        let url = cluster.url(number % 3, "/subjects/s/versions");
+        let body = json!({"schema": variant(number)});
+        let id = eventually("the schema is registered", async || {
+            send(cluster.client.post(&url).json(&body)).await.1["id"].as_u64()
+        })
+        .await;
+        for node in 0..3 {
+            let url = cluster.url(node, &format!("/schemas/ids/{id}"));
+            let response = eventually("the node answers", async || {
+                Some(send(cluster.client.get(&url)).await).filter(|(status, _)| *status < 500)
+            });
+            assert_eq!(response.await, (200, body.clone()));
+        }
+        id
+    };
+    let mut ids = join_all((0..12).map(register_through)).await;
+    ids.sort_unstable();
+    assert_eq!(ids, Vec::from_iter(1..=12));
+    for query in ["", "?permanent=true"] {
+        site.send(&format!("DELETE /subjects/s/versions/12{query}"), Value::Null).await;
+    }
+
+    site.cluster.kill(1);
+    site.cluster.kill(2);
+    let status = async |id: u32| {
+        send(site.cluster.client.get(site.cluster.url(0, &format!("/schemas/ids/{id}")))).await.0
+    };
+    assert_eq!(tokio::join!(status(1), status(99)), (200, 503));
+
+    site.cluster.kill(0);
+    site.cluster.start_node(1);
+    site.cluster.start_node(2);
+    assert_eq!(register(&site, "s", ORDER).await, 13);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_registry_begins_when_an_upgrade_is_finalized() {
+    let mut site = Site::start(1, &["--feature-level=4"]).await;
+    let body = json!({"schema": ORDER});
+    let message = refusal(&site, "POST /subjects/s/versions", body, 42205).await;
+    assert!(message.contains("ottla cluster finalize"), "{message}");
+    let topic = |value| json!({"config": {"confluent.value.schema.validation": value}});
+    refusal(&site, "PUT /v1/topics/t", topic("true"), 40002).await;
+    site.call("PUT /v1/topics/t", topic("false")).await;
+
+    site.cluster.terminate(0).await;
+    site.cluster.options.flags.retain(|flag| !flag.starts_with("--feature-level"));
+    site.cluster.start_node(0);
+    eventually("the cluster has the new level", async || {
+        let (_, view) = site.send("POST /v1/cluster/finalize", Value::Null).await;
+        (view["feature_level"].as_u64() > Some(4)).then_some(())
+    })
+    .await;
+    assert_eq!(register(&site, "s", ORDER).await, 1);
+}

@@ -1,0 +1,72 @@
+//! Backups and mirrors keep records together with their schemas.
+
+use super::{ORDER, decoded_records, produce_order, refusal, register, variant};
+use crate::copies::site::{Site, backup_dir};
+use serde_json::json;
+
+async fn source_and_target() -> (Site, Site) {
+    let (source, target) = Site::pair().await;
+    source.run_ok("topic create t -p 1 -c confluent.value.schema.validation=true").await;
+    register(&source, "t-value", ORDER).await;
+    produce_order(&source, "t", "assam").await;
+    (source, target)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirrored_registry_is_read_only_until_it_is_promoted() {
+    let (source, target) = source_and_target().await;
+    let mut mirror = target.spawn(&source.mirror_command(""));
+    for number in 2..6 {
+        register(&source, "t-value", &variant(number)).await;
+        produce_order(&source, "t", "sencha").await;
+        target.wait_for_end_offset("t", 0, number as u64).await;
+        assert_eq!(decoded_records(&target, "t").await, decoded_records(&source, "t").await);
+    }
+    assert_eq!(register(&target, "t-value", ORDER).await, 1);
+    let new = json!({"schema": variant(6)});
+    let message = refusal(&target, "POST /subjects/t-value/versions", new, 42205).await;
+    assert!(message.contains("mirror promote"), "{message}");
+    target.run_ok(&format!("mirror promote --from {}", source.address())).await;
+    assert_eq!(mirror.wait_for_exit().await, Some(0));
+    assert_eq!(register(&target, "t-value", &variant(6)).await, 6);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_keeps_records_out_of_a_cluster_with_other_schemas() {
+    let (source, target) = source_and_target().await;
+    source.run_ok("topic create plain -p 1").await;
+    source.produce("plain", 0, "a=1").await;
+    register(&target, "other", r#""string""#).await;
+    let output = target.run(&source.mirror_command("--once")).await;
+    assert_eq!(target.partition("t", 0).await.end, 0);
+    assert!(
+        output.code != 0 && output.stderr.contains("schemas that the target lacks"),
+        "{output:?}"
+    );
+    assert_eq!(target.partition("plain", 0).await.end, 1);
+
+    let output = target.run_ok(&source.mirror_command("--once --topics t")).await;
+    assert!(output.stderr.contains("_schemas is not selected"), "{output:?}");
+    assert_eq!(target.partition("t", 0).await.end, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_to_a_point_in_time_has_the_schemas_of_backdated_records() {
+    let (source, target) = Site::pair().await;
+    source.run_ok("topic create t -p 1").await;
+    register(&source, "t-value", ORDER).await;
+    let record =
+        json!({"timestamp": "2020-01-01T00:00:00Z", "value_schema": {"decoded": {"tea": "old"}}});
+    source.call("POST /v1/topics/t/records", json!({"records": [record]})).await;
+    produce_order(&source, "t", "new").await;
+    let (_dir, path) = backup_dir();
+    source.run_ok(&format!("backup create {path}")).await;
+
+    let partial = target.run_ok(&format!("backup restore {path} --topic t --dry-run")).await;
+    assert!(format!("{partial:?}").contains("_schemas is not selected"), "{partial:?}");
+    target.run_ok(&format!("backup restore {path} --until 2021-01-01T00:00:00Z")).await;
+    assert_eq!(decoded_records(&target, "t").await, decoded_records(&source, "t").await[..1]);
+    assert_eq!(register(&target, "t-value", &variant(2)).await, 2);
+    source.run_ok(&format!("backup restore {path} --topic _schemas --as earlier")).await;
+    assert_eq!(source.partition("earlier", 0).await.end, 1);
+}
