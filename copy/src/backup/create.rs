@@ -213,11 +213,9 @@ impl<'a> Backup<'a> {
             );
         }
         if let Some(pattern) = &options.topics {
-            if !is_selected(registry::TOPIC) && inventory.topics.iter().any(schemas::is_registry) {
-                reporter.warn(&schemas::describe_left_out());
-            }
-            inventory.topics.retain(|topic| pattern.matches(&topic.name));
-            if inventory.topics.is_empty() {
+            // Records cannot be decoded without the built-in registry, so every selection includes it.
+            inventory.topics.retain(|it| pattern.matches(&it.name) || schemas::is_registry(it));
+            if !inventory.topics.iter().any(|topic| pattern.matches(&topic.name)) {
                 return Err(Error::new(
                     ErrorKind::NotFound,
                     format!("no topic matches {}", pattern.as_str()),

@@ -26,6 +26,7 @@ use client::{Client, Commit, TopicName};
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{CopyKind, ImportMode, Inventory, InventoryTopic};
 use serde::Serialize;
+use server_core::metadata::Settings;
 use server_core::metadata::settings::SCHEMA_REGISTRY_BUILTIN;
 use server_core::registry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -182,8 +183,8 @@ impl<'a> Restore<'a> {
             ));
             sources.append(&mut uncut);
         }
-        if self.leaves_out_schemas() {
-            lines.push(format!("! {}", schemas::describe_left_out()));
+        if self.lacks_schemas() {
+            lines.push(format!("! the restore stops if {}", schemas::describe_missing()));
         }
         lines.extend(self.session.warning());
         let mut plan = Plan {
@@ -235,12 +236,20 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    /// Returns whether records go to another cluster without the registry that the backup has.
-    fn leaves_out_schemas(&self) -> bool {
+    /// Returns whether the backup has a built-in registry that the target neither has nor gets.
+    fn lacks_schemas(&self) -> bool {
         let selected = &self.options.topics;
-        self.inventory.cluster_id != self.snapshot.cluster_id
-            && self.snapshot.topics.contains_key(registry::TOPIC)
-            && !(selected.is_empty() || selected.contains(&registry::topic_name()))
+        let is_restored = selected.is_empty() || selected.contains(&registry::topic_name());
+        if is_restored || self.options.session.without_schemas {
+            return false;
+        }
+        let declared = self.snapshot.cluster.topics.get(registry::TOPIC);
+        let is_built_in = declared.is_some_and(|it| Settings::of(it.config.clone()).is_registry());
+        let Some(saved) = self.snapshot.topics.get(registry::TOPIC).filter(|_| is_built_in) else {
+            return false;
+        };
+        let end = saved.partitions.first().map_or(0, |partition| partition.next);
+        !self.inventory.topics.iter().any(|topic| schemas::has_schemas(topic, saved.id, end))
     }
 
     fn selected_topics(&self) -> Result<Vec<&'a str>, Error> {
@@ -561,6 +570,13 @@ impl<'a> Restore<'a> {
         let display = reporter.progress("writing");
         let records = AtomicU64::default();
         let bytes = AtomicU64::default();
+        let lacks_schemas = self.lacks_schemas();
+        let check_schemas = &async || {
+            if lacks_schemas {
+                return Err(Error::new(ErrorKind::Conflict, schemas::describe_missing()));
+            }
+            Ok(())
+        };
         // The schemas come first, so that an interrupted restore leaves no record without its schema.
         for copies in [registry, others] {
             let copying = stream::iter(copies).map(|mut copy| {
@@ -570,7 +586,7 @@ impl<'a> Restore<'a> {
                 let ends = copy.source().ends();
                 async move {
                     while copy.is_behind(ends.log_start_offset..ends.high_watermark) {
-                        let step = copy.step(async { Ok(()) }).await?;
+                        let step = copy.step(check_schemas()).await?;
                         records.fetch_add(step.records, Ordering::Relaxed);
                         let written = bytes.fetch_add(step.bytes, Ordering::Relaxed) + step.bytes;
                         display.set_message(format!("{} written", Size(written)));

@@ -82,7 +82,7 @@ pub(super) struct Mirror<'a> {
     pub(super) reporter: &'a dyn Reporter,
     pub(super) schemas: SchemaBarrier,
     progress: Mutex<Progress>,
-    /// The caveats that were reported: at most one per partition and two per cluster.
+    /// The caveats that were reported: at most one per partition and one per cluster.
     caveats: Mutex<BTreeSet<String>>,
     poll_permits: Semaphore,
     plan_permits: Semaphore,
@@ -132,11 +132,6 @@ impl<'a> Mirror<'a> {
         let registry = inventory.topics.iter().find(|topic| topic.name == registry::TOPIC);
         let is_built_in = registry.map(schemas::is_registry);
         self.schemas.is_foreign.store(is_built_in == Some(false), Ordering::Relaxed);
-        let is_left_out =
-            self.options.pattern.is_some() && !(self.options.is_selected)(registry::TOPIC);
-        if is_built_in == Some(true) && is_left_out {
-            self.warn_once(&schemas::describe_left_out());
-        }
         inventory.topics.retain(|topic| (self.options.is_selected)(&topic.name));
         let mut progress = self.progress();
         for topic in &inventory.topics {
@@ -217,6 +212,25 @@ impl<'a> Mirror<'a> {
         Ok(PartitionCopy::all(self.session, plan, id, logs))
     }
 
+    /// Checks that the target has the source's schemas although this mirror does not copy them. Another mirror may.
+    async fn check_target_schemas(&self) -> Result<(), Error> {
+        if self.schemas.is_foreign.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let Some(source) = schemas::history(self.source).await? else { return Ok(()) };
+        let has_schemas = |view: &TargetView| {
+            let topic = view.topics.get(registry::TOPIC);
+            topic.is_some_and(|it| {
+                schemas::has_schemas(it, source.topic_id, source.ends.high_watermark)
+            })
+        };
+        let is_known = self.target.borrow().as_deref().is_some_and(has_schemas);
+        if is_known || has_schemas(&*self.poll_target(Instant::now()).await?) {
+            return Ok(());
+        }
+        Err(Error::new(ErrorKind::Unavailable, schemas::describe_missing()))
+    }
+
     /// Copies one page of a partition, and records the progress.
     pub(super) async fn step(
         &self,
@@ -229,8 +243,11 @@ impl<'a> Mirror<'a> {
         // The pages that wait for the registry's copy may hold all permits.
         let permit = if is_registry { None } else { Some(permits.acquire().await) };
         let await_schemas = async {
-            if is_registry || !(self.options.is_selected)(registry::TOPIC) {
+            if is_registry || self.options.session.without_schemas {
                 return Ok(());
+            }
+            if !(self.options.is_selected)(registry::TOPIC) {
+                return Box::pin(self.check_target_schemas()).await;
             }
             Box::pin(self.schemas.wait(self.source, &self.progress)).await
         };

@@ -55,11 +55,7 @@ impl SchemaBarrier {
                 has_failed |= !copy.errors.is_empty();
             }
             if has_failed {
-                let message = format!(
-                    "its records may name schemas that the target lacks, because topic {TOPIC} is not \
-                     copied; to copy them anyway, leave that topic out with --topics"
-                );
-                return Err(Error::new(ErrorKind::Unavailable, message));
+                return Err(Error::new(ErrorKind::Unavailable, schemas::describe_missing()));
             }
             self.wanted.notify_one();
             sleep(POLL_INTERVAL).await;

@@ -136,7 +136,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             || self.state.checked_epoch.is_some_and(|checked| checked >= leader_epoch)
     }
 
-    /// Copies the next page. If its records may name schemas, they are written only after `await_schemas` succeeds.
+    /// Copies the next page. If its records name schemas, they are written only after `await_schemas` succeeds.
     pub(crate) async fn step(
         &mut self,
         await_schemas: impl Future<Output = Result<(), Error>>,
@@ -188,8 +188,11 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             self.held_at = Some(history.last_stable_offset);
         }
         if !range.is_empty() {
-            if page.batches.iter().any(schemas::may_name_schemas) {
-                await_schemas.await?;
+            if page.batches.iter().any(schemas::may_name_schemas)
+                && let Err(failure) = await_schemas.await
+                && page.batches.iter().any(schemas::names_schemas)
+            {
+                return Err(failure);
             }
             self.append(page, range, &history, &mut outcome).await?;
         }

@@ -6,11 +6,13 @@
 use super::remote::{RemoteCluster, is_deleted};
 use crate::error::Error;
 use client::PartitionId;
-use protocol::api::{InventoryTopic, PartitionHistory};
+use protocol::api::{CopyState, InventoryTopic, PartitionHistory};
 use protocol::batch::{Compression, RecordBatch, RecordRef};
 use schema::{Frame, KEY_HEADER, VALUE_HEADER};
+use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server_core::metadata::Settings;
 use server_core::registry::{TOPIC, topic_name};
+use uuid::Uuid;
 
 /// Returns whether the built-in registry owns a topic.
 pub(crate) fn is_registry(topic: &InventoryTopic) -> bool {
@@ -32,24 +34,33 @@ pub(crate) async fn history(cluster: &RemoteCluster) -> Result<Option<PartitionH
 
 /// Returns false if no record of a batch can name a schema. A compressed batch is not opened to find out.
 pub(crate) fn may_name_schemas(batch: &RecordBatch) -> bool {
-    if batch.is_control() {
-        return false;
-    }
-    if batch.compression() != Compression::None {
-        return true;
-    }
+    batch.compression() != Compression::None || names_schemas(batch)
+}
+
+/// Returns whether a record of a batch starts with a schema id, or has one in a header.
+pub(crate) fn names_schemas(batch: &RecordBatch) -> bool {
     let names_schema = |record: RecordRef<'_>| {
         [record.key, record.value].into_iter().flatten().any(|it| Frame::parse(it, None).is_some())
             || record.headers().any(|(name, _)| name == KEY_HEADER || name == VALUE_HEADER)
     };
-    let records = batch.decode(batch.bytes().len());
-    records.is_ok_and(|records| records.iter().map_while(Result::ok).any(names_schema))
+    let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).ok().filter(|_| !batch.is_control());
+    records.is_some_and(|records| records.iter().map_while(Result::ok).any(names_schema))
 }
 
-/// Returns the warning for a selection of topics that leaves out the registry.
-pub(crate) fn describe_left_out() -> String {
+/// Returns whether a topic of the target is the registry with the topic id `source`, or a copy of it up to `end`.
+pub(crate) fn has_schemas(topic: &InventoryTopic, source: Uuid, end: u64) -> bool {
+    // A copy that has other writers may have reached `end` with schemas of its own.
+    let is_copy = topic.origin.as_ref().is_some_and(|origin| {
+        origin.source_topic_id == source
+            && matches!(origin.state, CopyState::Claimed | CopyState::Released)
+    });
+    let reaches_end = topic.partitions.iter().flatten().any(|ends| ends.high_watermark >= end);
+    topic.name == TOPIC && (topic.id == source || is_copy) && reaches_end
+}
+
+/// Returns the reason why records are not copied.
+pub(crate) fn describe_missing() -> String {
     format!(
-        "topic {TOPIC} is not selected; records with a schema id can be decoded only by a registry \
-         that has the same ids"
+        "records name schemas that the target lacks; copy topic {TOPIC} too, or pass --without-schemas"
     )
 }

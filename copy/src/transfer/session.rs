@@ -28,11 +28,13 @@ pub struct SessionOptions {
     pub adopt: Vec<TopicName>,
     /// How long the claims last without a heartbeat.
     pub timeout: Duration,
+    /// Whether records are copied even if the target lacks the schemas that they name.
+    pub without_schemas: bool,
 }
 
 impl Default for SessionOptions {
     fn default() -> Self {
-        Self { adopt: Vec::new(), timeout: Duration::from_secs(6) }
+        Self { adopt: Vec::new(), timeout: Duration::from_secs(6), without_schemas: false }
     }
 }
 

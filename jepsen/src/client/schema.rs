@@ -29,7 +29,6 @@ impl Client {
         let request = self
             .root_request(Method::POST, node, &format!("subjects/{subject}/versions"))
             // Without this header, the response has no version.
-            .header("confluent-accept-unknown-properties", "true")
             .json(&json!({"schema": schema}));
         let RegisterBody { id, version } = send(request).await?;
         Ok(Registration { subject, schema, id, version })

@@ -1,12 +1,10 @@
 //! `ottla schema check`.
 
 use super::file::{NewSchema, SchemaFileArgs};
-use super::registry::{LATEST, RegisteredSchema, Registry, code, subject_path, tolerate};
-use super::settings::MODE;
+use super::registry::{LATEST, Registry, code, subject_path, tolerate};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use protocol::path::segment;
 use serde::Deserialize;
 use serde_json::json;
 use server::security::terminal::escape_line;
@@ -27,14 +25,8 @@ pub(crate) struct CheckArgs {
 
 #[derive(Deserialize)]
 struct Verdict {
-    /// The reasons why the schema is incompatible.
+    /// The reasons why the schema would be refused.
     messages: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct SubjectConfig {
-    #[serde(default)]
-    normalize: bool,
 }
 
 /// Prints whether a registration would succeed, and the reasons if it would not.
@@ -76,39 +68,8 @@ async fn find_reasons(
     subject: &str,
     body: &NewSchema<'_>,
 ) -> Result<Vec<String>, Failure> {
-    let target = format!("/compatibility{}/versions?verbose=true", subject_path(subject));
-    let Verdict { messages: mut reasons } = registry.call(body.post(target)).await?;
-    // That route only compares schemas. A new version must meet two more conditions.
-    let mut obstacles = Vec::new();
-    let mode = MODE.read(registry, Some(subject)).await?.value;
-    if mode != "READWRITE" {
-        obstacles.push(format!("the subject is in {mode} mode"));
-    }
-    for reference in body.references {
-        let live = registry.live_version(&reference.subject, reference.version).await;
-        if tolerate(&[code::NO_SUBJECT, code::NO_VERSION], live)?.is_none() {
-            obstacles.push(format!("the reference {:?} names a deleted version", reference.name));
-        }
-    }
-    if !obstacles.is_empty() && !is_registered(registry, subject, body).await? {
-        reasons.extend(obstacles);
-    }
-    Ok(reasons)
-}
-
-/// Returns whether a registration would find an existing version.
-async fn is_registered(
-    registry: &Registry,
-    subject: &str,
-    body: &NewSchema<'_>,
-) -> Result<bool, Failure> {
-    let found = registry.call::<RegisteredSchema>(body.post(subject_path(subject))).await;
-    let Some(found) = tolerate(&[code::NO_SUBJECT, code::NO_SCHEMA], found)? else {
-        return Ok(false);
-    };
-    // A search always normalizes the schema, but a registration does so only if the subject asks for it.
-    let config: SubjectConfig =
-        registry.get(format!("/config/{}?defaultToGlobal=true", segment(subject))).await?;
-    let fingerprint = |text| schema::fingerprint(body.schema_type.format(), text);
-    Ok(config.normalize || fingerprint(&found.schema) == fingerprint(&body.schema))
+    let target =
+        format!("/compatibility{}/versions?verbose=true&dryRun=true", subject_path(subject));
+    let Verdict { messages } = registry.call(body.post(target)).await?;
+    Ok(messages)
 }

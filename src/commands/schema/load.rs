@@ -3,15 +3,9 @@
 use super::registry::{LATEST, RegisteredSchema, Registry, SchemaReference, parse_subject};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use protocol::path::segment;
 use schema::limits::REFERENCES_MAX;
 use schema::{Reference, Schema, SchemaId};
-use serde::de::IgnoredAny;
 use std::collections::BTreeSet;
-use uuid::Uuid;
-
-/// The number of versions that one request lists in the search for a GUID.
-const PAGE_VERSIONS: usize = 100;
 
 /// Names a schema by its id, or else by a version of the subject, which is the latest by default.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -33,7 +27,7 @@ impl SchemaSelector {
             parse_subject(&self.subject).map_err(|reason| Failure::new(Exit::Failed, reason))?;
         let RegisteredSchema { id, schema_type, references, schema: text, .. } = match self.id {
             Some(SchemaId::Number(id)) => registry.by_id(id, Some(&subject)).await?,
-            Some(SchemaId::Guid(guid)) => find_guid(registry, guid, &subject).await?,
+            Some(SchemaId::Guid(guid)) => registry.get(format!("/schemas/guids/{guid}")).await?,
             None => registry.live_version(&subject, self.version.unwrap_or(LATEST)).await?,
         };
         let dependencies = dependencies(registry, references).await?;
@@ -41,30 +35,6 @@ impl SchemaSelector {
             .map_err(|error| Failure::new(Exit::Failed, format!("schema {id}: {error}")))?;
         Ok(LoadedSchema { id, schema })
     }
-}
-
-/// Finds a version with a GUID, starting with the likely subject. A read by GUID does not return the schema's id.
-async fn find_guid(
-    registry: &Registry,
-    guid: Uuid,
-    subject: &str,
-) -> Result<RegisteredSchema, Failure> {
-    // An unknown GUID fails here, before the whole registry is listed.
-    registry.get::<IgnoredAny>(format!("/schemas/guids/{guid}")).await?;
-    for prefix in [subject, ""] {
-        let query = format!("subjectPrefix={}&deleted=true&limit={PAGE_VERSIONS}", segment(prefix));
-        for offset in (0_usize..).step_by(PAGE_VERSIONS) {
-            let page: Vec<RegisteredSchema> =
-                registry.get(format!("/schemas?{query}&offset={offset}")).await?;
-            if page.is_empty() {
-                break;
-            }
-            if let Some(found) = page.into_iter().find(|version| version.guid == Some(guid)) {
-                return Ok(found);
-            }
-        }
-    }
-    Err(Failure::new(Exit::NotFound, format!("no subject has schema {guid}")))
 }
 
 /// Returns the referenced texts, each after its own dependencies. As on the nodes, only the first reference of each name

@@ -2,7 +2,6 @@
 
 use super::{ORDER, SENCHA, decoded_records, refusal, register, variant};
 use crate::copies::site::Site;
-use crate::harness::http::send;
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -16,9 +15,10 @@ async fn subjects_are_registered_read_and_deleted() {
     let reference = json!([{"name": "Order", "subject": "a/b", "version": 1}]);
     let list = r#"{"type":"array","items":"Order"}"#;
     let body = json!({"schema": list, "references": reference, "metadata": null, "unknown": 1});
-    assert_eq!(site.call("POST /subjects/s/versions", body.clone()).await, json!({"id": 2}));
-    let version =
-        json!({"subject": "s", "version": 1, "id": 2, "schema": list, "references": reference});
+    let registered = site.call("POST /subjects/s/versions", body.clone()).await;
+    let guid = &registered["guid"];
+    assert_eq!(registered, json!({"id": 2, "version": 1, "guid": guid}));
+    let version = json!({"subject": "s", "version": 1, "id": 2, "guid": guid, "schema": list, "references": reference});
     assert_eq!(site.call("POST /subjects/s?normalize=False", body).await, version);
     for (path, expected) in [
         ("/subjects", json!(["a/b", "s"])),
@@ -36,10 +36,8 @@ async fn subjects_are_registered_read_and_deleted() {
     ] {
         assert_eq!(site.get(path).await, expected, "{path}");
     }
-    let request = site.cluster.client.get(site.cluster.url(0, "/schemas/ids/1"));
-    let (_, schema) = send(request.header("confluent-accept-unknown-properties", "true")).await;
-    let by_guid = site.get(&format!("/schemas/guids/{}", schema["guid"].as_str().unwrap())).await;
-    assert_eq!(by_guid["schema"], ORDER);
+    let by_guid = site.get(&format!("/schemas/guids/{}", guid.as_str().unwrap())).await;
+    assert_eq!(by_guid, version);
 
     let remote = json!({"schemaType": "JSON", "schema": r#"{"$ref":"missing.json"}"#});
     for (line, body, code) in [
@@ -115,7 +113,10 @@ async fn the_topic_has_one_writer_and_can_change_hands() {
     assert_eq!(decoded_records(&site, "t").await[0]["value_schema"]["decoded"]["tea"], "sencha");
     assert_eq!(register(&site, "t-value", ORDER).await, 1);
     let new = json!({"schema": variant(2)});
+    let check = "POST /compatibility/subjects/t-value/versions?verbose=true&dryRun=true";
+    let verdict = site.call(check, new.clone()).await;
     let message = refusal(&site, "POST /subjects/t-value/versions", new, 42205).await;
+    assert_eq!(verdict, json!({"is_compatible": false, "messages": [message]}));
     assert!(message.contains("schema.registry.builtin=true"), "{message}");
 
     let configure = "PATCH /v1/topics/_schemas/config";

@@ -15,6 +15,9 @@ async fn source_and_target() -> (Site, Site) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirrored_registry_is_read_only_until_it_is_promoted() {
     let (source, target) = source_and_target().await;
+    for topic in ["_schemas", "t"] {
+        target.run_ok(&source.mirror_command(&format!("--once --topics {topic}"))).await;
+    }
     let mut mirror = target.spawn(&source.mirror_command(""));
     for number in 2..6 {
         register(&source, "t-value", &variant(number)).await;
@@ -34,7 +37,7 @@ async fn a_mirrored_registry_is_read_only_until_it_is_promoted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_keeps_records_out_of_a_cluster_with_other_schemas() {
     let (source, target) = source_and_target().await;
-    source.run_ok("topic create plain -p 1").await;
+    source.run_ok("topic create plain -p 1 -c compression.type=zstd").await;
     source.produce("plain", 0, "a=1").await;
     register(&target, "other", r#""string""#).await;
     let output = target.run(&source.mirror_command("--once")).await;
@@ -45,8 +48,9 @@ async fn a_mirror_keeps_records_out_of_a_cluster_with_other_schemas() {
     );
     assert_eq!(target.partition("plain", 0).await.end, 1);
 
-    let output = target.run_ok(&source.mirror_command("--once --topics t")).await;
-    assert!(output.stderr.contains("_schemas is not selected"), "{output:?}");
+    target.run_failing(&source.mirror_command("--once --topics t"), 6, "--without-schemas").await;
+    assert_eq!(target.partition("t", 0).await.end, 0);
+    target.run_ok(&source.mirror_command("--once --topics t --without-schemas")).await;
     assert_eq!(target.partition("t", 0).await.end, 1);
 }
 
@@ -60,10 +64,11 @@ async fn a_restore_to_a_point_in_time_has_the_schemas_of_backdated_records() {
     source.call("POST /v1/topics/t/records", json!({"records": [record]})).await;
     produce_order(&source, "t", "new").await;
     let (_dir, path) = backup_dir();
-    source.run_ok(&format!("backup create {path}")).await;
+    source.run_ok(&format!("backup create {path} --topics t")).await;
 
-    let partial = target.run_ok(&format!("backup restore {path} --topic t --dry-run")).await;
-    assert!(format!("{partial:?}").contains("_schemas is not selected"), "{partial:?}");
+    target.run_failing(&format!("backup restore {path} --topic t"), 5, "--without-schemas").await;
+    assert_eq!(target.partition("t", 0).await.end, 0);
+    source.run_ok(&format!("backup restore {path} --topic t --as again")).await;
     target.run_ok(&format!("backup restore {path} --until 2021-01-01T00:00:00Z")).await;
     assert_eq!(decoded_records(&target, "t").await, decoded_records(&source, "t").await[..1]);
     assert_eq!(register(&target, "t-value", &variant(2)).await, 2);

@@ -66,6 +66,31 @@ impl Schemas {
         Ok(outcome)
     }
 
+    /// Fails if a change would be refused. This call blocks.
+    pub fn dry_run(&self, catalog: &Catalog, change: &Change) -> Result<(), RegistryError> {
+        if !change.decide(catalog)?.records.is_empty() {
+            self.check_ownership()?;
+        }
+        Ok(())
+    }
+
+    /// Checks that no other registry assigns this cluster's ids.
+    fn check_ownership(&self) -> Result<(), Error> {
+        let message = match self.owner() {
+            Some(SchemaTopicOwner::Other) => format!(
+                "topic {TOPIC} belongs to another registry; to take it over, stop that registry and set \
+                 {SCHEMA_REGISTRY_BUILTIN}=true on the topic"
+            ),
+            None if self.cluster.config().schema_registry.is_some() => {
+                "this cluster uses the external registry of --schema-registry, whose ids would \
+                 conflict with those of the built-in one; register the schema there"
+                    .to_owned()
+            }
+            Some(SchemaTopicOwner::BuiltIn) | None => return Ok(()),
+        };
+        Err(Error::new(ErrorKind::PolicyViolation, message))
+    }
+
     async fn decide(
         &self,
         change: &Change,
@@ -77,11 +102,7 @@ impl Schemas {
     }
 
     async fn create_topic(&self, deadline: Instant) -> Result<(), Error> {
-        if self.cluster.config().schema_registry.is_some() {
-            let message = "this cluster uses the external registry of --schema-registry, whose ids would \
-                           conflict with those of the built-in one; register the schema there";
-            return Err(Error::new(ErrorKind::PolicyViolation, message));
-        }
+        self.check_ownership()?;
         let topic = NewTopic {
             name: topic_name(),
             partitions: Some(1),
@@ -119,13 +140,7 @@ impl Schemas {
         end: u64,
         deadline: Instant,
     ) -> Result<(), NotServed> {
-        if self.owner() != Some(SchemaTopicOwner::BuiltIn) {
-            let message = format!(
-                "topic {TOPIC} belongs to another registry; to take it over, stop that registry and set \
-                 {SCHEMA_REGISTRY_BUILTIN}=true on the topic"
-            );
-            return Err(Error::new(ErrorKind::PolicyViolation, message).into());
-        }
+        self.check_ownership()?;
         let mut batch = BatchBuilder::new();
         let now_ms = self.replicas.now_ms();
         for record in records {

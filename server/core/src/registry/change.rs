@@ -402,7 +402,7 @@ fn check_writable(catalog: &Catalog, subject: Option<&str>) -> Result<(), Regist
         return Ok(());
     }
     let name = subject.map_or_else(|| "The registry".to_owned(), |it| format!("Subject '{it}'"));
-    Err(Code::NotPermitted.with(format!("{name} is in read-only mode")))
+    Err(Code::NotPermitted.with(format!("{name} is in READONLY mode")))
 }
 
 fn check_subject(subject: &str) -> Result<(), RegistryError> {

@@ -4,7 +4,8 @@ use super::documents::NewSchema;
 use super::request::{RegistryRequest, Reply};
 use crate::extract::document::JsonBody;
 use serde::Serialize;
-use server_core::registry::{Candidate, VersionSelector};
+use server_core::error::Error;
+use server_core::registry::{Candidate, Change, Registration, VersionSelector};
 use utoipa::ToSchema;
 
 /// The result of a compatibility check.
@@ -23,6 +24,7 @@ struct CompatibilityVerdict {
     params(
         ("subject" = String, Path, description = "The subject"),
         ("verbose" = Option<bool>, Query, description = "Whether the response lists the reasons"),
+        ("dryRun" = Option<bool>, Query, description = "Whether every other reason to refuse a registration counts too, such as the mode"),
         ("normalize" = Option<bool>, Query, description = "Whether a version that describes the same data counts as equal"),
     ),
     request_body = NewSchema,
@@ -63,11 +65,23 @@ async fn check(
     let catalog = request.catalog().await?;
     let check = move |request: &RegistryRequest| {
         let subject = request.subject()?;
-        let candidate = Candidate::parse(&catalog, content)?;
-        let reasons = match version {
+        let candidate = Candidate::parse(&catalog, content.clone())?;
+        let mut reasons = match version {
             Some(version) => candidate.check_version(subject, version)?,
             None => candidate.check_subject(subject, request.flag("normalize"))?,
         };
+        if reasons.is_empty() && version.is_none() && request.flag("dryRun") {
+            let normalize = request.flag("normalize");
+            let registration = Registration {
+                subject: subject.to_owned(),
+                content,
+                normalize,
+                ..Registration::default()
+            };
+            let checked =
+                request.state.broker.schemas().dry_run(&catalog, &Change::Register(registration));
+            reasons.extend(checked.err().map(|refusal| Error::from(refusal).message));
+        }
         let is_compatible = reasons.is_empty();
         request.respond(&CompatibilityVerdict {
             is_compatible,

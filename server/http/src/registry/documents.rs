@@ -62,7 +62,7 @@ pub(super) struct RegisteredSchema<'a> {
     /// The id, unless the schema was read by it.
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<i32>,
-    /// The GUID, if the request has the header `Confluent-Accept-Unknown-Properties`.
+    /// The GUID, unless the schema was read by its id.
     #[serde(skip_serializing_if = "Option::is_none")]
     guid: Option<Uuid>,
     /// `PROTOBUF` or `JSON`. Omitted for Avro.
@@ -90,12 +90,10 @@ pub(super) struct RegisteredSchema<'a> {
 pub(super) struct RegisteredId {
     /// The id of the schema.
     id: i32,
-    /// Its version, if the request has the header `Confluent-Accept-Unknown-Properties`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<i32>,
-    /// Its GUID, under the same condition.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    guid: Option<Uuid>,
+    /// The version within the subject.
+    version: i32,
+    /// The GUID, for serializers that name the schema in a record header.
+    guid: Uuid,
 }
 
 /// The settings of a subject or of the registry.
@@ -177,7 +175,7 @@ impl<'a> RegisteredSchema<'a> {
             subject: None,
             version: None,
             id: None,
-            guid: request.accepts_new_fields.then_some(schema.guid),
+            guid: None,
             schema_type: schema_type.unless_default(),
             references: Some(references.clone()).filter(|it| !it.is_empty()),
             metadata: metadata.as_ref().and_then(|json| json.parse().ok()),
@@ -196,6 +194,8 @@ impl<'a> RegisteredSchema<'a> {
             subject: Some(&version.subject),
             version: Some(version.number),
             id: Some(version.schema.id),
+            // Without a GUID, Confluent's Java serializers make one up, and their records cannot be decoded.
+            guid: Some(version.schema.guid),
             ..Self::of_schema(request, catalog, &version.schema)
         }
     }
@@ -249,7 +249,6 @@ pub(super) async fn respond_version(
 pub(super) fn respond_outcome(request: &RegistryRequest, outcome: ChangeOutcome) -> Reply {
     match outcome {
         ChangeOutcome::Registered { id, guid, version } => {
-            let (version, guid) = request.accepts_new_fields.then_some((version, guid)).unzip();
             request.respond(&RegisteredId { id, version, guid })
         }
         ChangeOutcome::VersionDeleted(number) => request.respond(&number),

@@ -36,8 +36,6 @@ pub(super) struct RegistryRequest {
     pub(super) principal: RequestPrincipal,
     pub(super) path: NamedPathParams,
     pub(super) deadline: Instant,
-    /// Whether the client is known to tolerate fields that the original API lacks. Older Java clients fail on them.
-    pub(super) accepts_new_fields: bool,
     query: BTreeMap<String, String>,
     content_type: &'static str,
     budget: Budget,
@@ -48,9 +46,6 @@ impl FromRequestParts<HttpState> for RegistryRequest {
 
     async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {
         let accepts = |name| media::accepts_explicitly(&parts.headers, name);
-        // Confluent's Python client sends the header only with a body, and this media type only without one.
-        let accepts_new_fields = parts.headers.contains_key("confluent-accept-unknown-properties")
-            || accepts("application/vnd.schemaregistry+json");
         let content_type =
             if accepts(JSON) && !accepts(REGISTRY_JSON) { JSON } else { REGISTRY_JSON };
         Ok(Self {
@@ -58,7 +53,6 @@ impl FromRequestParts<HttpState> for RegistryRequest {
             principal: RequestPrincipal::from_request_parts(parts, state).await?,
             path: NamedPathParams::from_request_parts(parts, state).await?,
             deadline: Instant::now() + TIMEOUT,
-            accepts_new_fields,
             query: QueryParams::from_request_parts(parts, state).await?.0,
             content_type,
             budget: state.response_budget(&parts.extensions),

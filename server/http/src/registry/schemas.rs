@@ -76,7 +76,7 @@ pub(super) async fn by_id(request: RegistryRequest) -> Reply {
     read_schema(request, SchemaId::Number(id), Detail::Schema).await
 }
 
-/// Returns the schema with a GUID.
+/// Returns a version that has the schema with a GUID.
 #[utoipa::path(
     get, path = "/schemas/guids/{guid}", tag = "schemas",
     params(
@@ -88,7 +88,7 @@ pub(super) async fn by_id(request: RegistryRequest) -> Reply {
 pub(super) async fn by_guid(request: RegistryRequest) -> Reply {
     let text = request.path.get("guid")?;
     let guid = text.parse().map_err(|_invalid| RegistryError::schema_not_found(text))?;
-    read_schema(request, SchemaId::Guid(guid), Detail::Schema).await
+    read_schema(request, SchemaId::Guid(guid), Detail::Version).await
 }
 
 /// Returns only the text of the schema with an id.
