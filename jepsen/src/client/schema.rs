@@ -28,7 +28,6 @@ impl Client {
     ) -> Result<Registration, Failure> {
         let request = self
             .root_request(Method::POST, node, &format!("subjects/{subject}/versions"))
-            // Without this header, the response has no version.
             .json(&json!({"schema": schema}));
         let RegisterBody { id, version } = send(request).await?;
         Ok(Registration { subject, schema, id, version })

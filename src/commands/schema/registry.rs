@@ -11,8 +11,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// With this media type, responses include GUIDs and the version that a registration has created.
-const ACCEPT: &str = "application/vnd.schemaregistry+json, application/json";
 /// The version number that stands for the latest one.
 pub(crate) const LATEST: i32 = -1;
 
@@ -21,7 +19,6 @@ pub(super) mod code {
     pub(crate) const NO_ROUTE: u32 = 404;
     pub(crate) const NO_SUBJECT: u32 = 40401;
     pub(crate) const NO_VERSION: u32 = 40402;
-    pub(crate) const NO_SCHEMA: u32 = 40403;
     pub(crate) const SUBJECT_DELETED: u32 = 40404;
     pub(crate) const VERSION_DELETED: u32 = 40406;
     pub(crate) const NO_OWN_LEVEL: u32 = 40408;
@@ -87,7 +84,7 @@ impl Registry {
     }
 
     pub(super) async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
-        Ok(Box::pin(self.0.call(&call.accept(ACCEPT))).await.map_err(explain)?.json()?)
+        Ok(Box::pin(self.0.call(&call)).await.map_err(explain)?.json()?)
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, target: String) -> Result<T, Failure> {

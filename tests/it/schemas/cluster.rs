@@ -29,7 +29,7 @@ async fn all_nodes_agree_on_ids_and_serve_known_ones_without_a_quorum() {
     };
     let mut ids = join_all((0..12).map(register_through)).await;
     ids.sort_unstable();
-    assert_eq!(ids, Vec::from_iter(1..=12));
+    assert_eq!(ids, (1..=12).collect::<Vec<_>>());
     for query in ["", "?permanent=true"] {
         site.send(&format!("DELETE /subjects/s/versions/12{query}"), Value::Null).await;
     }
