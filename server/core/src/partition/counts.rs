@@ -356,7 +356,9 @@ impl Counter<'_> {
             return Ok(records.min(overlap));
         }
         // Only the records themselves show which offsets of a compacted batch remain.
-        let stored = self.log.read(header.base_offset, header.next_offset(), 1)?.pop();
+        // After a trim, the packs may start inside the batch, and nothing can be read from before their start.
+        let from = Offset::new(first.max(range.start));
+        let stored = self.log.read(from, header.next_offset(), 1)?.pop();
         let Some(stored) = stored else { return Ok(0) };
         let batch = RecordBatch::stored(stored).map_err(io::Error::other)?;
         let decoded = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(io::Error::other)?;

@@ -208,3 +208,27 @@ async fn compaction_changes_the_end_of_no_leader_epoch() {
         cluster.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_count_includes_the_batch_in_which_the_packs_start() {
+    let settings = json!({ "cleanup.policy": "compact,delete", "min.cleanable.dirty.ratio": "0" });
+    let (cluster, http) = start_with_compacted_topic(1, settings, |_| {}).await;
+    let records = ["trimmed", "kept", "k"].map(|key| json!({ "key": key, "value": key }));
+    http.call("POST topics/t/records", json!({ "records": records })).await;
+    http.call("POST topics/t/partitions/0/trim", json!({ "offset": 1 })).await;
+    let mut producer = TransactionalProducer::start(&addresses_of(&cluster), "id", V2).await;
+    for _ in 0..TRANSACTIONS {
+        producer.write_record("t", keyed("k", "last")).await;
+        producer.commit().await;
+    }
+    set(&http, "max.compaction.lag.ms", "200").await;
+    wait_until_small(&http).await;
+    eventually("both records are counted", async || {
+        let page = http.0.json("/v1/topics/t/partitions/0/records?offset=earliest").await;
+        let counts = http.0.json("/v1/topics/t/counts").await;
+        let is_compacted = each(page["records"].as_array()?, "value") == json!(["kept", "last"]);
+        (is_compacted && counts["partitions"][0]["records"] == 2).then_some(())
+    })
+    .await;
+    cluster.stop().await;
+}
