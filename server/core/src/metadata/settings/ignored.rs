@@ -48,6 +48,8 @@ const IGNORED: &[IgnoredSetting] = &[
     ignored("message.downconversion.enable", IgnoredSettingValues::Boolean),
     ignored("message.format.version", IgnoredSettingValues::Any),
     ignored("preallocate", IgnoredSettingValues::Boolean),
+    ignored("remote.copy.lag.bytes", IgnoredSettingValues::Integer(-1, i64::MAX)),
+    ignored("remote.copy.lag.ms", IgnoredSettingValues::Integer(-1, i64::MAX)),
     ignored("remote.log.copy.disable", IgnoredSettingValues::Boolean),
     ignored("remote.log.delete.on.disable", IgnoredSettingValues::Boolean),
     ignored("remote.storage.enable", IgnoredSettingValues::False("Ottla has no tiered storage")),
