@@ -6,6 +6,7 @@ use schema::SchemaId;
 use serde::Serialize;
 use server_core::registry::{Catalog, RegistryError, SchemaType, Version};
 use std::collections::BTreeSet;
+use std::str::FromStr;
 use utoipa::ToSchema;
 
 /// A version that uses a schema.
@@ -86,8 +87,7 @@ pub(super) async fn by_id(request: RegistryRequest) -> Reply {
     responses((status = 200, description = "The schema", body = RegisteredSchema<'static>))
 )]
 pub(super) async fn by_guid(request: RegistryRequest) -> Reply {
-    let text = request.path.get("guid")?;
-    let guid = text.parse().map_err(|_invalid| RegistryError::schema_not_found(text))?;
+    let guid = parse_id(&request, "guid")?;
     read_schema(request, SchemaId::Guid(guid), Detail::Version).await
 }
 
@@ -163,6 +163,14 @@ fn uses<'a>(
 }
 
 fn number(request: &RegistryRequest) -> Result<i32, RegistryError> {
-    let text = request.path.get("id")?;
-    text.parse().map_err(|_invalid| RegistryError::schema_not_found(text))
+    parse_id(request, "id")
+}
+
+fn parse_id<T: FromStr>(request: &RegistryRequest, parameter: &str) -> Result<T, RegistryError> {
+    let text = request.path.get(parameter)?;
+    text.parse().or_else(|_invalid| {
+        // As on every route, a node without metadata never reports that something does not exist.
+        request.state.broker.cluster().check_caught_up()?;
+        Err(RegistryError::schema_not_found(text))
+    })
 }
