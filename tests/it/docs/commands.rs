@@ -4,10 +4,8 @@ use super::{pages, read};
 use crate::cluster::moves::options_with_nodes;
 use crate::harness::demo::Demo;
 use crate::harness::{Cluster, eventually};
-use axum::routing::{get, post};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::{Arc, OnceLock};
 
 /// Returns the commands in the shell examples of a page, with continuation lines joined and comments removed.
 fn commands(page: &str) -> Vec<String> {
@@ -55,7 +53,6 @@ const SCRIPTS: &[(&[&str], &str)] = &[
     (&["docs/develop/http.md"], "retry: 1000"),
     (&["docs/develop/http-consumers.md"], r#""lag":"#),
     (&["docs/develop/queues.md"], r#"{"results":["ok"]}"#),
-    (&["docs/develop/schemas.md", "docs/develop/schema-records.md"], r#"{"tea":"assam"}"#),
     (&["docs/develop/rest-proxy.md"], "base_uri"),
     (&["docs/concepts/consumer-groups.md"], "offset-retention-ms"),
     (&["docs/develop/command-line.md"], "COMMITTED"),
@@ -236,28 +233,15 @@ async fn the_scaling_and_recovery_examples_work() {
     assert!(run(&partitions).contains("orders-1"));
 }
 
-/// A stand-in that stores one schema replaces Karapace, which the test machine may not have.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_schema_examples_work() {
-    let registered = Arc::new(OnceLock::new());
-    let stored = Arc::clone(&registered);
-    let register = async move |body: String| registered.set(body).unwrap();
-    let router = axum::Router::new()
-        .route("/subjects/orders-value/versions", post(register))
-        .route("/schemas/ids/1", get(async move || stored.get().cloned().unwrap()));
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let registry = listener.local_addr().unwrap().to_string();
-    tokio::spawn(async { axum::serve(listener, router).await });
-
-    let mut options = options_with_nodes(1);
-    options.flags.push(format!("--schema-registry=http://{registry}"));
-    let cluster = Cluster::start(options).await;
-    let server = cluster.nodes[0].http.as_str();
-    let mut commands = script(&["docs/develop/schemas.md"]);
-    commands.retain(|command| !command.ends_with(" ottla demo") && !command.ends_with(" karapace"));
-    let replacements = [("localhost:8081", registry.as_str()), ("localhost:8080", server)];
-    let output = run_script(&commands, "", &replacements, &[("OTTLA_SERVER", server)]);
+/// These pages need a cluster of their own, because they make `orders` reject records without a schema.
+#[test]
+fn the_schema_examples_work() {
+    let demo = Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1"]);
+    let commands = script(&["docs/develop/schemas.md", "docs/develop/schema-records.md"]);
+    let replacements = [("localhost:8080", demo.servers.as_str())];
+    let output = run_script(&commands, "", &replacements, &[("OTTLA_SERVER", &demo.servers)]);
     assert_eq!(output.matches(r#"{"tea":"sencha"}"#).count(), 3, "{output}");
+    assert_eq!(output.matches(r#"{"tea":"assam"}"#).count(), 2, "{output}");
 }
 
 #[test]
