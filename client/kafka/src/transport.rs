@@ -1,0 +1,151 @@
+//! Sends and receives frames over TCP or TLS.
+//!
+//! The timeout applies to each read and write, so a large response on a slow link arrives as long as it makes progress.
+
+use crate::{Error, ErrorKind, tls};
+use bytes::{BufMut, Bytes};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+/// The maximum size of a response.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// The longest wait for name resolution and a TCP connection.
+const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+
+/// The reason why a connection is no longer usable.
+pub(crate) enum Failure {
+    /// The peer closed the connection. Kafka does so when it stops, but also for idle and misconfigured clients.
+    Closed,
+    /// The cause is known.
+    Other(Error),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+        if let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            return tls::explain(error).into();
+        }
+        if matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
+        {
+            return Self::Closed;
+        }
+        Error::new(ErrorKind::Unavailable, format!("the connection failed: {error}")).into()
+    }
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// A stream of length-prefixed frames.
+pub(crate) struct Transport {
+    stream: Box<dyn Stream>,
+    timeout: Duration,
+}
+
+impl Transport {
+    pub(crate) async fn connect(
+        address: &str,
+        tls: Option<&Arc<ClientConfig>>,
+        timeout: Duration,
+    ) -> Result<Self, Failure> {
+        let (host, port) = split_address(address).ok_or_else(|| {
+            Error::config("the address is not in the form host:port")
+                .with_hint("write it like kafka1:9092 or [::1]:9092")
+        })?;
+        let connecting = TcpStream::connect((host, port));
+        let socket = tokio::time::timeout(timeout.min(CONNECT_TIMEOUT_MAX), connecting)
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()))
+            .map_err(|error| {
+                Error::new(ErrorKind::Unavailable, format!("cannot connect: {error}")).with_hint(
+                    "check that the broker is running, and that this machine can reach the \
+                     addresses in its advertised.listeners",
+                )
+            })?;
+        socket.set_nodelay(true)?;
+        let Some(tls) = tls else { return Ok(Self { stream: Box::new(socket), timeout }) };
+        let name = ServerName::try_from(host.to_owned())
+            .map_err(|_invalid| Error::config("the host name is not valid for TLS"))?;
+        let handshake = Box::pin(TlsConnector::from(Arc::clone(tls)).connect(name, socket));
+        Ok(Self { stream: Box::new(within(timeout, handshake).await?), timeout })
+    }
+
+    /// Sends a request frame, and returns the response frame without its length prefix.
+    pub(crate) async fn exchange(&mut self, request: Bytes) -> Result<Bytes, Failure> {
+        match self.send(request).await {
+            // A peer that closed the connection may have sent a TLS alert with its reason.
+            Ok(()) | Err(Failure::Closed) => self.receive().await,
+            Err(failure) => Err(failure),
+        }
+    }
+
+    async fn send(&mut self, mut frame: Bytes) -> Result<(), Failure> {
+        while !frame.is_empty() {
+            if within(self.timeout, self.stream.write_buf(&mut frame)).await? == 0 {
+                return Err(Failure::Closed);
+            }
+        }
+        within(self.timeout, self.stream.flush()).await
+    }
+
+    async fn receive(&mut self) -> Result<Bytes, Failure> {
+        let length = check_length(within(self.timeout, self.stream.read_u32()).await?)?;
+        let mut frame = Vec::with_capacity(length).limit(length);
+        while frame.has_remaining_mut() {
+            if within(self.timeout, self.stream.read_buf(&mut frame)).await? == 0 {
+                return Err(Failure::Closed);
+            }
+        }
+        Ok(frame.into_inner().into())
+    }
+}
+
+async fn within<T>(
+    timeout: Duration,
+    operation: impl Future<Output = io::Result<T>>,
+) -> Result<T, Failure> {
+    let result = tokio::time::timeout(timeout, operation).await.map_err(|_elapsed| {
+        Error::new(ErrorKind::Unavailable, format!("the broker did not respond for {timeout:?}"))
+    })?;
+    Ok(result?)
+}
+
+fn split_address(address: &str) -> Option<(&str, u16)> {
+    let (host, port) = address.rsplit_once(':').filter(|(host, _)| !host.is_empty())?;
+    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    Some((host, port.parse().ok()?))
+}
+
+/// Checks a length prefix. The first bytes of other protocols read as lengths above the limit.
+fn check_length(prefix: u32) -> Result<usize, Error> {
+    if let Ok(length @ ..=RESPONSE_BYTES_MAX) = usize::try_from(prefix) {
+        return Ok(length);
+    }
+    Err(match &prefix.to_be_bytes() {
+        // An alert or handshake record (RFC 8446 §5.1).
+        [21 | 22, 3, ..] => Error::config("the listener requires TLS")
+            .with_hint("set security.protocol to SSL or SASL_SSL in the client properties"),
+        b"HTTP" => Error::config("the port serves HTTP, not the Kafka protocol")
+            .with_hint("use the port of a Kafka listener, usually 9092"),
+        _ => {
+            let limit = RESPONSE_BYTES_MAX >> 20;
+            let message = format!("a response of {prefix} bytes exceeds the limit of {limit} MiB");
+            Error::new(ErrorKind::Protocol, message)
+                .with_hint("check that the port belongs to a Kafka listener")
+        }
+    })
+}
