@@ -3,10 +3,9 @@
 use super::connection::Connection;
 use bytes::Bytes;
 use client::Acks;
+use kafka_client::frame;
 use protocol::TopicName;
-use protocol::kafka::{
-    Request, RequestHeader, encode, fetch, find_api, produce, sasl_authenticate, sasl_handshake,
-};
+use protocol::kafka::{Request, fetch, produce, sasl_authenticate, sasl_handshake};
 use std::io;
 use std::time::Duration;
 
@@ -111,7 +110,7 @@ pub(in crate::bench) async fn fetch(
     Ok((partition, connection))
 }
 
-/// Sends a request in a flexible version and returns its response.
+/// Sends a request and returns its response.
 pub(in crate::bench) async fn call<R: Request>(
     connection: Connection,
     version: i16,
@@ -123,20 +122,14 @@ pub(in crate::bench) async fn call<R: Request>(
 }
 
 fn encode_frame<R: Request>(version: i16, request: &R) -> Bytes {
-    let api = find_api(R::KEY).expect("the API key is in the table of supported APIs");
-    let client_id = Some("ottla-bench".to_owned());
-    let header = RequestHeader { key: R::KEY, version, correlation_id: 0, client_id };
-    header.encode(api, encode(request, version, version >= api.flexible)).concat().into()
+    frame::encode_request(version, 0, "ottla-bench", request)
 }
 
-/// Decodes the response after the length prefix: the correlation ID, an empty set of tagged fields, and the body.
+/// Decodes the response after the length prefix. A connection has one request at a time, so its ID is not checked.
 fn decode_response<R: Request>(response: &Bytes, version: i16) -> io::Result<R::Response> {
-    const HEADER_BYTES: usize = 5;
-    if response.len() < HEADER_BYTES {
-        return Err(io::Error::other("the response has no header"));
-    }
-    let response = R::decode_response(response.slice(HEADER_BYTES..), version);
-    response.map_err(|error| io::Error::other(error.to_string()))
+    let (_correlation_id, body) =
+        frame::decode_response::<R>(version, response.clone()).map_err(io::Error::other)?;
+    Ok(body)
 }
 
 fn partition_index(partition: u32) -> i32 {

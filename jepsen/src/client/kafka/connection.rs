@@ -7,11 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::client::Security;
-use bytes::{Buf, Bytes};
 use futures::FutureExt;
-use protocol::kafka::{
-    Request, RequestHeader, encode, find_api, sasl_authenticate, sasl_handshake,
-};
+use kafka_client::frame::{decode_response, encode_request};
+use protocol::kafka::{Request, sasl_authenticate, sasl_handshake};
 use raft::transport::{Network, Secured, Socket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
@@ -194,17 +192,13 @@ async fn exchange<R: Request>(
     version: i16,
     requests: &[R],
 ) -> io::Result<(Vec<R::Response>, i32)> {
-    let api = find_api(R::KEY).ok_or_else(|| io::Error::other("unknown API key"))?;
-    let is_flexible = version >= api.flexible;
     let mut sent = Vec::with_capacity(requests.len());
     let mut frames = Vec::new();
     let mut id = last_id;
     for request in requests {
         id = id.wrapping_add(1);
         sent.push(id);
-        let client_id = Some("jepsen".to_owned());
-        let header = RequestHeader { key: R::KEY, version, correlation_id: id, client_id };
-        frames.extend(header.encode(api, encode(request, version, is_flexible)).concat());
+        frames.extend_from_slice(&encode_request(version, id, "jepsen", request));
     }
     stream.write_all(&frames).await?;
     // The TLS layer may still buffer the last bytes.
@@ -217,17 +211,12 @@ async fn exchange<R: Request>(
         }
         let mut frame = vec![0; length];
         stream.read_exact(&mut frame).await?;
-        let mut frame = Bytes::from(frame);
-        let response_id = frame.get_i32();
+        let (response_id, response) =
+            decode_response::<R>(version, frame.into()).map_err(io::Error::other)?;
         if !sent.contains(&response_id) {
             return Err(io::Error::other(format!("unexpected correlation ID {response_id}")));
         }
-        if is_flexible {
-            // Skip the header's empty list of tagged fields.
-            frame.advance(1);
-        }
-        let response = R::decode_response(frame, version);
-        responses.push(response.map_err(|error| io::Error::other(error.to_string()))?);
+        responses.push(response);
     }
     Ok((responses, id))
 }
