@@ -67,8 +67,12 @@ pub(crate) fn identity(
     certificates: &[CertificateDer<'static>],
 ) -> Result<CertifiedKey, Error> {
     let key = provider().key_provider.load_private_key(key).map_err(|_unsupported| {
-        Error::config("the private key is damaged or of an unsupported type")
-            .with_hint("use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519")
+        // Java stores an EC key without its public point, which ring requires and `openssl ec` adds.
+        Error::config("the private key is damaged or of an unsupported type").with_hint(
+            "use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519; for an EC key \
+             from keytool, run `openssl ec -in FILE -out mirror-ec-key.pem`, then set \
+             ssl.key.location=mirror-ec-key.pem",
+        )
     })?;
     let mut rest: Vec<_> = certificates.iter().filter_map(|der| Some((der, parse(der)?))).collect();
     let public_key = key.public_key();

@@ -248,3 +248,6 @@ impl Broker {
 fn closed_during(step: &str) -> Error {
     Error::new(ErrorKind::Unavailable, format!("the broker closed the connection during {step}"))
 }
+
+#[cfg(test)]
+mod tests;

@@ -38,7 +38,7 @@ pub(crate) struct ClientCredentials {
 
 /// A token endpoint, and the token that all connections share.
 pub(crate) struct TokenSource {
-    pub(crate) credentials: ClientCredentials,
+    credentials: ClientCredentials,
     http: reqwest::Client,
     /// Stays locked during a request, so that many new connections cause only one.
     cached: Mutex<Option<Token>>,
