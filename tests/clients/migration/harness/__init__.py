@@ -1,0 +1,1 @@
+"""The clusters, clients and comparisons that the migration suites share."""

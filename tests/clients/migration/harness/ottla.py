@@ -1,0 +1,78 @@
+"""Runs an Ottla cluster, and the command line against it."""
+
+import atexit
+import json
+import os
+import shlex
+import signal
+import subprocess
+import urllib.request
+from contextlib import contextmanager
+from pathlib import Path
+
+from .cluster import Cluster
+from .processes import DEADLINE, WORK, Process, output_of
+
+
+class Ottla(Cluster):
+    def __init__(self, binary, nodes=1, secure=False):
+        data = WORK / "ottla"
+        words = [binary, "demo", "--nodes", str(nodes), "--any-port", "--data", data, "--format", "json"]
+        demo = Process([*words, "--secure"] if secure else words)
+        atexit.register(demo.stop)
+        started = demo.until("Ottla is ready", lambda: [it for it in demo.output().split("\n")[:-1] if '"nodes"' in it])
+        self.nodes = json.loads(started[0])["nodes"]
+        self.command = [binary, "--server", ",".join(node["http"] for node in self.nodes)]
+        login = {}
+        if secure:
+            authority, credentials = data / "security/ca.crt", data / "security/admin.password"
+            self.command += ["--ca", authority, "--credentials", credentials]
+            user, password = credentials.read_text().strip().split(":", 1)
+            login = {"security.protocol": "SASL_SSL", "ssl.ca.location": str(authority), "sasl.mechanism": "PLAIN"}
+            login |= {"sasl.username": user, "sasl.password": password}
+        super().__init__([node["kafka"] for node in self.nodes], login)
+
+    def attempt(self, *words):
+        """Runs a command, and returns its exit code and both of its output streams. VERBOSE=1 prints them."""
+        streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        done = subprocess.run([*self.command, *words], text=True, timeout=DEADLINE, check=False, **streams)
+        if os.environ.get("VERBOSE"):
+            print(f"$ ottla {shlex.join(map(str, words))}\n{done.stdout}[exit code {done.returncode}]", flush=True)
+        assert "panicked" not in done.stdout, done.stdout
+        return done.returncode, done.stdout
+
+    def run(self, *words, code=0):
+        actual, output = self.attempt(*words)
+        assert actual == code, f"{words}: exit code {actual} instead of {code}\n{output}"
+        return output
+
+    def fail(self, *words):
+        code, output = self.attempt(*words)
+        assert code > 0, f"{words}: exit code {code} instead of a failure\n{output}"
+        return output
+
+    def json(self, *words):
+        return json.loads(output_of([*self.command, "--format", "json", *words]))
+
+    def get(self, path):
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with direct.open(f"http://{self.nodes[0]['http']}{path}", timeout=DEADLINE) as response:
+            return json.load(response)
+
+    def mirror(self, *flags):
+        return Process([*self.command, "mirror", *flags])
+
+    def status(self, topic):
+        return next((it for it in self.json("mirror", "status") if it["topic"] == topic), {"state": None})
+
+    @contextmanager
+    def killed(self, node):
+        """Kills a node, and restarts it after the block."""
+        words = Path(f"/proc/{node['pid']}/cmdline").read_text().rstrip("\0").split("\0")
+        os.kill(node["pid"], signal.SIGKILL)
+        try:
+            yield
+        finally:
+            restarted = Process(words)
+            node["pid"] = restarted.child.pid
+        restarted.until("Ottla is healthy", lambda: self.attempt("cluster", "health")[0] == 0)

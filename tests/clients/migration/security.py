@@ -1,0 +1,211 @@
+"""Mirrors a secured Kafka broker into a secured Ottla. Run: security.py SUITE OTTLA JARS"""
+
+import sys
+import time
+
+import logins
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AclBinding, AclBindingFilter
+from harness.certificates import create_stores, file
+from harness.cluster import results
+from harness.judge import assert_copied, await_copied
+from harness.ottla import Ottla
+from harness.processes import DEADLINE, properties, until
+from harness.programs import Programs
+from harness.steps import assert_equal, assert_mentions, run_steps
+from harness.tokens import TOKEN_HEADER, TokenEndpoint
+from harness.writer import Writer
+
+
+def assert_no_secret(output):
+    keys = [file(f"{name}.key").read_text().splitlines()[2] for name in ("mirror", "stranger")]
+    for secret in (logins.SECRET_MARK, TOKEN_HEADER, *keys):
+        assert secret not in output, f"the output has a secret:\n{output}"
+
+
+class AuditedOttla(Ottla):
+    """Searches the output of every command for secrets."""
+
+    def attempt(self, *words):
+        code, output = super().attempt(*words)
+        assert_no_secret(output)
+        return code, output
+
+
+def source(kafka, login, topics=".*"):
+    listener, settings = login
+    return ["--from", kafka.url(listener), "--from-config", properties(settings), "--topics", topics]
+
+
+def acl(user, operation, kind, name, pattern="literal", permission="allow", host="*"):
+    return AclBinding(kind, name, pattern, f"User:{user}", host, operation, permission)
+
+
+def acls(cluster):
+    return set(cluster.admin.describe_acls(AclBindingFilter("any", None, "any", None, None, "any", "any")).result(DEADLINE))
+
+
+def add_acls(kafka, *bindings):
+    results(kafka.admin.create_acls(list(bindings)))
+    until("the broker has the ACLs", lambda: set(bindings) <= acls(kafka))
+
+
+def assert_each_copies(kafka, ottla, topic, candidates):
+    kafka.create(topic)
+    writer = Writer(kafka)
+    for number, login in enumerate(candidates):
+        writer.write(topic, [number])
+        ottla.run("mirror", *source(kafka, login, topic), "--once")
+        assert_equal(ottla.ends([topic]), {(topic, 0): number + 1})
+    assert_copied(kafka, ottla, [topic])
+
+
+def tls_works(kafka, ottla, _):
+    assert_each_copies(kafka, ottla, "tls", logins.with_tls())
+
+
+def client_certificates_work(kafka, ottla, _):
+    assert_each_copies(kafka, ottla, "certificates", logins.with_certificates())
+
+
+def passwords_work(kafka, ottla, _):
+    assert_each_copies(kafka, ottla, "passwords", logins.with_passwords())
+
+
+def client_credentials_work(kafka, ottla, _):
+    assert_each_copies(kafka, ottla, "tokens", logins.with_tokens(TokenEndpoint()))
+
+
+def a_mirror_outlives_its_token(kafka, ottla, _):
+    kafka.create("renewed")
+    writer, endpoint = Writer(kafka), TokenEndpoint(lifetime=2 * logins.SESSION_SECONDS)
+    with ottla.mirror(*source(kafka, next(logins.with_tokens(endpoint)), "renewed")) as mirror:
+        writer.write("renewed", range(10))
+        await_copied(mirror, kafka, ottla, ["renewed"])
+        expiry = time.time() + endpoint.lifetime
+        mirror.until("the token has expired", lambda: time.time() > expiry + 1)
+        writer.write("renewed", range(10, 20))
+        await_copied(mirror, kafka, ottla, ["renewed"])
+    assert_no_secret(mirror.output())
+
+
+def key_stores_work_or_name_a_conversion(kafka, ottla, _):
+    create_stores()
+    kafka.create("stores")
+    for login in logins.with_stores():
+        code, output = ottla.attempt("mirror", *source(kafka, login, "stores"), "--once")
+        assert code == 0 or "openssl " in output or "keytool " in output, output
+
+
+def wrong_secrets_are_reported(kafka, ottla, _):
+    for login in logins.with_passwords(logins.WRONG):
+        assert_mentions(ottla.fail("mirror", *source(kafka, login), "--dry-run"), "authentication")
+    for login in logins.with_tokens(TokenEndpoint(), logins.WRONG):
+        assert_mentions(ottla.fail("mirror", *source(kafka, login), "--dry-run"), "token", "invalid_client")
+    flags = source(kafka, next(logins.with_passwords(logins.WRONG)))
+    for command in ([], ["verify"]):
+        assert_mentions(ottla.fail("--format", "json", "mirror", *command, *flags), "authentication")
+
+
+def wrong_settings_are_explained(kafka, ottla, _):
+    unexplained = []
+    for login, word in logins.mistaken():
+        output = ottla.fail("--timeout", "5s", "mirror", *source(kafka, login), "--dry-run")
+        if word.lower() not in output.lower():
+            unexplained.append((word, output))
+    assert_equal(unexplained, [])
+
+
+def a_dry_run_names_missing_permissions(kafka, ottla, _):
+    for topic, operation in (("partial-a", "describe_configs"), ("partial-b", "read")):
+        kafka.create(topic)
+        Writer(kafka).write(topic, range(5))
+        add_acls(kafka, acl("limited", "describe", "topic", topic), acl("limited", operation, "topic", topic))
+    flags = source(kafka, logins.of_user("limited"), "partial-.*")
+    report = ottla.fail("mirror", *flags, "--dry-run", "--include", "acls,quotas")
+    for words in (("Read", "partial-a"), ("DescribeConfigs", "partial-b"), ("Describe ", "cluster"), ("DescribeConfigs", "cluster")):
+        assert any(all(word in line for word in words) for line in report.splitlines()), f"no line has {words}:\n{report}"
+    # With Describe on the cluster, Kafka lists a group whose offsets it withholds.
+    kafka.commit("private", [TopicPartition("partial-a", 0, 2)])
+    add_acls(kafka, acl("limited", "describe", "broker", "kafka-cluster"), acl("limited", "read", "topic", "partial-a"))
+    _, report = ottla.attempt("mirror", *source(kafka, logins.of_user("limited"), "partial-a"), "--dry-run")
+    assert_mentions(report, "Describe", "private")
+
+
+def the_documented_permissions_suffice(kafka, ottla, programs):
+    kafka.create("ledger")
+    writer = Writer(kafka)
+    writer.write("ledger", range(10))
+    kafka.commit("auditors", [TopicPartition("ledger", 0, 6)])
+    programs.configs(kafka, "--group", "clerks", "--alter", "--add-config", "share.auto.offset.reset=earliest")
+    programs.lines("ShareReader", kafka.addresses, "clerks", "ledger", 10)
+    add_acls(
+        kafka,
+        *(acl("exact", operation, "topic", "ledger") for operation in ("describe", "read", "describe_configs")),
+        acl("exact", "describe", "group", "*"),
+        acl("exact", "describe_configs", "group", "clerks"),
+        acl("exact", "describe", "broker", "kafka-cluster"),
+    )
+    flags = source(kafka, logins.of_user("exact"), "ledger")
+    ottla.run("mirror", *flags, "--dry-run", "--include", "acls")
+    ottla.run("mirror", *flags, "--once")
+    writer.write("ledger", range(10, 20))
+    ottla.run("mirror", "promote", *flags)
+    ottla.run("mirror", "verify", *flags)
+    assert_copied(kafka, ottla, ["ledger"])
+    assert_equal(ottla.committed("auditors"), {("ledger", 0): (6, "")})
+    assert_mentions(ottla.run("queue", "describe", "clerks"), "ledger")
+
+
+def acls_and_quotas_are_copied(kafka, ottla, programs):
+    kafka.create("guarded")
+    add_acls(
+        kafka,
+        *(acl("exact", operation, "topic", "guarded") for operation in ("describe", "read", "describe_configs")),
+        *(acl("exact", operation, "broker", "kafka-cluster") for operation in ("describe", "describe_configs")),
+        acl("exact", "describe", "group", "*"),
+        acl("alice", "read", "topic", "orders-", pattern="prefixed"),
+        acl("alice", "read", "topic", "orders-private", permission="deny"),
+        acl("alice", "write", "transactional_id", "checkout"),
+        acl("bob", "all", "group", "billing", host="127.0.0.1"),
+        acl("*", "describe", "topic", "public"),
+    )
+    for entity, limit in (
+        (["--user", "alice", "--client", "loader"], "producer_byte_rate=1234567"),
+        (["--user-defaults"], "consumer_byte_rate=76543210"),
+        (["--ip-defaults"], "connection_creation_rate=4321"),
+    ):
+        programs.configs(kafka, *entity, "--alter", "--add-config", limit)
+    flags = source(kafka, logins.of_user("exact"), "guarded")
+    before = acls(ottla)
+    ottla.run("mirror", *flags, "--once")
+    ottla.run("mirror", *flags, "--dry-run", "--include", "acls,quotas")
+    assert_equal((acls(ottla), ottla.json("quota", "list")), (before, []))
+    ottla.run("mirror", *flags, "--once", "--include", "acls,quotas")
+    assert_equal(acls(ottla), before | acls(kafka))
+    quotas = [{name: value for name, value in quota.items() if value is not None} for quota in ottla.json("quota", "list")]
+    expected = [
+        {"ip": "*", "connection_creation_rate": 4321},
+        {"user": "*", "fetch_bytes_per_second": 76543210},
+        {"user": "alice", "client_id": "loader", "produce_bytes_per_second": 1234567},
+    ]
+    assert_equal(quotas, expected)
+
+
+STEPS = [
+    tls_works,
+    client_certificates_work,
+    passwords_work,
+    client_credentials_work,
+    a_mirror_outlives_its_token,
+    key_stores_work_or_name_a_conversion,
+    wrong_secrets_are_reported,
+    wrong_settings_are_explained,
+    a_dry_run_names_missing_permissions,
+    the_documented_permissions_suffice,
+    acls_and_quotas_are_copied,
+]
+
+if __name__ == "__main__":
+    suite, binary, jars = sys.argv[1:]
+    run_steps(suite, STEPS, logins.start_kafka(jars), AuditedOttla(binary, secure=True), Programs(jars))
