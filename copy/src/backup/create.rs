@@ -9,7 +9,7 @@ use crate::report::Reporter;
 use crate::text::{Size, pluralize};
 use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState};
 use crate::transfer::cut::{self, PartitionCut};
-use crate::transfer::log::{Log, RemoteLog};
+use crate::transfer::log::{ClusterLog, Log, RemoteLog};
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::queues::ClusterQueues;
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster, is_deleted};
@@ -312,7 +312,7 @@ impl<'a> Backup<'a> {
             let source_end = job.target_end.or(saved.offsets_end).unwrap_or(u64::MAX);
             PartitionCut { source: job.log.clone(), stable_end: saved.stable_end(), source_end }
         });
-        let mut report = match cut::check(cluster, &cuts.collect::<Vec<_>>()).await {
+        let mut report = match cut::check(Some(cluster), &cuts.collect::<Vec<_>>()).await {
             Ok(report) => report,
             Err(failure) => {
                 self.omit(failure.kind, format!("the check of transactions: {}", failure.message));

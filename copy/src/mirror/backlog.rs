@@ -18,13 +18,15 @@ type Lagging = BTreeMap<u32, Range<u64>>;
 
 /// Keeps the counts of the lagging topics current. A topic that cannot be counted keeps its last count.
 pub(super) async fn follow_backlogs(mirror: &Mirror<'_>) -> Infallible {
+    // Kafka cannot count records, so its lag stays a number of offsets.
+    let Some(source) = mirror.source.ottla() else { return std::future::pending().await };
     loop {
         sleep(COUNT_INTERVAL).await;
         let names: Vec<String> = mirror.progress().topics.keys().cloned().collect();
         for name in names {
             let lagging =
                 mirror.progress().topics.get(&name).map(|topic| topic.lagging().collect());
-            let backlogs = count(mirror.source.client(), &name, &lagging.unwrap_or_default()).await;
+            let backlogs = count(source.client(), &name, &lagging.unwrap_or_default()).await;
             if let Some((TopicProgress { backlogs: stored, .. }, backlogs)) =
                 mirror.progress().topics.get_mut(&name).zip(backlogs)
             {

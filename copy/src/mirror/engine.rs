@@ -2,14 +2,15 @@
 
 use super::progress::Progress;
 use super::schemas::SchemaBarrier;
+use super::source::{Source, SourceLog, SourceView};
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::text::pluralize;
 use crate::transfer::cluster_state::ClusterStateKind;
-use crate::transfer::log::{Log, RemoteLog};
+use crate::transfer::log::{ClusterLog, Log};
 use crate::transfer::partition::{CopyStepOutcome, PartitionCopy};
 use crate::transfer::plan::{self, PartitionPlan, Planner, TopicPlan};
-use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
+use crate::transfer::remote::CONCURRENT_REQUESTS_MAX;
 use crate::transfer::schemas;
 use crate::transfer::session::{Session, SessionOptions};
 use crate::transfer::source::SourceTopic;
@@ -33,7 +34,7 @@ const CONCURRENT_RETRIES_MAX: usize = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// Follows the source until all topics are promoted. Its tasks retry by themselves, so pass both clusters
-    /// [without retries](RemoteCluster::without_retries).
+    /// [without retries](Source::without_retries).
     Continuous,
     /// Copies the records that the source has at the start.
     Once,
@@ -62,6 +63,26 @@ pub struct Options<'a> {
     pub follow_trims: bool,
 }
 
+impl<'a> Options<'a> {
+    /// Returns the options with which a promotion copies the last records.
+    pub(super) fn for_promotion(
+        is_selected: &'a (dyn Fn(&str) -> bool + Sync),
+        mode: Mode,
+        session: &'a SessionOptions,
+    ) -> Self {
+        Self {
+            is_selected,
+            pattern: None,
+            is_whole_cluster: false,
+            mode,
+            session,
+            include: &[],
+            prune: false,
+            follow_trims: false,
+        }
+    }
+}
+
 /// The result of one poll of the target cluster's inventory.
 #[derive(Debug)]
 pub(super) struct TargetView {
@@ -74,7 +95,7 @@ pub(super) struct TargetView {
 
 /// One run of a mirror.
 pub(super) struct Mirror<'a> {
-    pub(super) source: &'a RemoteCluster,
+    pub(super) source: &'a Source,
     pub(super) session: &'a Session<'a>,
     pub(super) options: Options<'a>,
     /// The latest view of the target.
@@ -93,7 +114,7 @@ pub(super) struct Mirror<'a> {
 impl<'a> Mirror<'a> {
     /// Creates a mirror, without contacting either cluster.
     pub(super) fn new(
-        source: &'a RemoteCluster,
+        source: &'a Source,
         session: &'a Session<'a>,
         options: Options<'a>,
         reporter: &'a dyn Reporter,
@@ -126,9 +147,10 @@ impl<'a> Mirror<'a> {
     }
 
     /// Polls the source, records the offsets of the selected topics for lag tracking, and returns those topics.
-    pub(super) async fn poll_source(&self) -> Result<Inventory, Error> {
+    pub(super) async fn poll_source(&self) -> Result<SourceView, Error> {
         let polled_at = Instant::now();
-        let mut inventory = self.source.inventory().await?;
+        let is_polled = |name: &str| name == registry::TOPIC || (self.options.is_selected)(name);
+        let mut inventory = self.source.poll(&is_polled).await?;
         let registry = inventory.topics.iter().find(|topic| topic.name == registry::TOPIC);
         let is_built_in = registry.map(schemas::is_registry);
         self.schemas.is_foreign.store(is_built_in == Some(false), Ordering::Relaxed);
@@ -143,10 +165,10 @@ impl<'a> Mirror<'a> {
 
     /// Polls the source for the first time. Fails if `--topics` matches nothing, and warns about hidden topics,
     /// hidden queues and a target that does not support claims.
-    pub(super) async fn initial_poll(&self) -> Result<Inventory, Error> {
+    pub(super) async fn initial_poll(&self) -> Result<SourceView, Error> {
         let inventory = self.poll_source().await?;
         let mut warnings: Vec<String> = self.session.warning().into_iter().collect();
-        match (self.options.pattern, inventory.hidden_topics.unwrap_or(0)) {
+        match (self.options.pattern, inventory.hidden_topics) {
             (Some(pattern), _) if inventory.topics.is_empty() => {
                 let message = format!("no topic of the source matches {pattern}");
                 return Err(Error::new(ErrorKind::NotFound, message));
@@ -157,10 +179,12 @@ impl<'a> Mirror<'a> {
                 pluralize(hidden, "topic")
             )),
         }
-        warnings.extend(inventory.hidden_queues.filter(|hidden| *hidden > 0).map(|hidden| {
-            let queues = pluralize(hidden, "queue");
-            format!("! skipped {queues} of the source: this user lacks the describe permission")
-        }));
+        if inventory.hidden_queues > 0 {
+            let queues = pluralize(inventory.hidden_queues, "queue");
+            warnings.push(format!(
+                "! skipped {queues} of the source: this user lacks the describe permission"
+            ));
+        }
         self.reporter.plan(&warnings)?;
         Ok(inventory)
     }
@@ -183,7 +207,7 @@ impl<'a> Mirror<'a> {
     pub(super) async fn plan(
         &self,
         topic: SourceTopic,
-        logs: &[RemoteLog<'_>],
+        logs: &[SourceLog<'_>],
         target: &TargetView,
         adopt: &[TopicName],
     ) -> Result<TopicPlan, Error> {
@@ -196,15 +220,19 @@ impl<'a> Mirror<'a> {
             follows_trims: self.options.follow_trims,
         };
         let existing = target.topics.get(topic.name.as_str());
-        planner.plan(topic, logs, existing).await
+        let mut plan = planner.plan(topic, logs, existing).await?;
+        if let Some(kafka) = self.source.kafka() {
+            plan.lines.extend(kafka.setting_warnings(plan.source.id));
+        }
+        Ok(plan)
     }
 
     /// Applies a plan and returns the copies of the topic's partitions.
     pub(super) async fn start_copies<'l>(
         &'l self,
         plan: &TopicPlan,
-        logs: &'l [RemoteLog<'l>],
-    ) -> Result<Vec<PartitionCopy<'l, RemoteLog<'l>>>, Error> {
+        logs: &'l [SourceLog<'l>],
+    ) -> Result<Vec<PartitionCopy<'l, SourceLog<'l>>>, Error> {
         let _permit = self.plan_permits.acquire().await;
         let id = self.session.apply(plan).await?;
         let ends = plan.partitions.iter().map(PartitionPlan::stable_end).collect();
@@ -217,12 +245,10 @@ impl<'a> Mirror<'a> {
         if self.schemas.is_foreign.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let Some(source) = schemas::history(self.source).await? else { return Ok(()) };
+        let Some((id, end)) = self.source.registry_end().await? else { return Ok(()) };
         let has_schemas = |view: &TargetView| {
             let topic = view.topics.get(registry::TOPIC);
-            topic.is_some_and(|it| {
-                schemas::has_schemas(it, source.topic_id, source.ends.high_watermark)
-            })
+            topic.is_some_and(|it| schemas::has_schemas(it, id, end))
         };
         let is_known = self.target.borrow().as_deref().is_some_and(has_schemas);
         if is_known || has_schemas(&*self.poll_target(Instant::now()).await?) {
@@ -234,7 +260,7 @@ impl<'a> Mirror<'a> {
     /// Copies one page of a partition, and records the progress.
     pub(super) async fn step(
         &self,
-        copy: &mut PartitionCopy<'_, RemoteLog<'_>>,
+        copy: &mut PartitionCopy<'_, SourceLog<'_>>,
         is_retry: bool,
     ) -> Result<CopyStepOutcome, Error> {
         let (topic, partition) = copy.source().topic_partition();

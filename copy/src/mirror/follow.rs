@@ -5,19 +5,20 @@
 //! queues and cluster-wide state have their own tasks. Each task retries indefinitely, and does not stop the others.
 
 use super::backlog::follow_backlogs;
+use super::display::show_progress;
 use super::engine::{Mirror, TargetView};
 use super::offsets::OffsetFollower;
 use super::queues::QueueFollower;
+use super::source::SourceLog;
 use super::sync::plan_cluster_state;
 use crate::error::{Error, ErrorKind};
 use crate::text::pluralize;
 use crate::transfer::cluster_state::ClusterWideState;
-use crate::transfer::log::RemoteLog;
+use crate::transfer::log::{ClusterLog, Log};
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::partition::PartitionCopy;
 use crate::transfer::plan::{TopicPlan, is_promoted, setting_changes};
-use crate::transfer::remote::is_deleted;
-use crate::transfer::source::SourceTopic;
+use crate::transfer::remote::{RemoteCluster, is_deleted};
 use client::Backoff;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
@@ -32,14 +33,16 @@ use tokio::time::{Instant, sleep, timeout};
 const SOURCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum delay between syncs of group offsets.
 const OFFSET_SYNC_INTERVAL: Duration = Duration::from_millis(500);
+/// The factor by which both are longer for Kafka, where a round takes requests to every broker or for every group.
+const KAFKA_INTERVAL_FACTOR: u32 = 4;
 /// The minimum delay between syncs of queues.
 const QUEUE_SYNC_INTERVAL: Duration = Duration::from_secs(2);
 /// The minimum delay between polls of the target, each of which also syncs the cluster-wide state.
 const TARGET_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the target's group offsets are read again, in case some have expired or were deleted.
 const TARGET_OFFSETS_TTL: Duration = Duration::from_mins(1);
-/// The interval at which the brokers of both clusters are rediscovered and a progress line is reported.
-const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+/// The interval at which the brokers of both clusters are rediscovered.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 /// The initial and maximum backoff before a failed topic is planned again.
 const REPLAN_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
 
@@ -60,15 +63,20 @@ pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Error> {
     )
     .await?;
     tokio::select! {
-           () = follow_topics(mirror, topics) => {}
-           never = follow_offsets(mirror) => match never {},
-           never = Box::pin(follow_queues(mirror)) => match never {},
-           never = Box::pin(follow_backlogs(mirror)) => match never {},
-    never = follow_target(mirror) => match never {},
-           never = show_progress(mirror) => match never {},
-       }
+        () = follow_topics(mirror, topics) => {}
+        never = follow_offsets(mirror) => match never {},
+        never = Box::pin(follow_queues(mirror)) => match never {},
+        never = Box::pin(follow_backlogs(mirror)) => match never {},
+        never = follow_target(mirror) => match never {},
+        never = show_progress(mirror, "mirroring") => match never {},
+        never = discover_brokers(mirror) => match never {},
+    }
     mirror.reporter.note("all topics are promoted; stopping the mirror");
     Ok(())
+}
+
+fn source_interval(mirror: &Mirror<'_>, interval: Duration) -> Duration {
+    if mirror.source.kafka().is_some() { KAFKA_INTERVAL_FACTOR * interval } else { interval }
 }
 
 /// Sleeps for twice the time since `start`, but at least for `min_delay`, so that polling leaves most of a slow link's
@@ -113,7 +121,7 @@ async fn follow_topics(mirror: &Mirror<'_>, first: Vec<InventoryTopic>) {
     let mut senders = SourceTopicSenders::new();
     let mut tasks = FuturesUnordered::new();
     let later = stream::unfold(Instant::now(), async |start| {
-        pace(start, SOURCE_POLL_INTERVAL).await;
+        pace(start, source_interval(mirror, SOURCE_POLL_INTERVAL)).await;
         let start = Instant::now();
         let polled = report(mirror, "the source", mirror.poll_source().await);
         Some((polled.map(|inventory| inventory.topics), start))
@@ -179,8 +187,7 @@ async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTop
                 );
                 return if is_kept { Err(deleted) } else { Ok(false) };
             };
-            let topic = SourceTopic::from_inventory(mirror.source.cluster_id(), topic)?;
-            let logs = RemoteLog::all(mirror.source, &topic);
+            let (topic, logs) = mirror.source.open(topic)?;
             let plan = mirror.plan(topic, &logs, &target, &adopt).await?;
             let copies = mirror.start_copies(&plan, &logs).await?;
             adopt = Vec::new();
@@ -234,7 +241,7 @@ fn has_same_shape(left: Option<&InventoryTopic>, right: Option<&InventoryTopic>)
 async fn copy_until_changed(
     mirror: &Mirror<'_>,
     plan: &TopicPlan,
-    copies: Vec<PartitionCopy<'_, RemoteLog<'_>>>,
+    copies: Vec<PartitionCopy<'_, SourceLog<'_>>>,
     observed: &SourceTopicWatch,
 ) -> Result<(), Error> {
     let source = &plan.source;
@@ -273,7 +280,7 @@ async fn copy_until_changed(
 async fn follow_partition(
     mirror: &Mirror<'_>,
     number: usize,
-    mut copy: PartitionCopy<'_, RemoteLog<'_>>,
+    mut copy: PartitionCopy<'_, SourceLog<'_>>,
     mut observed: SourceTopicWatch,
 ) -> Error {
     let mut backoff: Option<Backoff> = None;
@@ -283,6 +290,7 @@ async fn follow_partition(
             ends.is_some_and(|ends| {
                 copy.is_behind(ends.log_start_offset..ends.high_watermark)
                     || !copy.is_checked_in_epoch(ends.leader_epoch)
+                    || (ends.high_watermark < copy.end() && !copy.source().reports_replacement())
             })
         };
         if observed.wait_for(needs_step).await.is_err() {
@@ -292,7 +300,7 @@ async fn follow_partition(
         match mirror.step(&mut copy, backoff.is_some()).await {
             Ok(_) if copy.end() > previous_end => backoff = None,
             // No records were copied, so the last poll of the source may be stale. Avoid a busy loop.
-            Ok(_) => sleep(SOURCE_POLL_INTERVAL).await,
+            Ok(_) => sleep(source_interval(mirror, SOURCE_POLL_INTERVAL)).await,
             Err(failure) if failure.kind == ErrorKind::Unavailable => {
                 // Report only repeated failures, because a leader election normally completes before the second
                 // attempt.
@@ -318,7 +326,7 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
     loop {
         let start = Instant::now();
         let round = async {
-            let source = offsets::read(mirror.source).await?;
+            let source = mirror.source.offsets().await?;
             if std::mem::replace(&mut hidden, source.hidden_groups) == 0 && hidden > 0 {
                 let groups = pluralize(hidden, "consumer group");
                 mirror
@@ -333,14 +341,15 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
             follower.sync(mirror, source, start, committed).await
         };
         report(mirror, "group offsets", Box::pin(round).await);
-        pace(start, OFFSET_SYNC_INTERVAL).await;
+        pace(start, source_interval(mirror, OFFSET_SYNC_INTERVAL)).await;
     }
 }
 
 async fn follow_queues(mirror: &Mirror<'_>) -> Infallible {
     let mut follower = QueueFollower::default();
     let mut start = Instant::now();
-    mirror.progress().queues_synced = mirror.source.supports_queues().then_some(start);
+    let may_have_queues = mirror.source.ottla().is_none_or(RemoteCluster::supports_queues);
+    mirror.progress().queues_synced = may_have_queues.then_some(start);
     loop {
         // The first pause lets the tasks of the topics create their copies.
         pace(start, QUEUE_SYNC_INTERVAL).await;
@@ -377,21 +386,11 @@ async fn follow_target(mirror: &Mirror<'_>) -> Infallible {
     }
 }
 
-/// Shows the progress, and discovers brokers that have joined either cluster.
-async fn show_progress(mirror: &Mirror<'_>) -> Infallible {
-    let display = mirror.reporter.progress("mirroring");
-    let mut reported_at = Instant::now();
+/// Discovers brokers that have joined either cluster. Every poll of a Kafka source does so by itself.
+async fn discover_brokers(mirror: &Mirror<'_>) -> Infallible {
     loop {
-        sleep(OFFSET_SYNC_INTERVAL).await;
-        let text = mirror.progress().totals().summary();
-        display.set_message(text.clone());
-        if reported_at.elapsed() >= REPORT_INTERVAL {
-            if display.is_hidden() {
-                mirror.reporter.note(&text);
-            }
-            let clients = [mirror.source.client(), mirror.session.target().client()];
-            drop(futures::future::join_all(clients.map(client::Client::discover)).await);
-            reported_at = Instant::now();
-        }
+        sleep(DISCOVERY_INTERVAL).await;
+        let clusters = mirror.source.ottla().into_iter().chain([mirror.session.target()]);
+        drop(futures::future::join_all(clusters.map(|it| it.client().discover())).await);
     }
 }

@@ -2,19 +2,31 @@
 //!
 //! ```text
 //!   run       runs a mirror in a session
+//!   source    an Ottla or a Kafka cluster, behind one interface
+//!   throttle  limits the rate of its reads
 //!   engine    the state that all tasks share, and the steps common to both modes
-//!   once      a single pass, and a dry run
+//!   once      a single pass
+//!   dry_run   its plan
+//!   readiness the further checks of a Kafka source
 //!   follow    the tasks of a running mirror
 //!   schemas   when records with a schema id are safe to copy
 //!   offsets   when group offsets are safe to copy
 //!   sync      commits them, and copies users, ACLs and quotas
 //!   queues    the settings, topics and start offsets of queues
 //!   progress  the lag of each topic
+//!   display   the progress line
 //!   status    the state of the copies, as the target reports it
 //!   promote   fails over to the copies
+//!   cutover   its checks and last steps for a Kafka source
+//!   activity  the clients that still use such a source
+//!   verify    compares the copies with the source
 //! ```
 
+mod activity;
 mod backlog;
+mod cutover;
+mod display;
+mod dry_run;
 mod engine;
 mod follow;
 mod offsets;
@@ -22,15 +34,22 @@ mod once;
 mod progress;
 mod promote;
 mod queues;
+mod readiness;
 mod run;
 mod schemas;
+mod source;
 mod stale_queues;
 mod status;
 mod sync;
+mod throttle;
+mod verify;
 
+pub use cutover::LaterOffsets;
+pub use dry_run::MirrorDryRun;
 pub use engine::{Mode, Options};
-pub use once::MirrorDryRun;
 pub use progress::Totals;
 pub use promote::{FORCE_HINT, Promotion, PromotionOptions, PromotionSummary};
 pub use run::{Outcome, run};
+pub use source::Source;
 pub use status::status;
+pub use verify::{Difference, Verification, verify};

@@ -4,14 +4,14 @@
 //! does not start at the end after a failover.
 
 use super::engine::Mirror;
+use super::source::SourceLog;
 use super::sync::{CopiedEnds, copied_ends, pending_commits, sync_offsets};
 use crate::error::Error;
 use crate::text::first_names;
 use crate::transfer::cut::PartitionCut;
-use crate::transfer::log::{Log, RemoteLog};
+use crate::transfer::log::Log;
 use crate::transfer::offsets::Offsets;
 use crate::transfer::remote::CONCURRENT_REQUESTS_MAX;
-use crate::transfer::source::SourceTopic;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::InventoryTopic;
 use std::collections::BTreeMap;
@@ -58,8 +58,7 @@ impl OffsetFollower {
         let reading = if let Some(reading) = &mut self.waiting {
             reading
         } else {
-            let mut topics = mirror.source.inventory().await?.topics;
-            topics.retain(|topic| (mirror.options.is_selected)(&topic.name));
+            let topics = mirror.source.poll(mirror.options.is_selected).await?.topics;
             let offsets = source.clone();
             self.waiting.insert(Reading { read_at, offsets, topics, is_reported: false })
         };
@@ -72,15 +71,33 @@ impl OffsetFollower {
         }
         if !reading.is_reported && reading.read_at.elapsed() >= WARN_AFTER {
             reading.is_reported = true;
-            mirror.reporter.warn(&describe_waiting(&lacking));
+            if mirror.source.kafka().is_some() {
+                // This is the normal state of a first copy.
+                let names = first_names(&lacking);
+                mirror.reporter.note(&format!(
+                    "group offsets follow once these partitions have caught up: {names}"
+                ));
+            } else {
+                mirror.reporter.warn(&describe_waiting(&lacking));
+            }
         }
         let starts = start_offsets(source, &reading.topics, target, &copied_ends(mirror));
+        if let Some(kafka) = mirror.source.kafka() {
+            // No copy ever reaches an end that was unknown, or the end of a deleted topic.
+            let is_unreachable = |topic: &InventoryTopic| {
+                topic.partitions.contains(&None) || kafka.topic_id(&topic.name) != Some(topic.id)
+            };
+            self.waiting.take_if(|reading| reading.topics.iter().any(is_unreachable));
+        }
         sync_offsets(mirror, starts, target).await
     }
 }
 
 /// Returns the ends of the copies of `topics`, except those that were promoted.
-pub(super) fn cuts<'a>(mirror: &Mirror<'a>, topics: &[InventoryTopic]) -> Vec<PartitionCut<'a>> {
+pub(super) fn cuts<'a>(
+    mirror: &Mirror<'a>,
+    topics: &[InventoryTopic],
+) -> Vec<PartitionCut<SourceLog<'a>>> {
     let progress = mirror.progress();
     let mut cuts = Vec::new();
     for topic in topics {
@@ -90,11 +107,11 @@ pub(super) fn cuts<'a>(mirror: &Mirror<'a>, topics: &[InventoryTopic]) -> Vec<Pa
         }
         // The settings do not matter here, and the user may be unable to read them.
         let topic = InventoryTopic { config: Some(BTreeMap::new()), ..topic.clone() };
-        let Ok(topic) = SourceTopic::from_inventory(mirror.source.cluster_id(), topic) else {
+        let Ok((topic, logs)) = mirror.source.open(topic) else {
             continue;
         };
         let copy = copy.filter(|copy| copy.source_id == Some(topic.id));
-        let logs = RemoteLog::all(mirror.source, &topic).into_iter().zip(&topic.partitions);
+        let logs = logs.into_iter().zip(&topic.partitions);
         cuts.extend(logs.enumerate().map(|(number, (source, ends))| PartitionCut {
             source,
             stable_end: copy.and_then(|copy| copy.ends.get(number)).copied().unwrap_or(0),
@@ -118,6 +135,10 @@ async fn await_output(
         }
         sleep(CATCH_UP_POLL_INTERVAL).await;
     };
+    // Kafka does not tell which of the missing records are the output of transactions.
+    if mirror.source.kafka().is_some() {
+        return Ok(behind.iter().map(|cut| cut.source.name()).collect());
+    }
     let checks = stream::iter(behind).map(|cut| async move {
         Ok::<_, Error>(cut.lacks_output().await?.then(|| cut.source.name()))
     });

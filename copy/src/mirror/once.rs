@@ -1,52 +1,39 @@
-//! A single pass over the records that the source has when the mirror starts, and its dry run.
+//! A single pass over the records that the source has when the mirror starts.
 
+use super::display::show_progress;
 use super::engine::Mirror;
 use super::offsets::{cuts, describe_waiting, start_offsets};
 use super::progress::Totals;
-use super::queues::{CopiedTopics, copy_queues, plan_queues};
+use super::queues::copy_queues;
+use super::source::SourceLog;
 use super::sync::{copied_ends, pending_commits, plan_cluster_state, sync_offsets};
 use crate::error::{Error, ErrorKind};
 use crate::text::pluralize;
 use crate::transfer::cluster_state::ClusterWideState;
 use crate::transfer::cut;
-use crate::transfer::log::{Log, RemoteLog, await_stable};
+use crate::transfer::log::{Log, await_stable};
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::partition::PartitionCopy;
-use crate::transfer::plan::TopicPlan;
-use crate::transfer::queues::ClusterQueues;
-use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, is_deleted};
-use crate::transfer::source::{SourceTopic, with_topic_name};
+use crate::transfer::remote::is_deleted;
+use crate::transfer::source::with_topic_name;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use protocol::api::{ImportMode, InventoryTopic, PartitionEnds};
-use serde::Serialize;
+use protocol::api::{InventoryTopic, PartitionEnds};
 use server_core::registry;
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// The maximum number of topics that are copied concurrently.
 const CONCURRENT_TOPICS_MAX: usize = 64;
 /// The maximum number of failures that the final error lists.
 const FAILURES_MAX: usize = 20;
-/// The refresh interval of the progress display.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The result of a dry run.
-#[derive(Debug, Serialize)]
-pub struct MirrorDryRun {
-    dry_run: bool,
-    /// The number of topics that can be mirrored.
-    pub topics: usize,
-}
 
 /// Copies the source up to its current high watermarks, or up to a transaction that stays open. A topic that fails does
 /// not stop the others.
 pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
     // Read the committed offsets before the high watermarks, so that no group's offset is past the end of a copy.
     let start = Instant::now();
-    let committed = offsets::read(mirror.source).await?;
+    let committed = mirror.source.offsets().await?;
     let topics = mirror.initial_poll().await?.topics;
     let target = mirror.poll_target(start).await?;
     let (state_plan, _) = plan_cluster_state(mirror, &target, &ClusterWideState::default()).await?;
@@ -57,18 +44,10 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
         mirror.reporter.warn(&format!("skipped {groups}: this user lacks the describe permission"));
     }
 
-    let display = mirror.reporter.progress("copying");
-    let show_progress = async {
-        loop {
-            sleep(PROGRESS_INTERVAL).await;
-            display.set_message(mirror.progress().totals().summary());
-        }
-    };
     let mut failures: Vec<Error> = tokio::select! {
         failures = Box::pin(copy_topics(mirror, &topics, start)) => failures,
-        never = show_progress => never,
+        never = show_progress(mirror, "copying") => match never {},
     };
-    drop(display);
 
     failures.extend(Box::pin(copy_offsets(mirror, committed, &topics)).await.err());
     failures.extend(Box::pin(copy_queues(mirror)).await.unwrap_or_else(|failure| vec![failure]));
@@ -99,8 +78,8 @@ async fn copy_topics(mirror: &Mirror<'_>, topics: &[InventoryTopic], start: Inst
                 _ = &mut is_done => return Ok(()),
                 () = mirror.schemas.wanted.notified() => {}
             }
-            let topics = mirror.source.inventory().await?.topics;
-            if let Some(registry) = topics.iter().find(|topic| topic.name == registry::TOPIC) {
+            let topics = mirror.source.poll(&|name| name == registry::TOPIC).await?.topics;
+            if let Some(registry) = topics.first() {
                 copy_topic(mirror, registry, Instant::now()).await?;
             }
         }
@@ -119,7 +98,12 @@ async fn copy_offsets(
     let copies = copied_ends(mirror);
     let (healthy, failed): (Vec<_>, Vec<_>) =
         topics.iter().cloned().partition(|topic| copies.contains_key(&topic.id));
-    let mut report = cut::check(mirror.source, &cuts(mirror, &healthy)).await?;
+    let mut ends = cuts(mirror, &healthy);
+    if mirror.source.kafka().is_some() {
+        // Kafka has nothing to tell about a partition that is complete.
+        ends.retain(|cut| cut.stable_end < cut.source_end);
+    }
+    let mut report = cut::check(mirror.source.ottla(), &ends).await?;
     for warning in report.left_out.iter().chain(&report.caveats) {
         mirror.reporter.warn(warning);
     }
@@ -143,7 +127,8 @@ async fn copy_offsets(
     sync_offsets(mirror, committed, &mut target).await
 }
 
-fn combine_failures(failures: Vec<Error>) -> Result<(), Error> {
+/// Fails with the first failures, one on each line.
+pub(super) fn combine_failures(failures: Vec<Error>) -> Result<(), Error> {
     let unlisted = failures.len().saturating_sub(FAILURES_MAX);
     let Some(mut combined) = failures.into_iter().take(FAILURES_MAX).reduce(Error::and) else {
         return Ok(());
@@ -166,7 +151,7 @@ async fn copy_topic(
         result = try_copy_topic(mirror, topic, Instant::now()).await;
     }
     let Err(failure) = result else { return Ok(()) };
-    if is_deleted(&failure) && is_deleted_in_source(mirror, topic).await {
+    if is_deleted(&failure) && mirror.source.has_deleted(topic).await {
         mirror.progress().topics.remove(&topic.name);
         mirror.reporter.note(&format!("topic {} was deleted in the source", topic.name));
         return Ok(());
@@ -178,22 +163,12 @@ async fn copy_topic(
     Err(with_topic_name(&topic.name, failure))
 }
 
-/// Returns whether the source no longer has a topic.
-async fn is_deleted_in_source(mirror: &Mirror<'_>, topic: &InventoryTopic) -> bool {
-    let Ok(name) = client::TopicName::new(&topic.name) else { return false };
-    match mirror.source.client().describe(&name).await {
-        Ok(view) => view.id != topic.id,
-        Err(error) => is_deleted(&error.into()),
-    }
-}
-
 async fn try_copy_topic(
     mirror: &Mirror<'_>,
     topic: &InventoryTopic,
     since: Instant,
 ) -> Result<(), Error> {
-    let topic = SourceTopic::from_inventory(mirror.source.cluster_id(), topic.clone())?;
-    let logs = RemoteLog::all(mirror.source, &topic);
+    let (topic, logs) = mirror.source.open(topic.clone())?;
     let target = mirror.poll_target(since).await?;
     let plan = mirror.plan(topic, &logs, &target, &mirror.options.session.adopt).await?;
     let copies = mirror.start_copies(&plan, &logs).await?;
@@ -206,7 +181,7 @@ async fn try_copy_topic(
 
 async fn copy_partition(
     mirror: &Mirror<'_>,
-    mut copy: PartitionCopy<'_, RemoteLog<'_>>,
+    mut copy: PartitionCopy<'_, SourceLog<'_>>,
     ends: Option<PartitionEnds>,
     since: Instant,
 ) -> Result<(), Error> {
@@ -227,66 +202,4 @@ async fn copy_partition(
         }
     }
     Ok(())
-}
-
-/// Runs the same checks as a real mirror, and reports the changes that it would make.
-pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<MirrorDryRun, Error> {
-    let start = Instant::now();
-    let committed = offsets::read(mirror.source).await?;
-    let topics = mirror.initial_poll().await?.topics;
-    let target = mirror.poll_target(start).await?;
-    mirror
-        .reporter
-        .plan(&plan_cluster_state(mirror, &target, &ClusterWideState::default()).await?.0.lines)?;
-    let plans = stream::iter(topics).map(|topic| async {
-        let topic = SourceTopic::from_inventory(mirror.source.cluster_id(), topic)?;
-        let logs = RemoteLog::all(mirror.source, &topic);
-        let plan = mirror.plan(topic, &logs, &target, &mirror.options.session.adopt).await?;
-        mirror
-            .session
-            .validate(&plan)
-            .await
-            .map_err(|it| with_topic_name(plan.source.name.as_str(), it))?;
-        Ok(plan)
-    });
-    let plans: Vec<Result<TopicPlan, Error>> =
-        plans.buffered(CONCURRENT_REQUESTS_MAX).collect().await;
-    let mut copies = BTreeMap::new();
-    let mut failures = Vec::new();
-    let mut ends_by_name = CopiedTopics::new();
-    for plan in plans {
-        let plan = match plan {
-            Ok(plan) => plan,
-            Err(failure) => {
-                failures.extend(Some(failure).filter(|failure| !is_deleted(failure)));
-                continue;
-            }
-        };
-        mirror.reporter.plan(&[plan.lines.clone(), plan.record_lines()].concat())?;
-        let ends =
-            plan.source.partitions.iter().map(|it| it.map_or(u64::MAX, |it| it.high_watermark));
-        ends_by_name.insert(plan.source.name.to_string(), (plan.source.id, ends.clone().collect()));
-        // A topic that does not exist in the target yet has no id there. Use the source's id, under which the target
-        // has no committed offsets either.
-        copies.insert(
-            plan.source.id,
-            (plan.existing.map_or(plan.source.id, |(id, _)| id), ends.collect()),
-        );
-    }
-    let commits =
-        pending_commits(committed, &offsets::read(mirror.session.target()).await?, &copies);
-    let rejected = offsets::commit(mirror.session.target(), &commits, ImportMode::Validate).await?;
-    failures.extend(offsets::check_rejected(&rejected).err());
-    let groups: BTreeSet<&String> = commits.keys().map(|(group, ..)| group).collect();
-    if !groups.is_empty() {
-        mirror
-            .reporter
-            .plan(&[format!("~ the offsets of {}", pluralize(groups.len(), "group"))])?;
-    }
-    let queues = ClusterQueues::read(mirror.source).await?;
-    let queues = plan_queues(mirror, queues, &target, ends_by_name).await?;
-    mirror.reporter.plan(&queues.lines())?;
-    failures.extend(queues.conflicts);
-    combine_failures(failures)?;
-    Ok(MirrorDryRun { dry_run: true, topics: copies.len() })
 }

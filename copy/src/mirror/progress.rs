@@ -169,6 +169,13 @@ impl Progress {
         }
     }
 
+    /// Returns the number of records that are still to be copied, also in topics that have not started yet.
+    pub(super) fn backlog(&self) -> u64 {
+        let copied =
+            self.topics.values().filter(|it| !it.is_promoted && !it.errors.contains_key(&None));
+        copied.map(TopicProgress::lag_records).sum()
+    }
+
     /// Returns the report for a heartbeat.
     pub(super) fn report(&self) -> MirrorReport {
         let now = Instant::now();

@@ -1,10 +1,14 @@
 //! Fails over to the copies, after checking that they have caught up and that the source is idle.
 
+use super::activity::missing_topic_failure;
+use super::cutover::{Cutover, LaterOffsets, POLL_INTERVAL, QUIET_PERIOD};
 use super::engine::{Mode, Options};
 use super::run::{Outcome, run};
+use super::source::{Cluster, Source};
 use super::status::status;
 use crate::error::{Error, ErrorKind};
 use crate::held_back;
+use crate::kafka::{KafkaCluster, is_kafka_cluster};
 use crate::report::Reporter;
 use crate::text::{first_names, pluralize};
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
@@ -16,13 +20,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::api::{MirrorView, QueueSummary};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long the source must receive no new records before a promotion.
-const QUIET_PERIOD: Duration = Duration::from_secs(2);
-/// The interval between two checks of a running mirror.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The hint for a promotion whose checks cannot pass without the source.
 pub const FORCE_HINT: &str =
     "if the source is lost, pass --force to promote the copies as they are";
@@ -34,6 +33,10 @@ pub struct PromotionOptions {
     pub topics: Option<TopicPattern>,
     /// Whether the copies are promoted even if they lack records.
     pub force: bool,
+    /// What happens to groups that are further in the target than in a Kafka source.
+    pub later_offsets: LaterOffsets,
+    /// Whether share groups are promoted even if their queues deliver finished jobs again.
+    pub may_repeat_jobs: bool,
     /// Whether only the checks run.
     pub dry_run: bool,
 }
@@ -77,65 +80,119 @@ impl<'a> Promotion<'a> {
                 "no matching topic is mirrored into this cluster",
             ));
         }
-        let needs_check = !options.force && !views.iter().all(has_failed_over);
+        let needs_check = !options.force
+            && views.iter().any(|view| !has_failed_over(view) || awaits_cutover(view));
         Ok(Self { client, target, options, reporter, views, needs_check })
     }
 
-    /// Returns whether only [`Promotion::catch_up`] can check the copies, because no mirror is running.
+    /// Returns whether only [`Promotion::catch_up`] can check the copies, because no mirror is running or their source is
+    /// Kafka.
     pub fn needs_source(&self) -> bool {
         let is_running = |view: &MirrorView| matches!(view.state.as_str(), "mirroring" | "failing");
-        self.needs_check && !self.views.iter().any(is_running)
+        self.needs_check && (self.is_from_kafka() || !self.views.iter().any(is_running))
     }
 
-    /// Copies the records that a stopped mirror has not copied, and checks that the source receives no new ones.
+    fn is_from_kafka(&self) -> bool {
+        self.views.iter().any(awaits_cutover)
+    }
+
+    /// Completes the copies, and checks that the source is idle.
     ///
-    /// `on_copied` gets the outcome of the copy, which stands even if the check then fails.
+    /// `on_copied` gets the outcome of a copy from Ottla, which stands even if the check then fails.
     pub async fn catch_up(
         &mut self,
-        source: &RemoteCluster,
+        source: &Source,
+        stop: impl Future<Output = Error>,
+        on_copied: impl FnOnce(Outcome) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        match &source.cluster {
+            Cluster::Ottla(cluster) => self.copy_rest(source, cluster, stop, on_copied).await?,
+            Cluster::Kafka(kafka) => Box::pin(self.cut_over(source, kafka, stop)).await?,
+        }
+        // A running mirror may have added topics, which were not checked.
+        let mut views = status(self.target.client(), self.options.topics.as_ref()).await?;
+        let checked: BTreeSet<&String> = self.views.iter().map(|view| &view.topic).collect();
+        views.retain(|view| checked.contains(&view.topic));
+        self.views = views;
+        self.needs_check = false;
+        Ok(())
+    }
+
+    async fn cut_over(
+        &self,
+        source: &Source,
+        kafka: &KafkaCluster,
+        stop: impl Future<Output = Error>,
+    ) -> Result<(), Error> {
+        let mut names = BTreeSet::new();
+        for view in self.views.iter().filter(|view| view.state != "promoted") {
+            let topic = &view.topic;
+            let reason = match (view.source_cluster_id, &view.error) {
+                _ if has_failed_over(view) => "another client has written to its copy",
+                (Some(id), _) if id == kafka.cluster_id() => {
+                    names.insert(topic.as_str());
+                    continue;
+                }
+                (None, Some(error)) => error,
+                _ => "it is not a copy from this source",
+            };
+            return Err(Error::new(ErrorKind::Conflict, format!("topic {topic}: {reason}"))
+                .hint("exclude it with --topics, or pass --force to promote it as it is"));
+        }
+        let cutover = Cutover {
+            source,
+            kafka,
+            target: self.target,
+            reporter: self.reporter,
+            names,
+            pattern: self.options.topics.as_ref(),
+            later_offsets: self.options.later_offsets,
+            may_repeat_jobs: self.options.may_repeat_jobs,
+            dry_run: self.options.dry_run,
+        };
+        cutover.run(stop).await
+    }
+
+    /// Copies the records that a stopped mirror has not copied from `cluster`, and checks that it receives no new ones.
+    async fn copy_rest(
+        &self,
+        source: &Source,
+        cluster: &RemoteCluster,
         stop: impl Future<Output = Error>,
         on_copied: impl FnOnce(Outcome) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let pending = self.views.iter().filter(|view| !has_failed_over(view));
         let names: BTreeSet<&str> = pending.map(|view| view.topic.as_str()).collect();
-        let before = high_watermarks(source, &names).await?;
+        let before = high_watermarks(cluster, &names).await?;
         if let Some(missing) = names.iter().find(|name| !before.contains_key(**name)) {
-            return Err(Error::new(
-                ErrorKind::Conflict,
-                format!("the source has no topic {missing}"),
-            )
-            .hint("exclude it with --topics, or pass --force to promote it as it is"));
+            return Err(missing_topic_failure(missing));
         }
-        let finished_before = finished_jobs(source, &names).await?;
+        let finished_before = finished_jobs(cluster, &names).await?;
         let wait = self.reporter.wait("the source");
         wait.set_cause(&format!("it must receive no records for {} s", QUIET_PERIOD.as_secs()));
         sleep(QUIET_PERIOD).await;
         drop(wait);
-        check_stable(source, &before).await?;
+        check_stable(cluster, &before).await?;
         let is_selected = &|name: &str| names.contains(name);
-        let options = Options {
-            is_selected,
-            pattern: None,
-            is_whole_cluster: false,
-            mode: if self.options.dry_run { Mode::DryRun } else { Mode::Once },
-            session: &SessionOptions::default(),
-            include: &[],
-            prune: false,
-            follow_trims: false,
-        };
+        let mode = if self.options.dry_run { Mode::DryRun } else { Mode::Once };
+        let session = SessionOptions::default();
+        let options = Options::for_promotion(is_selected, mode, &session);
         on_copied(run(source, self.target, options, self.reporter, stop).await?)?;
-        if high_watermarks(source, &names).await? != before
-            || finished_jobs(source, &names).await? != finished_before
+        if high_watermarks(cluster, &names).await? != before
+            || finished_jobs(cluster, &names).await? != finished_before
         {
             return Err(source_active_failure());
         }
-        self.views = status(self.target.client(), self.options.topics.as_ref()).await?;
-        self.needs_check = false;
         Ok(())
     }
 
     /// Makes the copies writable. If they still need a check, first waits for the running mirror.
     pub async fn finish(self) -> Result<PromotionSummary, Error> {
+        if self.needs_check && self.is_from_kafka() {
+            let message = "copies of Kafka topics can only be checked against their source";
+            return Err(Error::new(ErrorKind::InvalidInput, message)
+                .hint(format!("pass --from kafka://HOST:PORT; {FORCE_HINT}")));
+        }
         let Self { client, target, options, reporter, mut views, needs_check } = self;
         if needs_check {
             let _display = reporter.progress("waiting for the mirror");
@@ -233,6 +290,11 @@ async fn queues_on(
 async fn finished_jobs(cluster: &RemoteCluster, topics: &BTreeSet<&str>) -> Result<u64, Error> {
     let queues = queues_on(cluster, topics).await?;
     Ok(queues.iter().map(|it| it.counts.acknowledged_total + it.counts.dead_total).sum())
+}
+
+/// Returns whether a topic is a copy from Kafka that was not promoted yet.
+fn awaits_cutover(view: &MirrorView) -> bool {
+    view.state != "promoted" && view.source_cluster_id.is_some_and(is_kafka_cluster)
 }
 
 fn has_failed_over(view: &MirrorView) -> bool {

@@ -1,11 +1,14 @@
 //! Mirrors the settings, topics and progress of queues.
 
 use super::engine::{Mirror, TargetView};
+use super::source::Cluster;
 use super::stale_queues::remove_stale;
 use crate::error::Error;
+use crate::kafka::KafkaCluster;
 use crate::transfer::plan::is_promoted;
 use crate::transfer::queue_plan::{QueueCopyMode, QueuePlan, QueuePlanner, QueueStep};
-use crate::transfer::queues::ClusterQueues;
+use crate::transfer::queues::{ClusterQueues, SourceQueue, topic_ids};
+use crate::transfer::remote::RemoteCluster;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -18,9 +21,65 @@ const ADVANCE_INTERVAL: Duration = Duration::from_secs(10);
 /// The id of each copied topic in the source, and the end offsets of its copy.
 pub(super) type CopiedTopics = BTreeMap<String, (Uuid, Vec<u64>)>;
 
-/// Plans the queues that read the copied topics. After a failover of one of its topics, a queue no longer follows the
-/// source.
+/// Plans the queues that read the copied topics.
 pub(super) async fn plan_queues(
+    mirror: &Mirror<'_>,
+    target: &TargetView,
+    copied: CopiedTopics,
+) -> Result<QueuePlan, Error> {
+    match &mirror.source.cluster {
+        Cluster::Ottla(source) => {
+            plan_from_ottla(mirror, ClusterQueues::read(source).await?, target, copied).await
+        }
+        Cluster::Kafka(source) => {
+            Ok(plan_from_kafka(mirror, source, copied).await?.unwrap_or_default())
+        }
+    }
+}
+
+/// Plans the share groups, or returns `None` if there are none. Each topic of a group follows the source until it is promoted.
+async fn plan_from_kafka(
+    mirror: &Mirror<'_>,
+    source: &KafkaCluster,
+    copied: CopiedTopics,
+) -> Result<Option<QueuePlan>, Error> {
+    let groups = source.share_groups(&copied).await?;
+    if groups.queues.is_empty() && groups.denied.is_empty() {
+        return Ok(None);
+    }
+    let ends = copied.into_iter().map(|(name, (_, ends))| (name, ends)).collect();
+    let target = mirror.session.target();
+    let mut plan =
+        plan_share_groups(QueueCopyMode::ShareGroup, &groups.queues, ends, target).await?;
+    plan.notes.extend(groups.warnings);
+    if mirror.options.is_whole_cluster {
+        plan.conflicts.extend(groups.denied);
+    } else {
+        plan.notes.extend(groups.denied.iter().map(|error| format!("! {error}")));
+    }
+    Ok(Some(plan))
+}
+
+/// Plans share groups as queues. `ends` has the end offsets of the copied topics.
+pub(super) async fn plan_share_groups(
+    mode: QueueCopyMode,
+    groups: &BTreeMap<String, SourceQueue>,
+    ends: BTreeMap<String, Vec<u64>>,
+    target: &RemoteCluster,
+) -> Result<QueuePlan, Error> {
+    let target_topics = topic_ids(target).await?.into_keys().collect();
+    let planner = QueuePlanner {
+        mode,
+        is_whole_cluster: false,
+        ends,
+        target_topics,
+        progress: BTreeMap::new(),
+    };
+    planner.plan(groups, target).await
+}
+
+/// After a failover of one of its topics, a queue no longer follows an Ottla source.
+async fn plan_from_ottla(
     mirror: &Mirror<'_>,
     mut source: ClusterQueues,
     target: &TargetView,
@@ -44,26 +103,34 @@ pub(super) async fn plan_queues(
 /// Removes what the source no longer has, and plans its queues for the records that are copied so far. Returns `None` if it
 /// has none.
 async fn plan_current(mirror: &Mirror<'_>) -> Result<Option<QueuePlan>, Error> {
-    let source = ClusterQueues::read(mirror.source).await?;
-    let copied: CopiedTopics = {
-        let progress = mirror.progress();
-        let topics = progress.topics.iter().filter(|(_, topic)| !topic.is_promoted);
-        topics.filter_map(|(name, it)| Some((name.clone(), (it.ids?.0, it.ends.clone())))).collect()
+    let cluster = match &mirror.source.cluster {
+        Cluster::Ottla(cluster) => cluster,
+        Cluster::Kafka(kafka) => {
+            return plan_from_kafka(mirror, kafka, copied_topics(mirror)).await;
+        }
     };
+    let source = ClusterQueues::read(cluster).await?;
+    let copied = copied_topics(mirror);
     let ids = copied.iter().map(|(name, (id, _))| (name.clone(), *id)).collect();
-    Box::pin(remove_stale(mirror, &source, &ids)).await?;
+    Box::pin(remove_stale(mirror, cluster, &source, &ids)).await?;
     if source.is_empty() {
         return Ok(None);
     }
     let target = mirror.poll_target(Instant::now()).await?;
-    plan_queues(mirror, source, &target, copied).await.map(Some)
+    plan_from_ottla(mirror, source, &target, copied).await.map(Some)
+}
+
+fn copied_topics(mirror: &Mirror<'_>) -> CopiedTopics {
+    let progress = mirror.progress();
+    let topics = progress.topics.iter().filter(|(_, topic)| !topic.is_promoted);
+    topics.filter_map(|(name, it)| Some((name.clone(), (it.ids?.0, it.ends.clone())))).collect()
 }
 
 /// Copies the queues once, and returns the failures of individual queues.
 pub(super) async fn copy_queues(mirror: &Mirror<'_>) -> Result<Vec<Error>, Error> {
     let plan = plan_current(mirror).await?.unwrap_or_default();
     mirror.reporter.plan(&plan.lines())?;
-    Ok(plan.apply(Some(mirror.source), mirror.session.target()).await)
+    Ok(plan.apply(mirror.source.ottla(), mirror.session.target()).await)
 }
 
 /// What a running mirror remembers between its rounds.
@@ -98,7 +165,7 @@ impl QueueFollower {
         self.printed = lines;
         let is_complete = !plan.is_incomplete;
         if let Some(failure) =
-            plan.apply(Some(mirror.source), mirror.session.target()).await.into_iter().next()
+            plan.apply(mirror.source.ottla(), mirror.session.target()).await.into_iter().next()
         {
             return Err(failure);
         }

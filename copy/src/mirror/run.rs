@@ -1,9 +1,11 @@
 //! Runs a mirror within a session that claims its topics.
 
+use super::dry_run::{MirrorDryRun, dry_run};
 use super::engine::{Mirror, Mode, Options};
 use super::follow;
-use super::once::{self, MirrorDryRun};
+use super::once;
 use super::progress::Totals;
+use super::source::Source;
 use crate::error::Error;
 use crate::report::Reporter;
 use crate::transfer::remote::RemoteCluster;
@@ -23,7 +25,7 @@ pub enum Outcome {
 
 /// Mirrors `source` into `target`. If `stop` resolves first, releases the topics and fails with its error.
 pub async fn run(
-    source: &RemoteCluster,
+    source: &Source,
     target: &RemoteCluster,
     options: Options<'_>,
     reporter: &dyn Reporter,
@@ -35,7 +37,7 @@ pub async fn run(
         match options.mode {
             Mode::Continuous => Box::pin(follow::run(&mirror)).await.map(|()| Outcome::Promoted),
             Mode::Once => Box::pin(once::catch_up(&mirror)).await.map(Outcome::Copied),
-            Mode::DryRun => Box::pin(once::dry_run(&mirror)).await.map(Outcome::Planned),
+            Mode::DryRun => Box::pin(dry_run(&mirror)).await.map(Outcome::Planned),
         }
     };
     let report = || (options.mode != Mode::DryRun).then(|| mirror.progress().report());

@@ -4,8 +4,8 @@
 //! all schemas of that page.
 
 use super::progress::Progress;
+use super::source::Source;
 use crate::error::{Error, ErrorKind};
-use crate::transfer::remote::RemoteCluster;
 use crate::transfer::schemas;
 use parking_lot::Mutex;
 use planted::planted;
@@ -33,7 +33,7 @@ impl SchemaBarrier {
     /// Waits until the target has all schemas that the source has now.
     pub(super) async fn wait(
         &self,
-        source: &RemoteCluster,
+        source: &Source,
         progress: &Mutex<Progress>,
     ) -> Result<(), Error> {
         if planted!(RecordsBeforeSchemas) {
@@ -43,13 +43,13 @@ impl SchemaBarrier {
         if is_foreign() {
             return Ok(());
         }
-        let Some(history) = schemas::history(source).await? else { return Ok(()) };
+        let Some((id, end)) = source.registry_end().await? else { return Ok(()) };
         let deadline = Instant::now() + WAIT_MAX;
         while !is_foreign() {
             let mut has_failed = Instant::now() >= deadline;
             if let Some(copy) = progress.lock().topics.get(TOPIC) {
-                let is_running = copy.ids.is_some_and(|(source, _)| source == history.topic_id);
-                if is_running && copy.ends.first() >= Some(&history.ends.high_watermark) {
+                let is_running = copy.ids.is_some_and(|(source, _)| source == id);
+                if is_running && copy.ends.first() >= Some(&end) {
                     break;
                 }
                 has_failed |= !copy.errors.is_empty();

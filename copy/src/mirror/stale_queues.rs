@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::transfer::plan::is_promoted;
 use crate::transfer::queue_progress::statuses;
 use crate::transfer::queues::{ClusterQueues, describe_all, topic_ids};
+use crate::transfer::remote::RemoteCluster;
 use client::queue::QueueSpec;
 use protocol::api::QueueSummary;
 use std::collections::BTreeMap;
@@ -16,11 +17,12 @@ use uuid::Uuid;
 /// Removes what the target's queues have of the `copied` topics, given with their ids in the source, and `source` lacks.
 pub(super) async fn remove_stale(
     mirror: &Mirror<'_>,
+    cluster: &RemoteCluster,
     source: &ClusterQueues,
     copied: &BTreeMap<String, Uuid>,
 ) -> Result<(), Error> {
     let target = mirror.session.target();
-    if !target.supports_queue_progress() || !mirror.source.supports_queue_progress() {
+    if !target.supports_queue_progress() || !cluster.supports_queue_progress() {
         return Ok(());
     }
     for queue in target.retry(|| target.client().queues()).await? {
@@ -28,7 +30,7 @@ pub(super) async fn remove_stale(
             |topic: &&String| copied.contains_key(*topic) && !source.reads(&queue.name, topic);
         let missing: Vec<String> = queue.topics.iter().filter(is_missing).cloned().collect();
         if !missing.is_empty() && queue.unavailable_partitions == 0 {
-            remove_topics(mirror, &queue, missing, copied).await?;
+            remove_topics(mirror, cluster, &queue, missing, copied).await?;
         }
     }
     Ok(())
@@ -36,6 +38,7 @@ pub(super) async fn remove_stale(
 
 async fn remove_topics(
     mirror: &Mirror<'_>,
+    source: &RemoteCluster,
     queue: &QueueSummary,
     mut topics: Vec<String>,
     copied: &BTreeMap<String, Uuid>,
@@ -53,8 +56,8 @@ async fn remove_topics(
     }
 
     // A list omits the queues that the user may not describe, and a queue also loses a topic that is deleted.
-    let original = describe_all(mirror.source, vec![name.clone()]).await?.remove(name);
-    let ids = topic_ids(mirror.source).await?;
+    let original = describe_all(source, vec![name.clone()]).await?.remove(name);
+    let ids = topic_ids(source).await?;
     let view = mirror.poll_target(Instant::now()).await?;
     topics.retain(|topic| {
         original.as_ref().is_none_or(|it| !it.summary.topics.contains(topic))

@@ -23,14 +23,22 @@ pub(super) fn pending_commits(
     target: &Offsets,
     copies: &CopiedEnds,
 ) -> BTreeMap<GroupPartitionKey, CommittedPosition> {
+    let mut commits = desired_commits(source, copies);
+    let mode = offsets::import_mode(false);
+    commits.retain(|key, desired| offsets::would_change(target.rows.get(key), desired, mode));
+    commits
+}
+
+/// Returns the source's offsets as commits in the target, clamped to the ends of the copies.
+pub(super) fn desired_commits(
+    source: Offsets,
+    copies: &CopiedEnds,
+) -> BTreeMap<GroupPartitionKey, CommittedPosition> {
     let commits =
         source.rows.into_iter().filter_map(|((group, topic, partition), (offset, metadata))| {
             let (id, ends) = copies.get(&topic)?;
             let end = *ends.get(usize::try_from(partition).ok()?)?;
-            let key = (group, *id, partition);
-            let desired = (offset.min(end), metadata);
-            offsets::would_change(target.rows.get(&key), &desired, offsets::import_mode(false))
-                .then_some((key, desired))
+            Some(((group, *id, partition), (offset.min(end), metadata)))
         });
     commits.collect()
 }
@@ -60,8 +68,10 @@ pub(super) async fn plan_cluster_state(
     previous: &ClusterWideState,
 ) -> Result<(ClusterWideStatePlan, ClusterWideState), Error> {
     let kinds = mirror.options.include;
-    let desired = ClusterWideState::read(mirror.source, kinds).await?;
+    let (desired, warnings) = mirror.source.state(kinds).await?;
     let current = ClusterWideState::read(mirror.session.target(), kinds).await?;
     let removable = if mirror.options.prune { &current } else { previous };
-    Ok((ClusterWideStatePlan::new(&target.cluster, &current, removable, &desired)?, desired))
+    let mut plan = ClusterWideStatePlan::new(&target.cluster, &current, removable, &desired)?;
+    plan.lines.extend(warnings);
+    Ok((plan, desired))
 }

@@ -4,10 +4,16 @@ use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
 use protocol::batch::{BatchError, Compression, Record, RecordBatch};
 use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The size at which a new batch of generated tombstones is started.
 const TOMBSTONE_BATCH_BYTES: usize = 512 << 10;
+
+/// The position of the byte of a batch that has its attributes.
+pub(crate) const ATTRIBUTES_POSITION: usize = 22;
+/// The attribute of a batch whose timestamp the broker has set.
+const LOG_APPEND_TIME: u8 = 1 << 3;
 
 /// A record with its offset.
 pub(crate) type RecordWithOffset = (u64, Record);
@@ -92,11 +98,13 @@ pub(crate) fn clip_to_range(
 }
 
 /// Moves tombstones from `pending` into the lowest offsets of `range` that have no record, splitting batches as needed.
+/// Drops those whose key has a record in `batches`, because that record decides about the key.
 pub(crate) fn insert_tombstones(
     batches: Vec<RecordBatch>,
     range: &Range<u64>,
     pending: &mut Vec<Record>,
 ) -> Result<Vec<RecordBatch>, BatchError> {
+    drop_superseded(&batches, pending)?;
     let mut filled = Vec::with_capacity(batches.len());
     let mut next = range.start;
     for batch in batches {
@@ -113,6 +121,20 @@ pub(crate) fn insert_tombstones(
     }
     filled.extend(tombstone_batches(next..range.end, pending));
     Ok(filled)
+}
+
+fn drop_superseded(batches: &[RecordBatch], pending: &mut Vec<Record>) -> Result<(), BatchError> {
+    if pending.is_empty() {
+        return Ok(());
+    }
+    let mut keys: BTreeSet<_> = pending.iter().map(|tombstone| tombstone.key.clone()).collect();
+    for batch in batches {
+        for (_, record) in records(batch)? {
+            keys.remove(&record.key);
+        }
+    }
+    pending.retain(|tombstone| keys.contains(&tombstone.key));
+    Ok(())
 }
 
 fn tombstone_batches(mut free: Range<u64>, pending: &mut Vec<Record>) -> Vec<RecordBatch> {
@@ -132,9 +154,13 @@ fn tombstone_batches(mut free: Range<u64>, pending: &mut Vec<Record>) -> Vec<Rec
     batches
 }
 
-/// Builds batches of some records of `original`, which stay in its transaction.
+/// Builds batches of some records of `original`, which keep its transaction and its type of timestamp.
 fn rebuild_from(original: &RecordBatch, records: Vec<RecordWithOffset>) -> Vec<RecordBatch> {
-    let runs = rebuild(records, original.compression());
+    let mut runs = rebuild(records, original.compression());
+    if original.bytes().get(ATTRIBUTES_POSITION).is_some_and(|it| it & LOG_APPEND_TIME != 0) {
+        runs =
+            runs.into_iter().map(|it| it.with_log_append_time(original.max_timestamp())).collect();
+    }
     if !original.is_transactional() {
         return runs;
     }
@@ -205,8 +231,14 @@ mod tests {
     }
 
     #[test]
+    fn the_part_of_a_batch_keeps_its_log_append_time() {
+        let clipped = clip_to_range(vec![compacted().with_log_append_time(77)], &(12..13)).unwrap();
+        assert_eq!(clipped[0], clipped[0].clone().with_log_append_time(77));
+    }
+
+    #[test]
     fn tombstones_take_the_first_free_offsets() {
-        let mut pending = ["z", "y", "x", "w"].map(|key| record(key, None)).to_vec();
+        let mut pending = ["z", "y", "a", "x", "w"].map(|key| record(key, None)).to_vec();
         let filled = insert_tombstones(vec![compacted()], &(9..15), &mut pending).unwrap();
         let expected = [
             (9, "w", false),

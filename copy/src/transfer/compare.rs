@@ -1,5 +1,6 @@
 //! Compares the records of a copy with those of its source. Either side may have lost records to compaction or retention.
 
+use super::batch::RecordWithOffset;
 use super::log::{Cursor, Log};
 use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
@@ -76,15 +77,26 @@ pub(super) async fn first_offset(log: &impl Log, range: Range<u64>) -> Result<Op
     Ok(Cursor::new(log, range).next().await?.map(|(offset, _)| offset))
 }
 
+/// What a search for deleted keys does with a key whose tombstone the source still has, beyond the end of the copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum UncopiedTombstones {
+    /// The key is left out, because the source reports when it removes further tombstones.
+    Trust,
+    /// The key is returned, because its tombstone may be gone by the time that the copy reaches it.
+    Remember,
+}
+
 /// Returns a tombstone for each key that has a value in the `copied` range of the copy, but no longer has a record in
 /// the source.
 ///
-/// The source has deleted these keys and has since removed their tombstones too.
+/// The source has deleted these keys and has since removed their tombstones too. Each result has the offset from which the
+/// copy needs it: that of a remembered tombstone, or else 0.
 pub(super) async fn missed_tombstones(
     source: &impl Log,
     copy: &impl Log,
     copied: Range<u64>,
-) -> Result<Vec<Record>, Error> {
+    uncopied: UncopiedTombstones,
+) -> Result<Vec<RecordWithOffset>, Error> {
     let _permit = SEARCH_PERMITS.acquire().await;
     let mut tombstones = Vec::new();
     let mut bytes = 0;
@@ -92,14 +104,14 @@ pub(super) async fn missed_tombstones(
     let mut buckets = vec![(0, 1)];
     while let Some((remainder, modulus)) = buckets.pop() {
         let is_in_bucket = |key: &[u8]| crc32c::crc32c(key) % modulus == remainder;
-        match deleted_keys(source, copy, copied.clone(), is_in_bucket).await? {
+        match deleted_keys(source, copy, copied.clone(), uncopied, is_in_bucket).await? {
             Some(keys) if bytes + keys.bytes <= KEYS_BYTES_MAX => {
                 bytes += keys.bytes;
-                tombstones.extend(keys.timestamps.into_iter().map(|(key, timestamp)| Record {
-                    timestamp,
-                    key: Some(key),
-                    ..Record::default()
-                }));
+                tombstones.extend(keys.deletions.into_iter().map(
+                    |(key, Deletion { timestamp, offset })| {
+                        (offset, Record { timestamp, key: Some(key), ..Record::default() })
+                    },
+                ));
             }
             None if modulus < PASSES_MAX => {
                 buckets.extend([(remainder, 2 * modulus), (remainder + modulus, 2 * modulus)]);
@@ -118,23 +130,35 @@ pub(super) async fn missed_tombstones(
     Ok(tombstones)
 }
 
-/// Keys with the timestamps of their last values.
+/// The tombstone that a key needs.
+struct Deletion {
+    /// The timestamp of the key's last value.
+    timestamp: i64,
+    /// The offset of the source's tombstone, or 0 if that is gone.
+    offset: u64,
+}
+
+/// The keys that may be deleted.
 #[derive(Default)]
-struct KeyTimestamps {
-    timestamps: BTreeMap<Bytes, i64>,
+struct DeletedKeys {
+    deletions: BTreeMap<Bytes, Deletion>,
     bytes: usize,
 }
 
-impl KeyTimestamps {
+impl DeletedKeys {
     fn insert(&mut self, key: &[u8], timestamp: i64) {
         // The key is copied because a slice would keep its whole batch in memory.
-        if self.timestamps.insert(Bytes::copy_from_slice(key), timestamp).is_none() {
+        if self
+            .deletions
+            .insert(Bytes::copy_from_slice(key), Deletion { timestamp, offset: 0 })
+            .is_none()
+        {
             self.bytes += key.len() + KEY_OVERHEAD_BYTES;
         }
     }
 
     fn remove(&mut self, key: &[u8]) {
-        if self.timestamps.remove(key).is_some() {
+        if self.deletions.remove(key).is_some() {
             self.bytes -= key.len() + KEY_OVERHEAD_BYTES;
         }
     }
@@ -145,9 +169,10 @@ async fn deleted_keys(
     source: &impl Log,
     copy: &impl Log,
     copied: Range<u64>,
+    uncopied: UncopiedTombstones,
     is_in_bucket: impl Fn(&[u8]) -> bool,
-) -> Result<Option<KeyTimestamps>, Error> {
-    let mut keys = KeyTimestamps::default();
+) -> Result<Option<DeletedKeys>, Error> {
+    let mut keys = DeletedKeys::default();
     let mut source_cursor = Cursor::new(source, copied.clone());
     let mut copy_cursor = Cursor::new(copy, copied.clone());
     while let Some((offset, record)) = copy_cursor.next().await? {
@@ -165,10 +190,15 @@ async fn deleted_keys(
     // concurrent compaction may have removed a value in favor of a record that was appended after the search started,
     // so keep reading until the latest compaction point is passed.
     let mut unread = copied.end..source.history().await?.last_stable_offset;
-    while !keys.timestamps.is_empty() && !unread.is_empty() {
+    while !keys.deletions.is_empty() && !unread.is_empty() {
         let mut later = Cursor::new(source, unread.clone());
-        while let Some((_, record)) = later.next().await? {
-            record.key.inspect(|key| keys.remove(key));
+        while let Some((offset, record)) = later.next().await? {
+            let Some(key) = record.key else { continue };
+            if record.value.is_some() || uncopied == UncopiedTombstones::Trust {
+                keys.remove(&key);
+            } else if let Some(deletion) = keys.deletions.get_mut(&key) {
+                deletion.offset = offset;
+            }
         }
         let history = source.history().await?;
         let compacted = history.compaction_decided.compacted_below;
@@ -176,4 +206,24 @@ async fn deleted_keys(
         unread = unread.end..if is_known { compacted } else { 0 };
     }
     Ok(Some(keys))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::log::tests::TextLog;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_tombstone_beyond_the_copy_is_remembered_on_request() {
+        let source = TextLog("- - - kept=1 - changed=2 ahead");
+        let copy = TextLog("gone=1 changed=1 ahead=1 kept=1");
+        for (uncopied, expected) in [
+            (UncopiedTombstones::Trust, &[(0, "gone")][..]),
+            (UncopiedTombstones::Remember, &[(6, "ahead"), (0, "gone")]),
+        ] {
+            let found = missed_tombstones(&source, &copy, 0..4, uncopied).await.unwrap();
+            let found = found.into_iter().map(|(offset, record)| (offset, record.key.unwrap()));
+            assert!(found.eq(expected.iter().map(|(offset, key)| (*offset, Bytes::from(*key)))));
+        }
+    }
 }

@@ -5,7 +5,7 @@
 //! committed transaction below them. The cluster does not record which group a transaction committed offsets for, so one
 //! missing transaction makes the offsets of all groups unsafe.
 
-use super::log::{History, Log, RemoteLog};
+use super::log::{ClusterLog, History};
 use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster, is_deleted};
 use crate::error::Error;
 use crate::held_back;
@@ -16,8 +16,8 @@ use protocol::api::{COPIED_TRANSACTIONS_LEVEL, HeldPartition};
 
 /// The end of one partition of a backup or a copy.
 #[derive(Debug, Clone)]
-pub(crate) struct PartitionCut<'a> {
-    pub(crate) source: RemoteLog<'a>,
+pub(crate) struct PartitionCut<L> {
+    pub(crate) source: L,
     /// The offset below which the copy shows all records.
     pub(crate) stable_end: u64,
     /// The source's high watermark after the group offsets were read.
@@ -25,17 +25,17 @@ pub(crate) struct PartitionCut<'a> {
 }
 
 /// What the user must know about the ends of all partitions.
-#[derive(Debug, Default)]
-pub(crate) struct CutReport<'a> {
+#[derive(Debug)]
+pub(crate) struct CutReport<L> {
     /// The partitions that lack output for which groups may have committed offsets.
-    pub(crate) lacking_output: Vec<PartitionCut<'a>>,
+    pub(crate) lacking_output: Vec<PartitionCut<L>>,
     /// Warnings about the offsets that open transactions keep out.
     pub(crate) left_out: Vec<String>,
     /// Warnings about transactions of which the copy may show a part.
     pub(crate) caveats: Vec<String>,
 }
 
-impl PartitionCut<'_> {
+impl<L: ClusterLog> PartitionCut<L> {
     /// Returns whether the copy lacks output for which groups may have committed offsets.
     pub(crate) async fn lacks_output(&self) -> Result<bool, Error> {
         if self.stable_end >= self.source_end {
@@ -47,12 +47,9 @@ impl PartitionCut<'_> {
 
     /// Returns the history of the source, or `None` if it was deleted or cannot have transactions.
     async fn history(&self) -> Result<Option<History>, Error> {
-        if !self.source.cluster().supports_copies() {
-            return Ok(None);
-        }
         match self.source.history_with_decisions().await {
             Err(failure) if is_deleted(&failure) => Ok(None),
-            history => history.map(Some),
+            history => history,
         }
     }
 
@@ -74,16 +71,17 @@ impl PartitionCut<'_> {
     }
 }
 
-/// Checks the ends of all partitions, after their records were copied.
-pub(crate) async fn check<'a>(
-    source: &RemoteCluster,
-    cuts: &[PartitionCut<'a>],
-) -> Result<CutReport<'a>, Error> {
+/// Checks the ends of all partitions, after their records were copied. An Ottla `source` names the open transactions.
+pub(crate) async fn check<L: ClusterLog>(
+    source: Option<&RemoteCluster>,
+    cuts: &[PartitionCut<L>],
+) -> Result<CutReport<L>, Error> {
     let histories = stream::iter(cuts).map(|cut| async move {
         cut.history().await.map(|history| history.map(|history| (cut, history)))
     });
     let mut histories = histories.buffered(CONCURRENT_REQUESTS_MAX);
-    let mut report = CutReport::default();
+    let mut report =
+        CutReport { lacking_output: Vec::new(), left_out: Vec::new(), caveats: Vec::new() };
     let mut held = Vec::new();
     let mut held_from = Vec::new();
     let mut with_later_commits = Vec::new();
@@ -111,7 +109,9 @@ pub(crate) async fn check<'a>(
         }
         with_later_commits.push(name);
     }
-    held_back::add_causes(source.client(), &mut held).await;
+    if let Some(source) = source {
+        held_back::add_causes(source.client(), &mut held).await;
+    }
     report.left_out =
         held.iter().zip(held_from).map(|(it, from)| describe_left_out(it, from)).collect();
     if with_commits > 1 && !with_later_commits.is_empty() {

@@ -11,7 +11,7 @@
 //!
 //! With `--adopt`, a topic is accepted unless its leader epochs or records conflict with the source's.
 
-use super::compare::{self, LogTailComparison};
+use super::compare::{self, LogTailComparison, UncopiedTombstones};
 use super::lineage::{self, Lineage};
 use super::log::{History, Log};
 use super::source::SourceTopic;
@@ -149,7 +149,13 @@ impl<S: Log, C: Log> PartitionPair<'_, S, C> {
             // record there.
             TopicMatchRequirement::AnyRecord if is_compacted => {
                 let copied = self.copied.clone();
-                let missing = compare::missed_tombstones(self.source, self.copy, copied).await?;
+                let missing = compare::missed_tombstones(
+                    self.source,
+                    self.copy,
+                    copied,
+                    UncopiedTombstones::Trust,
+                )
+                .await?;
                 Ok(if missing.is_empty() {
                     PartitionCheckResult::Plausible
                 } else {
@@ -216,10 +222,12 @@ pub(super) fn check_lineage(
         return Ok(());
     }
     let reason = match lineage {
-        Lineage::Shorter => format!("it ends at offset {end}, and the source at {source_end}"),
+        Lineage::Shorter => format!(
+            "it ends at offset {end}, and the source at {source_end}, so the source was truncated or the copy had another writer"
+        ),
         Lineage::Diverged => format!(
-            "the source lost records before offset {end}, for example in `ottla recover`, and \
-             now has different records at those offsets"
+            "the source lost records before offset {end}, for example in `ottla recover` or an \
+             unclean leader election, and now has different records at those offsets"
         ),
         Lineage::Same | Lineage::Recovered | Lineage::Unknown => return Ok(()),
     };

@@ -9,7 +9,7 @@ use crate::error::{Error, ErrorKind};
 use client::{PartitionId, TopicName};
 use planted::planted;
 use protocol::api::PartitionHistory;
-use protocol::batch::RecordBatch;
+use protocol::batch::{Record, RecordBatch};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
@@ -38,6 +38,13 @@ pub(crate) struct Page {
     pub(crate) unmarked_below: u64,
     /// Whether the page has records of transactions, although its cluster does not report where they end.
     pub(crate) lacks_boundaries: bool,
+    /// The size of the records that a cluster has sent for this page.
+    pub(crate) transferred_bytes: u64,
+    /// Set if compaction has changed the page, and the log does not report whether it has removed tombstones: how long a
+    /// tombstone outlasts the values of its key.
+    pub(crate) tombstones_kept: Option<Duration>,
+    /// The history of the log, if the read itself proves that the page belongs to it.
+    pub(crate) history: Option<History>,
 }
 
 /// A partition that can be read.
@@ -56,9 +63,24 @@ pub(crate) trait Log {
 
     /// Frees any data that earlier reads have cached.
     fn release(&self) {}
+
+    /// Returns whether the history shows when the log is truncated or created again. Otherwise only its records do.
+    fn reports_replacement(&self) -> bool {
+        true
+    }
 }
 
-/// A partition of a cluster.
+/// A partition of a running cluster.
+pub(crate) trait ClusterLog: Log + Clone {
+    /// Returns the topic and the partition.
+    fn topic_partition(&self) -> (&TopicName, PartitionId);
+
+    /// Returns the history, in which commits count even if their marker is not written yet, or `None` if the cluster cannot
+    /// have transactions.
+    async fn history_with_decisions(&self) -> Result<Option<History>, Error>;
+}
+
+/// A partition of an Ottla cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct RemoteLog<'a> {
     remote: &'a RemoteCluster,
@@ -92,19 +114,9 @@ impl<'a> RemoteLog<'a> {
         numbers.map(|partition| Self::new(remote, topic, topic.id, partition)).collect()
     }
 
-    /// Returns the topic and the partition.
-    pub(crate) fn topic_partition(&self) -> (&TopicName, PartitionId) {
-        (&self.topic, self.partition)
-    }
-
     /// Returns the cluster of the partition.
     pub(crate) fn cluster(&self) -> &'a RemoteCluster {
         self.remote
-    }
-
-    /// Returns the history, in which commits count even if their marker is not written yet.
-    pub(super) async fn history_with_decisions(&self) -> Result<History, Error> {
-        self.check_topic_id(self.remote.history(&self.topic, self.partition, true).await?)
     }
 
     fn check_topic_id(&self, history: History) -> Result<History, Error> {
@@ -114,6 +126,19 @@ impl<'a> RemoteLog<'a> {
         let message = format!("topic {} was deleted and created again", self.topic);
         let error_code = Some(protocol::ErrorKind::UnknownTopic.row().code);
         Err(Error { error_code, ..Error::new(ErrorKind::NotFound, message) })
+    }
+}
+
+impl ClusterLog for RemoteLog<'_> {
+    fn topic_partition(&self) -> (&TopicName, PartitionId) {
+        (&self.topic, self.partition)
+    }
+
+    async fn history_with_decisions(&self) -> Result<Option<History>, Error> {
+        if !self.remote.supports_copies() {
+            return Ok(None);
+        }
+        self.check_topic_id(self.remote.history(&self.topic, self.partition, true).await?).map(Some)
     }
 }
 
@@ -140,6 +165,7 @@ impl Log for RemoteLog<'_> {
                 }
                 let unmarked_below = if fetched.has_markers { 0 } else { u64::MAX };
                 Ok(Page {
+                    transferred_bytes: batch::total_bytes(&batches),
                     lacks_boundaries: !fetched.has_markers
                         && batches.iter().any(RecordBatch::is_transactional),
                     batches: batch::flatten_below(batches, unmarked_below),
@@ -147,6 +173,7 @@ impl Log for RemoteLog<'_> {
                     next: fetched.next.max(log_start).max(from),
                     is_at_head: fetched.next >= fetched.last_stable_offset,
                     unmarked_below,
+                    ..Page::default()
                 })
             }
             Err(error) => match error.range().filter(|_| error.is_out_of_range()) {
@@ -163,6 +190,9 @@ impl Log for RemoteLog<'_> {
 /// topic id and that no recovery has replaced its records, and tells which markers compaction may have removed.
 pub(crate) async fn read_with_history(log: &impl Log, from: u64) -> Result<(Page, History), Error> {
     let mut page = log.read(from, u64::MAX).await?;
+    if let Some(history) = page.history.take() {
+        return Ok((page, history));
+    }
     let history = log.history().await?;
     let is_replaced = |batch: &RecordBatch| {
         let current = epoch_at(&history.epochs, span(batch).start);
@@ -247,6 +277,7 @@ pub(super) struct Cursor<'a, L> {
     /// The offsets that are not read yet.
     unread: Range<u64>,
     range: Range<u64>,
+    log_start: u64,
     bytes_max: u64,
     batches: VecDeque<RecordBatch>,
     records: VecDeque<RecordWithOffset>,
@@ -258,13 +289,29 @@ impl<'a, L: Log> Cursor<'a, L> {
         let records = VecDeque::new();
         let unread = range.clone();
         let bytes_max = FIRST_READ_BYTES;
-        Self { log, unread, range, bytes_max, batches, records }
+        Self { log, unread, range, log_start: 0, bytes_max, batches, records }
     }
 
     /// Returns the next record.
     pub(super) async fn next(&mut self) -> Result<Option<RecordWithOffset>, Error> {
         self.load().await?;
         Ok(self.records.pop_front())
+    }
+
+    /// Returns the offset of the next record.
+    pub(super) async fn peek_offset(&mut self) -> Result<Option<u64>, Error> {
+        self.load().await?;
+        Ok(self.records.front().map(|(offset, _)| *offset))
+    }
+
+    /// Takes the record that [`Cursor::peek_offset`] has found, if it is at `offset`.
+    pub(super) fn take_at(&mut self, offset: u64) -> Option<Record> {
+        self.records.pop_front_if(|(next, _)| *next == offset).map(|(_, record)| record)
+    }
+
+    /// Returns the highest log start offset that a read has reported.
+    pub(super) fn log_start(&self) -> u64 {
+        self.log_start
     }
 
     /// Skips the records before `offset`, and returns the one at `offset` if the log has it.
@@ -290,7 +337,8 @@ impl<'a, L: Log> Cursor<'a, L> {
             } else if self.unread.is_empty() {
                 break;
             } else {
-                let page = self.log.read(self.unread.start, self.bytes_max).await?;
+                let page = Box::pin(self.log.read(self.unread.start, self.bytes_max)).await?;
+                self.log_start = self.log_start.max(page.log_start);
                 self.range.start = self.unread.start.max(page.log_start);
                 // A page that does not advance the offset marks the end of the log.
                 let has_advanced = page.next > self.unread.start;
@@ -301,5 +349,46 @@ impl<'a, L: Log> Cursor<'a, L> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use protocol::api::{CompactionMark, PartitionEnds};
+    use protocol::batch::Compression;
+
+    /// A log with one word for each offset: `key=value`, `key` for a tombstone, or `-` for none.
+    pub(in crate::transfer) struct TextLog(pub(in crate::transfer) &'static str);
+
+    impl Log for TextLog {
+        fn name(&self) -> String {
+            self.0.to_owned()
+        }
+
+        async fn history(&self) -> Result<History, Error> {
+            let end = self.0.split(' ').count().try_into().unwrap();
+            let partition = PartitionHistory {
+                topic_id: Uuid::nil(),
+                ends: PartitionEnds { high_watermark: end, ..PartitionEnds::default() },
+                last_stable_offset: end,
+                epochs: Vec::new(),
+                compaction_decided: CompactionMark::default(),
+                compaction_applied: CompactionMark::default(),
+            };
+            Ok(History { partition, transactions: None })
+        }
+
+        async fn read(&self, from: u64, _bytes_max: u64) -> Result<Page, Error> {
+            let Some(word) = self.0.split(' ').nth(from.try_into().unwrap()) else {
+                return Ok(Page { next: from, ..Page::default() });
+            };
+            let mut parts = word.split('=').map(Into::into);
+            let record = Record { key: parts.next(), value: parts.next(), ..Record::default() };
+            let batch = RecordBatch::build(&[record], Compression::None)
+                .with_base_offset(from.cast_signed());
+            let batches = if word == "-" { Vec::new() } else { vec![batch] };
+            Ok(Page { batches, next: from + 1, ..Page::default() })
+        }
     }
 }

@@ -7,6 +7,7 @@
 //!   batch          splits record batches, and inserts tombstones between them
 //!   lineage        compares leader epochs
 //!   compare        compares records
+//!   difference     compares whole logs
 //!   identity       decides whether an existing topic is a copy of a source
 //!   plan           computes the changes that a topic needs, without applying them
 //!   session        claims topics and applies their plans
@@ -26,6 +27,7 @@ pub(crate) mod batch;
 pub mod cluster_state;
 mod compare;
 pub(crate) mod cut;
+pub(crate) mod difference;
 mod identity;
 pub(crate) mod lineage;
 pub(crate) mod log;

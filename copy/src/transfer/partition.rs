@@ -3,21 +3,24 @@
 //! Compaction removes a tombstone some time after it has removed the values of its key. A copy that misses the
 //! tombstone would keep the key forever. Whenever the source may have removed a tombstone that was not copied, this
 //! module searches the copy for such keys, and writes new tombstones for them at offsets that compaction has emptied.
+//! Ottla reports when it removes tombstones. Kafka only promises to keep them for a time, so a compacted page from Kafka is
+//! safe if the last search was more recent than that.
 //!
 //! Transactions are copied with their markers, and the target hides each until it is complete. A page ends between
 //! transactions where it can, so that a copy which stops there can be continued even after a promotion.
 
-use super::batch::{self, span};
+use super::batch::{self, RecordWithOffset, span};
+use super::compare::UncopiedTombstones;
 use super::identity::{self, PartitionPair};
 use super::lineage::{self, Lineage};
-use super::log::{Log, Page, RemoteLog, TombstoneHorizon, read_with_history};
+use super::log::{ClusterLog, Log, Page, RemoteLog, TombstoneHorizon, read_with_history};
 use super::plan::{PartitionPlan, TopicPlan};
 use super::session::Session;
 use super::{compare, cut, schemas};
 use crate::error::{Error, ErrorKind};
 use planted::planted;
 use protocol::api::{PartitionHistory, TransactionSpans};
-use protocol::batch::{Record, RecordBatch};
+use protocol::batch::RecordBatch;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -37,8 +40,10 @@ pub(crate) struct PartitionCopy<'a, L> {
     is_compacted_only: bool,
     /// The source's tombstone horizon when the copy was last checked for missed tombstones, or when it was empty.
     horizon: Option<TombstoneHorizon>,
-    /// The tombstones that are still to be written.
-    tombstones: Vec<Record>,
+    /// When the copy was last checked for missed tombstones, or was empty, for a source without a horizon.
+    checked_at: Option<Instant>,
+    /// The tombstones that are still to be written, each with the offset from which it is needed.
+    tombstones: Vec<RecordWithOffset>,
     /// When the copy started waiting for the source's compaction.
     waiting_since: Option<Instant>,
     /// The source's last stable offset, while the copy waits for the end of a transaction that lies beyond it.
@@ -83,6 +88,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             state: state.clone(),
             is_compacted_only: plan.source.settings().is_compacted_only(),
             horizon: None,
+            checked_at: None,
             tombstones: Vec::new(),
             waiting_since: None,
             held_at: None,
@@ -142,6 +148,10 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         await_schemas: impl Future<Output = Result<(), Error>>,
     ) -> Result<CopyStepOutcome, Error> {
         let from = self.state.end;
+        let started_at = Instant::now();
+        if from == 0 {
+            self.checked_at = Some(started_at);
+        }
         if from == 0 && self.horizon.is_none() {
             self.horizon = TombstoneHorizon::of(&self.source.history().await?.partition);
         }
@@ -172,8 +182,18 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             ));
         }
         let mut may_lack_tombstones = page.may_lack_tombstones(from, self.horizon, &history);
+        // Half of the time is a margin for the source's clocks and for the duration of its cleaning.
+        let mut is_check_due = page.tombstones_kept.is_some_and(|kept| {
+            self.checked_at.is_none_or(|checked_at| checked_at.elapsed() >= kept / 2)
+        });
         if planted!(CopyKeepsDeleted) {
             may_lack_tombstones = false;
+            is_check_due = false;
+        }
+        if is_check_due {
+            // The search follows the read, so it finds every tombstone that this page lacks.
+            self.queue_missed_tombstones(&history, UncopiedTombstones::Remember).await?;
+            self.checked_at = Some(started_at);
         }
         if may_lack_tombstones {
             // The next step reads the page again, and thereby checks that the horizon did not move during the search.
@@ -234,7 +254,9 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         if lineage == Lineage::Recovered {
             return Err(identity::recovered_failure(&name));
         }
-        if end > 0 && self.state.checked_epoch != Some(ends.leader_epoch) {
+        let is_checked = self.state.checked_epoch == Some(ends.leader_epoch)
+            && self.source.reports_replacement();
+        if end > 0 && !is_checked {
             let source = self.source;
             let copy = &self.copy;
             let recorded = self.state.epochs.as_slice();
@@ -255,14 +277,24 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             }
             return Ok(false);
         };
+        self.queue_missed_tombstones(history, UncopiedTombstones::Trust).await?;
+        self.horizon = Some(horizon);
+        self.waiting_since = None;
+        Ok(true)
+    }
+
+    async fn queue_missed_tombstones(
+        &mut self,
+        history: &PartitionHistory,
+        uncopied: UncopiedTombstones,
+    ) -> Result<(), Error> {
         // Records below the log start offset may have been removed by retention, so their absence does not imply a
         // deleted key.
         let start = if self.is_compacted_only { 0 } else { history.ends.log_start_offset };
         let copied = start.max(self.state.start)..self.state.end;
-        self.tombstones = compare::missed_tombstones(self.source, &self.copy, copied).await?;
-        self.horizon = Some(horizon);
-        self.waiting_since = None;
-        Ok(true)
+        self.tombstones =
+            compare::missed_tombstones(self.source, &self.copy, copied, uncopied).await?;
+        Ok(())
     }
 
     async fn append(
@@ -295,7 +327,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             batches = batch::flatten_below(batches, u64::MAX);
         }
         // Work on a clone, so that a failed append is retried with the same tombstones.
-        let mut tombstones = self.tombstones.clone();
+        let due = self.tombstones.iter().filter(|(offset, _)| *offset < range.end);
+        let mut tombstones = due.map(|(_, tombstone)| tombstone.clone()).collect();
         let mut batches =
             batch::insert_tombstones(batches, &range, &mut tombstones).map_err(to_failure)?;
         if batches.last().is_none_or(|last| span(last).end < range.end) {
@@ -310,7 +343,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         );
         tokio::join!(append, self.source.prefetch(range.end)).0?;
         self.state.end = range.end;
-        self.tombstones = tombstones;
+        self.tombstones.retain(|(offset, _)| *offset >= range.end);
+        self.tombstones.extend(tombstones.into_iter().map(|tombstone| (0, tombstone)));
         self.state.unfinished = unfinished;
         Ok(())
     }

@@ -120,7 +120,7 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// Lowers the replication factor and `min.insync.replicas` to what the target supports, with a warning for each
+    /// Adjusts the replication factor and `min.insync.replicas` to what the target supports, with a warning for each
     /// change.
     fn fit_to_target(
         &self,
@@ -130,8 +130,10 @@ impl Planner<'_> {
         let name = &source.name;
         let source_factor = source.replication_factor;
         let factor_max = [5, 3].into_iter().find(|factor| *factor <= self.brokers).unwrap_or(1);
-        let factor =
-            existing.map_or(source_factor.min(factor_max), |topic| topic.replication_factor);
+        // Kafka allows even factors. The next odd one tolerates a failure where the one below would not.
+        let odd_factor =
+            if source_factor.is_multiple_of(2) { source_factor + 1 } else { source_factor };
+        let factor = existing.map_or(odd_factor.min(factor_max), |topic| topic.replication_factor);
         let mut config = source.config.clone();
         let mut warnings = Vec::new();
         if factor < source_factor {
@@ -139,6 +141,10 @@ impl Planner<'_> {
             let brokers = pluralize(self.brokers, "broker");
             warnings.push(format!(
                 "! topic {name}: {replicas} instead of the source's {source_factor}; the target has {brokers}"
+            ));
+        } else if factor > source_factor && existing.is_none() {
+            warnings.push(format!(
+                "! topic {name}: {factor} replicas instead of the source's {source_factor}; Ottla needs an odd number"
             ));
         }
         let in_sync = config.get(MIN_INSYNC_REPLICAS).and_then(|value| value.parse::<u32>().ok());

@@ -42,6 +42,10 @@ pub(crate) enum QueueCopyMode {
     Restore,
     /// It keeps its settings, and its progress is replaced.
     Rewind,
+    /// Its settings and its start offsets follow a share group of Kafka.
+    ShareGroup,
+    /// The same, for the last time: a start offset also moves back, unless workers have used the partition.
+    Cutover,
 }
 
 /// Plans the queues of one copy.
@@ -176,7 +180,8 @@ impl QueuePlanner {
                     }
                     _ => false,
                 };
-                if start.is_some() && (statuses.is_none() || self.progress.is_empty()) {
+                let lacks_level = statuses.is_none() || self.progress.is_empty();
+                if start.is_some() && lacks_level && !self.mode.is_from_kafka() {
                     plan.notes.insert(format!(
                         "! queue {name} gets only its start offsets, so finished records behind an unfinished one are delivered again; \
                          its whole progress needs feature level {QUEUE_EXTENSIONS_LEVEL} on both sides"
@@ -250,6 +255,7 @@ impl QueuePlanner {
                 }
                 QueueCopyMode::Restore => !status.is_used && start >= row.start_offset,
                 QueueCopyMode::Rewind => true,
+                QueueCopyMode::ShareGroup | QueueCopyMode::Cutover => false,
             };
             if !is_replaced {
                 return false;
@@ -269,7 +275,8 @@ impl QueuePlanner {
     ) -> SettingChanges {
         let overrides = current.map(|view| view.overrides.clone()).unwrap_or_default();
         let mut changes = setting_changes(&overrides, &source.config);
-        if current.is_some() && self.mode != QueueCopyMode::Mirror && !changes.is_empty() {
+        let is_restore = matches!(self.mode, QueueCopyMode::Restore | QueueCopyMode::Rewind);
+        if current.is_some() && is_restore && !changes.is_empty() {
             plan.notes.insert(format!("= queue {name} exists and keeps its settings"));
             return SettingChanges::new();
         }
@@ -300,15 +307,23 @@ pub fn setting_changes(
 }
 
 impl QueueCopyMode {
+    fn is_from_kafka(self) -> bool {
+        matches!(self, Self::ShareGroup | Self::Cutover)
+    }
+
     /// Decides about a partition that starts at `start` in the source, and whose copy ends at `end`.
     fn action(self, start: u64, end: u64, current: &QueuePartitionView) -> PartitionAction {
         let offset = start.min(end);
         let counts = current.counts;
-        let needs_reset = if self == Self::Rewind {
-            offset != current.start_offset || counts.acknowledged_total + counts.dead_total > 0
-        } else {
-            offset > current.start_offset
-                && offset.saturating_add(counts.backlog()) > current.end_offset
+        let has_finished_records = counts.acknowledged_total + counts.dead_total > 0;
+        let needs_reset = match self {
+            Self::Rewind => offset != current.start_offset || has_finished_records,
+            Self::Cutover if !has_finished_records => offset != current.start_offset,
+            _ if !has_finished_records => offset > current.start_offset,
+            Self::Mirror | Self::Restore | Self::ShareGroup | Self::Cutover => {
+                offset > current.start_offset
+                    && offset.saturating_add(counts.backlog()) > current.end_offset
+            }
         };
         match (needs_reset, counts.locked) {
             (true, 0) => PartitionAction::Reset,
@@ -321,6 +336,12 @@ impl QueueCopyMode {
     fn note(self, action: PartitionAction, queue: &str, topic: &str) -> Option<String> {
         Some(match action {
             PartitionAction::Reset | PartitionAction::Keep => return None,
+            PartitionAction::KeepAhead if self == Self::ShareGroup => return None,
+            PartitionAction::KeepAhead if self == Self::Cutover => {
+                format!(
+                    "! queue {queue} has finished records of {topic} in the target, and keeps that progress"
+                )
+            }
             PartitionAction::KeepAhead if self == Self::Mirror => format!(
                 "! queue {queue} is ahead of the source in topic {topic} and is not rewound; to follow the source \
                  again, run `ottla queue reset` in the target before a failover"
@@ -437,7 +458,7 @@ impl QueueStep {
 mod tests {
     use super::super::queues::tests::view;
     use super::PartitionAction::{Keep, KeepAhead, KeepInUse, Reset};
-    use super::QueueCopyMode::{Mirror, Restore, Rewind};
+    use super::QueueCopyMode::{Cutover, Mirror, Restore, Rewind, ShareGroup};
     use super::*;
     use protocol::api::QueueCounts;
 
@@ -454,6 +475,11 @@ mod tests {
             (Mirror, 60, 100, busy, KeepInUse),
             (Mirror, 60, 100, nearly_done, Keep),
             (Mirror, 100, 100, nearly_done, Reset),
+            // Markers take half of the offsets.
+            (ShareGroup, 60, 100, QueueCounts { ready: 25, ..idle }, Reset),
+            (ShareGroup, 40, 100, idle, KeepAhead),
+            (Cutover, 40, 100, idle, Reset),
+            (Cutover, 40, 100, nearly_done, KeepAhead),
             (Restore, 40, 100, idle, KeepAhead),
             (Rewind, 40, 100, idle, Reset),
             (Rewind, 50, 100, idle, Keep),

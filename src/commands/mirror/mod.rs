@@ -4,6 +4,7 @@ mod outcome;
 mod promote;
 mod source;
 mod status;
+mod verify;
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -15,7 +16,9 @@ use clap::{Args, Subcommand};
 use client::Client;
 use copy::mirror::{self, Mode, Options};
 use copy::{ErrorKind, RemoteCluster, TopicPattern};
-use source::connect_source;
+use source::{connect_source, parse_rate};
+use std::num::NonZeroU64;
+use std::path::PathBuf;
 
 /// Flags of `ottla mirror`.
 #[derive(Debug, Args)]
@@ -24,9 +27,15 @@ use source::connect_source;
 pub(crate) struct MirrorArgs {
     #[command(subcommand)]
     command: Option<MirrorCommand>,
-    /// The source cluster: one or more broker addresses, or a saved context (`ottla context add`)
+    /// The source cluster: one or more broker addresses, a saved context (`ottla context add`), or `kafka://HOST:PORT`
     #[arg(long, required = true, value_name = "HOST:PORT,…|CONTEXT")]
     from: Option<String>,
+    /// The client.properties with the TLS and SASL settings of a Kafka source
+    #[arg(long, value_name = "FILE", requires = "from")]
+    from_config: Option<PathBuf>,
+    /// The maximum bytes per second to read from the source, such as 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
+    throttle: Option<NonZeroU64>,
     /// Mirror only the topics whose entire name matches
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
     topics: Option<TopicPattern>,
@@ -55,6 +64,8 @@ enum MirrorCommand {
     Status(status::StatusArgs),
     /// Fail over: check that the copies have caught up, then make them writable
     Promote(promote::PromoteArgs),
+    /// Compare the source's topics with their copies record by record, and exit with 1 if they differ
+    Verify(verify::VerifyArgs),
 }
 
 /// Runs a mirror or a subcommand.
@@ -63,7 +74,12 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let has_flags = args.once || args.dry_run || args.follow_trims || !args.include.is_empty();
+    let has_flags = args.once
+        || args.dry_run
+        || args.follow_trims
+        || !args.include.is_empty()
+        || args.throttle.is_some()
+        || args.from_config.is_some();
     match (&args.command, &args.from) {
         (None, Some(from)) => run_mirror(&args, from, client, output).await,
         (Some(MirrorCommand::Status(status)), None) if !has_flags && args.topics.is_none() => {
@@ -71,6 +87,9 @@ pub(crate) async fn run(
         }
         (Some(MirrorCommand::Promote(promote)), None) if !has_flags && args.topics.is_none() => {
             or_interrupt(promote::run(promote, client, output)).await
+        }
+        (Some(MirrorCommand::Verify(verify)), None) if !has_flags && args.topics.is_none() => {
+            or_interrupt(verify::run(verify, client, output)).await
         }
         _ => Err(Failure::new(Exit::Usage, "the flags of a subcommand must follow its name")),
     }
@@ -83,7 +102,9 @@ async fn run_mirror(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let mut target = RemoteCluster::connect(client).await?;
-    let mut source = connect_source(from, &target).await?;
+    let reporter = OutputReporter::new(output);
+    let source = connect_source(from, args.from_config.as_deref(), &target, &reporter).await?;
+    let mut source = source.throttled(args.throttle);
     let mode = match (args.dry_run, args.once) {
         (true, _) => Mode::DryRun,
         (false, true) => Mode::Once,
@@ -107,7 +128,6 @@ async fn run_mirror(
         prune: args.prune,
         follow_trims: args.follow_trims,
     };
-    let reporter = OutputReporter::new(output);
     match mirror::run(&source, &target, options, &reporter, stop_copy(on_terminate)).await {
         Ok(outcome) => outcome::print(&outcome, output)?,
         Err(error) if error.kind == ErrorKind::Stopped => {}

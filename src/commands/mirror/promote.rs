@@ -1,17 +1,18 @@
 //! `ottla mirror promote`: fails over to the copies.
 
 use super::outcome;
-use super::source::connect_source;
+use super::source::{connect_source, is_kafka};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::reporter::OutputReporter;
 use crate::cli::size::pluralize;
 use crate::cli::stop::stop_copy;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use client::Client;
-use copy::mirror::{FORCE_HINT, Promotion, PromotionOptions};
+use copy::mirror::{FORCE_HINT, LaterOffsets, Promotion, PromotionOptions};
 use copy::{ErrorKind, RemoteCluster, TopicPattern};
+use std::path::PathBuf;
 
 /// Flags of `ottla mirror promote`.
 #[derive(Debug, Args)]
@@ -19,9 +20,18 @@ pub(super) struct PromoteArgs {
     /// Promote only the topics whose entire name matches
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
     topics: Option<TopicPattern>,
-    /// The source cluster, from which the remaining records are copied if no mirror is running
+    /// The source cluster, from which the remaining records are copied if no mirror is running; required for Kafka
     #[arg(long, value_name = "HOST:PORT,…|CONTEXT", conflicts_with = "force")]
     from: Option<String>,
+    /// The client.properties with the TLS and SASL settings of a Kafka source
+    #[arg(long, value_name = "FILE", requires = "from")]
+    from_config: Option<PathBuf>,
+    /// What to do with groups whose offsets are later in this cluster than in Kafka
+    #[arg(long, value_name = "ACTION", requires = "from")]
+    later_offsets: Option<LaterOffsetsAction>,
+    /// Promote even if share groups of Kafka have a backlog, so that some finished jobs run again
+    #[arg(long, requires = "from")]
+    repeat_jobs: bool,
     /// Promote without checks; records that have not been mirrored yet will be missing
     #[arg(long)]
     force: bool,
@@ -30,22 +40,46 @@ pub(super) struct PromoteArgs {
     dry_run: bool,
 }
 
+/// The values of `--later-offsets`.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum LaterOffsetsAction {
+    /// Use Kafka's offsets, because the groups were reset there
+    Rewind,
+    /// Keep the later offsets, because the groups have consumed in this cluster
+    Keep,
+}
+
 /// Promotes the selected copies.
 pub(super) async fn run(
     args: &PromoteArgs,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
+    let later_offsets = match args.later_offsets {
+        None => LaterOffsets::Refuse,
+        Some(_) if !args.from.as_deref().is_some_and(is_kafka) => {
+            return Err(Failure::new(Exit::Usage, "--later-offsets needs a Kafka source"));
+        }
+        Some(LaterOffsetsAction::Rewind) => LaterOffsets::Rewind,
+        Some(LaterOffsetsAction::Keep) => LaterOffsets::Keep,
+    };
     let target = RemoteCluster::connect(client).await?;
-    let options =
-        PromotionOptions { topics: args.topics.clone(), force: args.force, dry_run: args.dry_run };
+    let options = PromotionOptions {
+        topics: args.topics.clone(),
+        force: args.force,
+        may_repeat_jobs: args.repeat_jobs,
+        later_offsets,
+        dry_run: args.dry_run,
+    };
     let reporter = OutputReporter::new(output);
     let mut promotion = Promotion::begin(client, &target, &options, &reporter).await?;
     if let Some(from) = &args.from
         && promotion.needs_source()
     {
-        let source =
-            connect_source(from, &target).await.map_err(|failure| failure.hint(FORCE_HINT))?;
+        let source = connect_source(from, args.from_config.as_deref(), &target, &reporter).await;
+        let source = source.map_err(|failure| {
+            if failure.exit == Exit::Unavailable { failure.hint(FORCE_HINT) } else { failure }
+        })?;
         let print = |outcome| reporter.write(|output| outcome::print(&outcome, output));
         promotion.catch_up(&source, stop_copy(ErrorKind::Interrupted), print).await?;
     }

@@ -1,0 +1,292 @@
+//! Prepares copies of Kafka topics for their promotion.
+//!
+//! A cutover compares the two clusters itself and commits the last offsets. It does not rely on the reports of a running
+//! mirror, whose other topics may be hours behind.
+
+use super::activity::{Snapshot, end_offsets};
+use super::engine::{Mode, Options};
+use super::once::combine_failures;
+use super::queues::plan_share_groups;
+use super::run::run;
+use super::source::Source;
+use super::status::status;
+use super::sync::{CopiedEnds, desired_commits};
+use crate::error::{Error, ErrorKind};
+use crate::kafka::KafkaCluster;
+use crate::report::Reporter;
+use crate::text::{first_names, pluralize};
+use crate::transfer::offsets;
+use crate::transfer::plan::Planner;
+use crate::transfer::queue_plan::QueueCopyMode;
+use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
+use crate::transfer::session::SessionOptions;
+use crate::transfer::source::TopicPattern;
+use futures::{StreamExt, TryStreamExt, stream};
+use protocol::api::{CopyKind, ImportMode, InventoryTopic};
+use server_core::registry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long the source must receive no new records before a promotion.
+pub(super) const QUIET_PERIOD: Duration = Duration::from_secs(2);
+/// The interval between two checks of the copies.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// What a cutover does with a group whose offsets in the target are later than those in Kafka.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LaterOffsets {
+    /// The cutover fails, because only the user knows which side is right.
+    Refuse,
+    /// The group was reset in Kafka, so it gets Kafka's offsets.
+    Rewind,
+    /// The group has consumed in the target, so it keeps its offsets.
+    Keep,
+}
+
+/// The cutover of some topics.
+pub(super) struct Cutover<'a> {
+    pub(super) source: &'a Source,
+    pub(super) kafka: &'a KafkaCluster,
+    pub(super) target: &'a RemoteCluster,
+    pub(super) reporter: &'a dyn Reporter,
+    /// The topics to promote.
+    pub(super) names: BTreeSet<&'a str>,
+    /// The value of `--topics`.
+    pub(super) pattern: Option<&'a TopicPattern>,
+    pub(super) later_offsets: LaterOffsets,
+    pub(super) may_repeat_jobs: bool,
+    pub(super) dry_run: bool,
+}
+
+impl Cutover<'_> {
+    /// Succeeds if nobody uses the topics in the source, and the target has all their records and offsets.
+    pub(super) async fn run(&self, stop: impl Future<Output = Error>) -> Result<(), Error> {
+        let wait = self.reporter.wait("the source");
+        wait.set_cause(&format!("it must be idle for {} s", QUIET_PERIOD.as_secs()));
+        let first = Snapshot::read(self.kafka, &self.names).await?;
+        sleep(QUIET_PERIOD).await;
+        let mut idle = Snapshot::read(self.kafka, &self.names).await?;
+        drop(wait);
+        idle.check_idle(self.kafka, &first).await?;
+        let denied = std::mem::take(&mut idle.groups.denied);
+        self.check_selection(denied).await?;
+        self.check_share_groups(&idle)?;
+
+        let copies = Box::pin(self.await_copies(&idle.topics, stop)).await;
+        // A writer that has woken up explains a failure of the copies better than that failure does.
+        if let Ok(copies) = &copies {
+            self.commit_offsets(&idle, copies).await?;
+            Box::pin(self.copy_share_groups(&idle)).await?;
+        }
+        Snapshot::read(self.kafka, &self.names).await?.check_idle(self.kafka, &idle).await?;
+        copies.map(drop)
+    }
+
+    /// Checks for what the promotion would leave behind.
+    async fn check_selection(&self, denied_groups: Vec<Error>) -> Result<(), Error> {
+        let views = status(self.target.client(), None).await?;
+        let copies: BTreeSet<&str> = views.iter().map(|view| view.topic.as_str()).collect();
+        let mut uncopied = self.kafka.topic_names();
+        uncopied.retain(|name| {
+            !copies.contains(name.as_str()) && self.pattern.is_none_or(|it| it.matches(name))
+        });
+        if !uncopied.is_empty() {
+            let names = first_names(&uncopied);
+            self.reporter.warn(&format!("these topics of the source are not mirrored: {names}"));
+        }
+        let mut remaining = views.iter().filter(|view| {
+            view.source_cluster_id == Some(self.kafka.cluster_id())
+                && !matches!(view.state.as_str(), "written" | "promoted")
+                && !self.names.contains(view.topic.as_str())
+        });
+        if self.names.contains(registry::TOPIC) && remaining.next().is_some() {
+            self.reporter.warn(&format!(
+                "{} is promoted before other topics, whose records with a schema id are then copied only with --without-schemas",
+                registry::TOPIC
+            ));
+        }
+        if self.pattern.is_none() {
+            let hint =
+                "if these groups do not read the mirrored topics, name the topics with --topics";
+            return combine_failures(denied_groups).map_err(|failure| failure.hint(hint));
+        }
+        for error in denied_groups {
+            self.reporter.warn(&format!("{error}; the group is not copied"));
+        }
+        Ok(())
+    }
+
+    /// Kafka does not export which records after a start offset are finished, so a queue would deliver them again.
+    fn check_share_groups(&self, source: &Snapshot) -> Result<(), Error> {
+        let mut failures = Vec::new();
+        for (group, count) in &source.finished_ahead {
+            let jobs = pluralize(*count, "finished job");
+            let message =
+                format!("share group {group:?} has a backlog, so its queue repeats up to {jobs}");
+            if self.may_repeat_jobs {
+                self.reporter.warn(&message);
+            } else {
+                failures.push(
+                    Error::new(ErrorKind::Conflict, message).hint(
+                        "let its workers finish all jobs in the source, or pass --repeat-jobs",
+                    ),
+                );
+            }
+        }
+        combine_failures(failures)
+    }
+
+    /// Waits until every copy is complete. Topics without a running mirror are copied here.
+    async fn await_copies(
+        &self,
+        topics: &[InventoryTopic],
+        stop: impl Future<Output = Error>,
+    ) -> Result<CopiedEnds, Error> {
+        let mut stop = pin!(stop);
+        let mut deadline = Instant::now() + self.target.client().timeout();
+        let mut complete = CopiedEnds::new();
+        let mut copied_here = BTreeSet::new();
+        let wait = self.reporter.wait("the mirror to catch up");
+        loop {
+            let incomplete = self.check_copies(topics, &mut complete).await?;
+            let Some((topic, reason)) = incomplete.first_key_value() else { return Ok(complete) };
+            let views = status(self.target.client(), None).await?;
+            // The remaining records may name new schemas.
+            let is_needed = |name: &str| incomplete.contains_key(name) || name == registry::TOPIC;
+            let stopped = views.iter().filter(|it| it.state == "stopped" && is_needed(&it.topic));
+            let stopped: BTreeSet<String> = stopped.map(|it| it.topic.clone()).collect();
+            if self.dry_run && incomplete.keys().all(|name| stopped.contains(name)) {
+                return Ok(complete);
+            }
+            if !self.dry_run && !stopped.is_subset(&copied_here) {
+                let session = SessionOptions::default();
+                let is_selected = |name: &str| stopped.contains(name);
+                let options = Options::for_promotion(&is_selected, Mode::Once, &session);
+                Box::pin(run(self.source, self.target, options, self.reporter, &mut stop)).await?;
+                copied_here.extend(stopped);
+                deadline = Instant::now() + self.target.client().timeout();
+                continue;
+            }
+            let error = views.iter().find(|it| it.topic == *topic).and_then(|it| it.error.as_ref());
+            let cause = format!("topic {topic}: {}", error.unwrap_or(reason));
+            if Instant::now() >= deadline {
+                return Err(Error::new(ErrorKind::Conflict, cause)
+                    .hint("wait until `ottla mirror status` shows no lag, and try again"));
+            }
+            wait.set_cause(&cause);
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Adds the copies that have become complete to `complete`, and returns what each of the others lacks.
+    async fn check_copies(
+        &self,
+        topics: &[InventoryTopic],
+        complete: &mut CopiedEnds,
+    ) -> Result<BTreeMap<String, String>, Error> {
+        let inventory = self.target.inventory().await?;
+        let copies: BTreeMap<_, _> = inventory.topics.iter().map(|it| (&it.name, it)).collect();
+        let pending: Vec<_> = topics.iter().filter(|it| !complete.contains_key(&it.id)).collect();
+        let checks = stream::iter(pending).map(async |topic| {
+            let Some(copy) = copies.get(&topic.name) else {
+                let message =
+                    format!("topic {} has no copy; see `ottla mirror status`", topic.name);
+                return Err(Error::new(ErrorKind::Conflict, message));
+            };
+            let lack = Box::pin(self.find_lack(topic, copy, inventory.brokers)).await?;
+            Ok((topic, copy.id, lack))
+        });
+        let mut checks = checks.buffer_unordered(CONCURRENT_REQUESTS_MAX);
+        let mut incomplete = BTreeMap::new();
+        while let Some((topic, copy_id, lack)) = checks.try_next().await? {
+            if let Some(lack) = lack {
+                incomplete.insert(topic.name.clone(), lack);
+            } else {
+                complete.insert(topic.id, (copy_id, end_offsets(topic)));
+            }
+        }
+        Ok(incomplete)
+    }
+
+    /// Returns what a copy lacks. Fails if it is not a copy of the topic.
+    async fn find_lack(
+        &self,
+        topic: &InventoryTopic,
+        copy: &InventoryTopic,
+        brokers: u32,
+    ) -> Result<Option<String>, Error> {
+        let planner = Planner {
+            target: self.target,
+            brokers,
+            kind: CopyKind::Mirror,
+            adopt: &[],
+            follows_trims: false,
+        };
+        let (source, logs) = self.source.open(topic.clone())?;
+        let plan = planner.plan(source, &logs, Some(copy)).await?;
+        let ends = end_offsets(topic).into_iter().zip(&plan.partitions);
+        let behind: u64 = ends.map(|(end, copy)| end.saturating_sub(copy.stable_end())).sum();
+        Ok(if behind > 0 {
+            Some(format!("its copy is {} behind", pluralize(behind, "offset")))
+        } else if !plan.settings.is_empty() || copy.partitions.len() < topic.partitions.len() {
+            Some("its settings or partitions are not copied yet".to_owned())
+        } else {
+            None
+        })
+    }
+
+    /// Gives the groups exactly the offsets that they have in the source.
+    async fn commit_offsets(&self, source: &Snapshot, copies: &CopiedEnds) -> Result<(), Error> {
+        let current = offsets::read(self.target).await?.rows;
+        let mut commits = desired_commits(source.groups.offsets.clone(), copies);
+        commits.retain(|key, desired| current.get(key) != Some(desired));
+        let later = commits.iter().filter(|(key, (offset, _))| {
+            current.get(*key).is_some_and(|(current, _)| current > offset)
+        });
+        let later: BTreeSet<String> = later.map(|((group, ..), _)| format!("{group:?}")).collect();
+        let mode = match self.later_offsets {
+            LaterOffsets::Refuse if !later.is_empty() => {
+                let groups = Vec::from_iter(later).join(", ");
+                let message = format!(
+                    "these groups have later offsets in the target than in the source: {groups}"
+                );
+                return Err(Error::new(ErrorKind::Conflict, message).hint(
+                    "pass --later-offsets rewind if they were reset in the source, or --later-offsets keep if \
+                     they have consumed in the target",
+                ));
+            }
+            _ if self.dry_run => ImportMode::Validate,
+            LaterOffsets::Rewind => ImportMode::Replace,
+            LaterOffsets::Refuse | LaterOffsets::Keep => ImportMode::Forward,
+        };
+        let rejected = offsets::commit(self.target, &commits, mode).await?;
+        for group in rejected.iter().filter(|it| offsets::is_active(it)) {
+            let name = &group.group;
+            self.reporter.warn(&format!(
+                "group {name:?} has members in the target, and keeps their offsets"
+            ));
+        }
+        offsets::check_rejected(&rejected)
+    }
+
+    async fn copy_share_groups(&self, source: &Snapshot) -> Result<(), Error> {
+        if source.queues.is_empty() {
+            return Ok(());
+        }
+        let ends = source.topics.iter().map(|it| (it.name.clone(), end_offsets(it))).collect();
+        let plan =
+            plan_share_groups(QueueCopyMode::Cutover, &source.queues, ends, self.target).await?;
+        self.reporter.plan(&plan.lines())?;
+        if plan.is_incomplete {
+            let message = "a partition of a queue is unavailable in the target";
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        }
+        combine_failures(if self.dry_run {
+            plan.conflicts
+        } else {
+            plan.apply(None, self.target).await
+        })
+    }
+}

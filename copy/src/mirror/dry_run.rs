@@ -1,0 +1,115 @@
+//! Runs the same checks as a real mirror, and reports the changes that it would make and all obstacles.
+
+use super::engine::{Mirror, TargetView};
+use super::queues::{CopiedTopics, plan_queues};
+use super::readiness::{self, DiskSpace};
+use super::sync::{CopiedEnds, pending_commits, plan_cluster_state};
+use crate::error::{Error, ErrorKind};
+use crate::text::pluralize;
+use crate::transfer::cluster_state::ClusterWideState;
+use crate::transfer::offsets::{self, Offsets};
+use crate::transfer::plan::TopicPlan;
+use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, is_deleted};
+use crate::transfer::source::with_topic_name;
+use futures::{StreamExt, stream};
+use protocol::api::{ImportMode, InventoryTopic};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+
+/// The result of a dry run.
+#[derive(Debug, Serialize)]
+pub struct MirrorDryRun {
+    dry_run: bool,
+    /// The number of topics that can be mirrored.
+    pub topics: usize,
+    /// Only a Kafka source reports its size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    disk: Option<DiskSpace>,
+}
+
+pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<MirrorDryRun, Error> {
+    let start = Instant::now();
+    let committed = mirror.source.offsets().await?;
+    let topics = mirror.initial_poll().await?.topics;
+    let target = mirror.poll_target(start).await?;
+    let mut failures = Vec::new();
+    match plan_cluster_state(mirror, &target, &ClusterWideState::default()).await {
+        Ok((plan, _)) => mirror.reporter.plan(&plan.lines)?,
+        Err(failure) if failure.kind == ErrorKind::InvalidInput => return Err(failure),
+        Err(failure) => failures.push(failure),
+    }
+
+    let mut plans = Vec::new();
+    let results = stream::iter(&topics).map(|topic| plan_topic(mirror, topic, &target));
+    let mut results = results.buffered(CONCURRENT_REQUESTS_MAX);
+    while let Some(result) = results.next().await {
+        match result {
+            Ok(plan) => {
+                mirror.reporter.plan(&[plan.lines.clone(), plan.record_lines()].concat())?;
+                plans.push(plan);
+            }
+            Err(failure) if is_deleted(&failure) => {}
+            Err(failure) => failures.push(failure),
+        }
+    }
+    failures.extend(plan_offsets(mirror, committed, &plans).await?);
+
+    let copied: CopiedTopics = plans
+        .iter()
+        .map(|it| (it.source.name.to_string(), (it.source.id, source_ends(it))))
+        .collect();
+    let queues = Box::pin(plan_queues(mirror, &target, copied)).await?;
+    mirror.reporter.plan(&queues.lines())?;
+    failures.extend(queues.conflicts);
+
+    let mut disk = None;
+    if let Some(kafka) = mirror.source.kafka() {
+        let readiness = Box::pin(readiness::check(mirror, kafka, &topics, &plans)).await?;
+        mirror.reporter.plan(&readiness.lines)?;
+        failures.extend(readiness.blockers);
+        disk = readiness.disk;
+    }
+    match failures.into_iter().reduce(Error::and) {
+        Some(failure) => Err(failure),
+        None => Ok(MirrorDryRun { dry_run: true, topics: plans.len(), disk }),
+    }
+}
+
+async fn plan_topic(
+    mirror: &Mirror<'_>,
+    topic: &InventoryTopic,
+    target: &TargetView,
+) -> Result<TopicPlan, Error> {
+    let (source, logs) = mirror.source.open(topic.clone())?;
+    let plan = mirror.plan(source, &logs, target, &mirror.options.session.adopt).await?;
+    mirror.session.validate(&plan).await.map_err(|it| with_topic_name(&topic.name, it))?;
+    Ok(plan)
+}
+
+/// Reports how many groups would change, and returns a failure for each that the target would reject.
+async fn plan_offsets(
+    mirror: &Mirror<'_>,
+    committed: Offsets,
+    plans: &[TopicPlan],
+) -> Result<Vec<Error>, Error> {
+    // A topic that does not exist in the target yet has no id there. Use the source's id, under which the target has no
+    // committed offsets either.
+    let target_id = |plan: &TopicPlan| plan.existing.map_or(plan.source.id, |(id, _)| id);
+    let copies: CopiedEnds =
+        plans.iter().map(|plan| (plan.source.id, (target_id(plan), source_ends(plan)))).collect();
+    let target = mirror.session.target();
+    let commits = pending_commits(committed, &offsets::read(target).await?, &copies);
+    let groups: BTreeSet<&String> = commits.keys().map(|(group, ..)| group).collect();
+    if !groups.is_empty() {
+        mirror
+            .reporter
+            .plan(&[format!("~ the offsets of {}", pluralize(groups.len(), "group"))])?;
+    }
+    let rejected = offsets::commit(target, &commits, ImportMode::Validate).await?;
+    Ok(rejected.chunks(1).filter_map(|group| offsets::check_rejected(group).err()).collect())
+}
+
+fn source_ends(plan: &TopicPlan) -> Vec<u64> {
+    plan.source.partitions.iter().map(|it| it.map_or(u64::MAX, |it| it.high_watermark)).collect()
+}

@@ -1,0 +1,248 @@
+//! The cluster that a mirror reads: another Ottla cluster over HTTP, or any cluster over the Kafka protocol.
+
+use super::throttle::Throttle;
+use crate::error::{Error, ErrorKind};
+use crate::kafka::{KafkaCluster, KafkaLog, PendingCommits};
+use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState};
+use crate::transfer::log::{ClusterLog, History, Log, Page, RemoteLog};
+use crate::transfer::offsets::{self, Offsets};
+use crate::transfer::remote::{RemoteCluster, is_deleted};
+use crate::transfer::schemas;
+use crate::transfer::source::SourceTopic;
+use client::{PartitionId, TopicName};
+use protocol::api::InventoryTopic;
+use server_core::config::REGISTRY_LEVEL;
+use server_core::registry;
+use std::num::NonZeroU64;
+use uuid::Uuid;
+
+/// The source of a mirror.
+#[derive(Debug)]
+pub struct Source {
+    pub(super) cluster: Cluster,
+    throttle: Option<Throttle>,
+}
+
+#[derive(Debug)]
+pub(super) enum Cluster {
+    Ottla(Box<RemoteCluster>),
+    Kafka(Box<KafkaCluster>),
+}
+
+/// The result of one poll of a source.
+#[derive(Debug, Default)]
+pub(super) struct SourceView {
+    pub(super) topics: Vec<InventoryTopic>,
+    /// The number of topics that the user may not describe, if the source reports it.
+    pub(super) hidden_topics: u64,
+    /// The same for queues.
+    pub(super) hidden_queues: u64,
+}
+
+impl Source {
+    /// Reads another Ottla cluster.
+    pub fn from_ottla(cluster: RemoteCluster) -> Self {
+        Self { cluster: Cluster::Ottla(Box::new(cluster)), throttle: None }
+    }
+
+    /// Reads a Kafka cluster. Fails if `target` cannot yet store all that such a cluster may have.
+    pub fn from_kafka(cluster: KafkaCluster, target: &RemoteCluster) -> Result<Self, Error> {
+        if !target.supports_registry() {
+            let message =
+                format!("a mirror from Kafka needs feature level {REGISTRY_LEVEL} in the target");
+            return Err(Error::new(ErrorKind::Conflict, message)
+                .hint("finish the target's upgrade with `ottla cluster finalize`"));
+        }
+        Ok(Self { cluster: Cluster::Kafka(Box::new(cluster)), throttle: None })
+    }
+
+    /// Limits the rate at which records are read, in bytes per second.
+    pub fn throttled(self, rate: Option<NonZeroU64>) -> Self {
+        Self { throttle: rate.map(Throttle::new), ..self }
+    }
+
+    /// Disables retries of transient errors, for a caller that has its own retry loop.
+    pub fn without_retries(self) -> Self {
+        let cluster = match self.cluster {
+            Cluster::Ottla(cluster) => Cluster::Ottla(Box::new(cluster.without_retries())),
+            Cluster::Kafka(cluster) => Cluster::Kafka(Box::new(cluster.without_retries())),
+        };
+        Self { cluster, ..self }
+    }
+
+    pub(super) fn ottla(&self) -> Option<&RemoteCluster> {
+        match &self.cluster {
+            Cluster::Ottla(cluster) => Some(cluster),
+            Cluster::Kafka(_) => None,
+        }
+    }
+
+    pub(super) fn kafka(&self) -> Option<&KafkaCluster> {
+        match &self.cluster {
+            Cluster::Ottla(_) => None,
+            Cluster::Kafka(cluster) => Some(cluster),
+        }
+    }
+
+    pub(super) fn cluster_id(&self) -> Uuid {
+        match &self.cluster {
+            Cluster::Ottla(cluster) => cluster.cluster_id(),
+            Cluster::Kafka(cluster) => cluster.cluster_id(),
+        }
+    }
+
+    /// Describes the selected topics.
+    pub(super) async fn poll(
+        &self,
+        is_selected: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<SourceView, Error> {
+        match &self.cluster {
+            Cluster::Ottla(cluster) => {
+                let mut inventory = cluster.inventory().await?;
+                inventory.topics.retain(|topic| is_selected(&topic.name));
+                Ok(SourceView {
+                    topics: inventory.topics,
+                    hidden_topics: inventory.hidden_topics.unwrap_or(0),
+                    hidden_queues: inventory.hidden_queues.unwrap_or(0),
+                })
+            }
+            Cluster::Kafka(cluster) => {
+                Ok(SourceView { topics: cluster.topics(is_selected).await?, ..Default::default() })
+            }
+        }
+    }
+
+    /// Returns a polled topic with its partitions. Fails if the user may not read its settings.
+    pub(super) fn open(
+        &self,
+        topic: InventoryTopic,
+    ) -> Result<(SourceTopic, Vec<SourceLog<'_>>), Error> {
+        if self.kafka().is_some() && topic.config.is_none() {
+            return Err(crate::kafka::denied("DescribeConfigs", &format!("topic {}", topic.name)));
+        }
+        let topic = SourceTopic::from_inventory(self.cluster_id(), topic)?;
+        let partitions: Vec<Partition<'_>> = match &self.cluster {
+            Cluster::Ottla(cluster) => {
+                RemoteLog::all(cluster, &topic).into_iter().map(Partition::Ottla).collect()
+            }
+            Cluster::Kafka(cluster) => {
+                KafkaLog::all(cluster, &topic).into_iter().map(Partition::Kafka).collect()
+            }
+        };
+        let throttle = self.throttle.as_ref();
+        Ok((
+            topic,
+            partitions.into_iter().map(|partition| SourceLog { partition, throttle }).collect(),
+        ))
+    }
+
+    /// Returns whether the source no longer has a topic.
+    pub(super) async fn has_deleted(&self, topic: &InventoryTopic) -> bool {
+        let Ok(name) = TopicName::new(&topic.name) else { return false };
+        match &self.cluster {
+            Cluster::Ottla(cluster) => match cluster.client().describe(&name).await {
+                Ok(view) => view.id != topic.id,
+                Err(error) => is_deleted(&error.into()),
+            },
+            // A topic that was created again stays an error, because its records are not migrated.
+            Cluster::Kafka(cluster) => cluster.topic_id(&topic.name).is_none(),
+        }
+    }
+
+    /// Reads the offsets of all consumer groups.
+    pub(super) async fn offsets(&self) -> Result<Offsets, Error> {
+        match &self.cluster {
+            Cluster::Ottla(cluster) => offsets::read(cluster).await,
+            Cluster::Kafka(cluster) => Ok(cluster.offsets(PendingCommits::Ignore).await?.offsets),
+        }
+    }
+
+    /// Reads cluster-wide state. Also returns the lines of a plan about the entries that are left out.
+    pub(super) async fn state(
+        &self,
+        kinds: &[ClusterStateKind],
+    ) -> Result<(ClusterWideState, Vec<String>), Error> {
+        match &self.cluster {
+            Cluster::Ottla(cluster) => {
+                Ok((ClusterWideState::read(cluster, kinds).await?, Vec::new()))
+            }
+            Cluster::Kafka(cluster) => cluster.state(kinds).await,
+        }
+    }
+
+    /// Returns the id and the current end offset of `_schemas`, or `None` if the source has no such topic for this user.
+    pub(super) async fn registry_end(&self) -> Result<Option<(Uuid, u64)>, Error> {
+        match &self.cluster {
+            Cluster::Ottla(cluster) => {
+                Ok(schemas::history(cluster).await?.map(|it| (it.topic_id, it.ends.high_watermark)))
+            }
+            Cluster::Kafka(cluster) => {
+                let Some(id) = cluster.topic_id(registry::TOPIC) else { return Ok(None) };
+                Ok(Some((id, cluster.high_watermark(registry::TOPIC, id, 0).await?)))
+            }
+        }
+    }
+}
+
+/// A partition of a [`Source`].
+#[derive(Debug, Clone)]
+pub(super) struct SourceLog<'a> {
+    partition: Partition<'a>,
+    throttle: Option<&'a Throttle>,
+}
+
+#[derive(Debug, Clone)]
+enum Partition<'a> {
+    Ottla(RemoteLog<'a>),
+    Kafka(KafkaLog<'a>),
+}
+
+impl Log for SourceLog<'_> {
+    fn name(&self) -> String {
+        let (topic, partition) = self.topic_partition();
+        format!("{topic}-{partition}")
+    }
+
+    async fn history(&self) -> Result<History, Error> {
+        match &self.partition {
+            Partition::Ottla(log) => log.history().await,
+            Partition::Kafka(log) => log.history().await,
+        }
+    }
+
+    async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Error> {
+        let bytes_max = self.throttle.map_or(bytes_max, |it| it.page_bytes().min(bytes_max));
+        let page = match &self.partition {
+            Partition::Ottla(log) => log.read(from, bytes_max).await?,
+            Partition::Kafka(log) => log.read(from, bytes_max).await?,
+        };
+        if let Some(throttle) = self.throttle {
+            throttle.pay_for(page.transferred_bytes).await;
+        }
+        Ok(page)
+    }
+
+    fn reports_replacement(&self) -> bool {
+        match &self.partition {
+            Partition::Ottla(log) => log.reports_replacement(),
+            Partition::Kafka(log) => log.reports_replacement(),
+        }
+    }
+}
+
+impl ClusterLog for SourceLog<'_> {
+    fn topic_partition(&self) -> (&TopicName, PartitionId) {
+        match &self.partition {
+            Partition::Ottla(log) => log.topic_partition(),
+            Partition::Kafka(log) => log.topic_partition(),
+        }
+    }
+
+    async fn history_with_decisions(&self) -> Result<Option<History>, Error> {
+        match &self.partition {
+            Partition::Ottla(log) => log.history_with_decisions().await,
+            // Kafka does not report its commits, so every record counts as the possible output of one.
+            Partition::Kafka(log) => log.history().await.map(Some),
+        }
+    }
+}
