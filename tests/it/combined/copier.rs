@@ -91,6 +91,14 @@ impl World {
         is_committed
     }
 
+    pub async fn stop_copier(&mut self) {
+        if let Some(member) = self.copier.member.take() {
+            self.source
+                .send(&format!("DELETE /v1/groups/{COPIER}/members/{member}"), Value::Null)
+                .await;
+        }
+    }
+
     async fn join_copier(&mut self) -> String {
         if let Some(member) = &self.copier.member {
             return member.clone();

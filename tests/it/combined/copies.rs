@@ -1,4 +1,4 @@
-//! Backups with restores to a point in time, and a mirror that is finally promoted.
+//! Backups with restores to a point in time, and mirrors over both protocols that are finally promoted.
 
 use super::Feature;
 use super::copier::COPIER;
@@ -86,6 +86,47 @@ impl World {
                     "{group} is at {copied:?} in {at:?}, not at {offset}"
                 );
             }
+        }
+    }
+
+    pub async fn migrate(&mut self) {
+        self.check().await;
+        self.note("migrate");
+        let target = self.migrated.as_ref().unwrap();
+        target.run_ok(&self.source.migration_command("--once --follow-trims")).await;
+        self.check_copy(target, None).await;
+    }
+
+    /// Ends the migration. No transaction may be open.
+    pub async fn cut_over(&mut self) {
+        self.migrate().await;
+        self.stop_copier().await;
+        self.note("cut over");
+        let target = self.migrated.as_ref().unwrap();
+        // The queue may still write dead letters, or follow retention.
+        let promote = self.source.migration_command("promote --later-offsets rewind --repeat-jobs");
+        agree("the cutover", async || {
+            let output = target.run(&promote).await;
+            assert!(output.code == 0 || output.stderr.contains("still in use"), "{output:?}");
+            if output.code == 0 { Ok(()) } else { Err(output.stderr) }
+        })
+        .await;
+        let topics = [INPUTS[0], INPUTS[1], OUTPUT.0].join("|");
+        let verified =
+            target.run(&self.source.migration_command(&format!("verify --topics {topics}"))).await;
+        assert_eq!(verified.code, 0, "{verified:?}");
+        self.check_copy(target, None).await;
+        for (at, log) in &self.model.logs {
+            for (group, offset) in &log.offsets {
+                assert_eq!(
+                    committed_offset(target, group, *at).await,
+                    Some(*offset),
+                    "{group} in {at:?}"
+                );
+            }
+        }
+        if self.has(Feature::Queues) {
+            self.check_migrated_queue(target).await;
         }
     }
 

@@ -46,9 +46,10 @@ enum Feature {
     Backups,
     Mirrors,
     Schemas,
+    Migrations,
 }
 
-const FEATURES: [Feature; 17] = [
+const FEATURES: [Feature; 18] = [
     Feature::Transactions,
     Feature::Idempotence,
     Feature::Groups,
@@ -66,6 +67,7 @@ const FEATURES: [Feature; 17] = [
     Feature::Backups,
     Feature::Mirrors,
     Feature::Schemas,
+    Feature::Migrations,
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -89,6 +91,7 @@ enum Step {
     Restart,
     BackUp,
     Mirror,
+    Migrate,
     RegisterSchema,
     ProduceWithoutSchema,
     Check,
@@ -115,6 +118,7 @@ const STEPS: &[(Step, u32, &[Feature])] = &[
     (Step::Restart, 3, &[Feature::Restarts]),
     (Step::BackUp, 3, &[Feature::Backups]),
     (Step::Mirror, 3, &[Feature::Mirrors]),
+    (Step::Migrate, 3, &[Feature::Migrations]),
     (Step::RegisterSchema, 4, &[Feature::Schemas]),
     (Step::ProduceWithoutSchema, 2, &[Feature::Schemas]),
     (Step::Check, 8, &[]),
@@ -181,6 +185,7 @@ impl World {
             Step::Restart => self.restart().await,
             Step::BackUp => self.back_up_and_restore().await,
             Step::Mirror => self.mirror().await,
+            Step::Migrate => self.migrate().await,
             Step::RegisterSchema => self.register_schema().await,
             Step::ProduceWithoutSchema => self.produce_without_schema().await,
             Step::Check => self.check().await,
@@ -199,6 +204,9 @@ impl World {
         }
         if self.has(Feature::Mirrors) {
             self.promote().await;
+        }
+        if self.has(Feature::Migrations) {
+            self.cut_over().await;
         }
         if self.has(Feature::Queues) {
             self.drain_queue().await;

@@ -66,7 +66,10 @@ impl World {
         let topic = *INPUTS.choose(&mut self.rng).unwrap();
         self.note(format!("delete {topic}"));
         let line = format!("DELETE /v1/topics/{topic}");
-        for site in [Some(&self.source), self.mirrored.as_ref()].into_iter().flatten() {
+        for site in [Some(&self.source), self.mirrored.as_ref(), self.migrated.as_ref()]
+            .into_iter()
+            .flatten()
+        {
             let (status, response) = site.send(&line, Value::Null).await;
             assert!(status.is_success() || status == 404, "{line}: {response}");
         }

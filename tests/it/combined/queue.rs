@@ -209,6 +209,25 @@ impl World {
         .await;
     }
 
+    /// Checks that a queue which was copied as a share group starts at or before every unfinished job.
+    pub async fn check_migrated_queue(&self, target: &Site) {
+        agree("the migrated queue skips no job", async || {
+            let view = target.get(&format!("/v1/queues/{QUEUE}")).await;
+            for (at, log) in self.model.logs.iter().filter(|(at, _)| **at != OUTPUT) {
+                let mut rows = view["partitions"].as_array().unwrap().iter();
+                let row = rows.find(|row| row["topic"] == at.0 && row["partition"] == at.1);
+                let start = row.ok_or("a partition is missing")?["start_offset"].as_u64().unwrap();
+                let unfinished =
+                    log.required().find(|it| matches!(it.job, Job::Ready | Job::Locked { .. }));
+                if unfinished.is_some_and(|write| write.offset < start) {
+                    return Err(format!("{at:?} starts at {start}, after {unfinished:?}"));
+                }
+            }
+            Ok(())
+        })
+        .await;
+    }
+
     pub async fn drain_queue(&mut self) {
         agree("the workers finish every job", async || {
             self.receive_up_to(1000).await;

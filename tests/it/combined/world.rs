@@ -31,6 +31,8 @@ pub struct World {
     /// The target of restores, and the location of the backups.
     pub restored: Option<(Site, TempDir)>,
     pub mirrored: Option<Site>,
+    /// The target of a mirror that reads the Kafka protocol.
+    pub migrated: Option<Site>,
     pub model: Model,
     pub writers: Writers,
     pub copier: Copier,
@@ -54,6 +56,7 @@ impl World {
             source,
             restored: None,
             mirrored: None,
+            migrated: None,
             model: Model::default(),
             writers: Writers::new(),
             copier: Copier::new(rng.random()),
@@ -65,6 +68,9 @@ impl World {
         }
         if world.has(Feature::Mirrors) {
             world.mirrored = Some(Site::start(1, &[]).await);
+        }
+        if world.has(Feature::Migrations) {
+            world.migrated = Some(Site::start(1, &[]).await);
         }
         if world.has(Feature::Schemas) {
             world.register_schema().await;

@@ -30,7 +30,7 @@ async fn as_admin(node: &Node, home: &Path, line: &str) -> CommandOutput {
     output
 }
 
-fn allow_acl(user: &str, operation: &str, resource: &str, name: &str) -> Value {
+pub(super) fn allow_acl(user: &str, operation: &str, resource: &str, name: &str) -> Value {
     json!({
         "principal": format!("User:{user}"), "host": "*", "permission": "allow", "operation": operation,
         "resource": resource, "name": name, "is_prefix": false,

@@ -6,6 +6,7 @@ pub mod basics;
 mod copiers;
 mod cuts;
 mod failover;
+mod migration;
 mod mirrors;
 mod model;
 mod queues;

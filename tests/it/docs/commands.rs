@@ -233,6 +233,22 @@ async fn the_scaling_and_recovery_examples_work() {
     assert!(run(&partitions).contains("orders-1"));
 }
 
+#[test]
+fn the_migration_examples_work() {
+    let [source, target] =
+        [(); 2].map(|()| Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1"]));
+    let setup = format!(
+        "echo acks=all > client.properties; for topic in orders users; do \
+         ottla --server {0} topic create $topic; echo tea | ottla --server {0} produce $topic; done",
+        source.servers
+    );
+    let replacements = [("old:9092", source.nodes[0]["kafka"].as_str().unwrap())];
+    let commands = script(&["docs/operate/migration.md"]);
+    let output = run_script(&commands, &setup, &replacements, &[("OTTLA_SERVER", &target.servers)]);
+    assert!(output.contains("2 records equal, 0 differences"), "{output}");
+    assert_eq!(output.matches("promoted 1 topic").count(), 2, "{output}");
+}
+
 /// These pages need a cluster of their own, because they make `orders` reject records without a schema.
 #[test]
 fn the_schema_examples_work() {
