@@ -135,6 +135,11 @@ bugs! {
     SchemaIdShared      = "schema-id-shared"      "concurrent registrations are appended without checking that the registry is unchanged";
     SchemaReadStale     = "schema-read-stale"     "a node reports a schema as missing without catching up with the registry";
     RecordsBeforeSchemas = "records-before-schemas" "a mirror copies records before the schemas that they name";
+    EvictWithoutAdd     = "evict-without-add"     "local records are evicted although no listed object has them";
+    TierNotCheckpointed = "tier-not-checkpointed" "a checkpoint leaves out the list of objects";
+    UploadPastLso       = "upload-past-lso"       "the records of open transactions are uploaded";
+    SweepStateFirst     = "sweep-state-first"     "a sweep deletes the objects that a state from before its listing lacks";
+    MissingAsOutOfRange = "missing-as-out-of-range" "a read of a missing object is told to continue after it";
 }
 
 impl Bug {

@@ -26,6 +26,11 @@ pub trait Machine: Send + 'static {
     fn retained_from(&self) -> Option<Offset> {
         None
     }
+    /// Returns the offset below which the machine's owner reads records from other storage, or `None` if it has none. The
+    /// log is purged up to this offset, while the log start offset stays where the trims have put it.
+    fn offloaded_below(&self) -> Option<Offset> {
+        None
+    }
 
     /// Serializes the complete state so that it can be restored on any replica.
     fn checkpoint(&self) -> Vec<u8>;

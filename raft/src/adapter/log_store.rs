@@ -18,6 +18,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use storage::{EntryKind, Index, Marker, StoredEntry, planted};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
@@ -254,6 +255,10 @@ fn purge(replica: &Replica, upto: &LogId) -> io::Result<()> {
         None if is_in_log => replica.log.next_offset_after(position.index)?,
         None => state.next_offset,
     };
+    // The entries that say where offloaded records are must not be lost in a power failure that the purge survives.
+    if installed.is_none() && replica.offloaded.load(Ordering::Acquire) > 0 {
+        replica.log.sync()?;
+    }
     replica.log.purge(Marker { position, next_offset })?;
     replica.log.drop_checkpoints_below(position.index)?;
     replica.record_purge(position.index);

@@ -4,7 +4,8 @@
 //! - applied indices are consecutive;
 //! - an entry's base offset equals the next offset after the previously applied entry;
 //! - `log_start <= high watermark`, and neither decreases. Only the published log start of a replica that has installed a
-//!   snapshot can, when it receives the [packs](storage::pack) with the records before that snapshot;
+//!   snapshot can, when it receives the [packs](storage::pack) with the records before that snapshot, or learns that they
+//!   are [offloaded](Machine::offloaded_below);
 //! - a checkpoint is taken at the end of a sealed segment that is durable on this node, so after a crash it is never
 //!   ahead of the log (openraft would close such a gap by purging the whole log).
 //!
@@ -130,15 +131,25 @@ impl StateMachine {
     }
 
     fn publish(&self) {
+        let offloaded = self.machine.lock().expect(UNPOISONED).offloaded_below();
+        let log_start = match offloaded {
+            // Records that are missing here must not hide the earlier ones in the other storage.
+            Some(_) => self.log_start,
+            None => self.log_start.max(self.local_start),
+        };
         // The packs of a restarted replica may be ahead of the entries that it has applied again.
-        let log_start = self.log_start.max(self.local_start).min(self.next_offset);
+        let log_start = log_start.min(self.next_offset);
+        let offloaded = offloaded.unwrap_or(Offset::ZERO);
         let replica = &self.replica;
-        let lacks_log_start = self.local_start > self.log_start;
+        let lacks_log_start = self.local_start > self.log_start.max(offloaded);
         // Readers check the flag before the watermark, so it is set first and cleared last.
         replica.lacks_log_start.fetch_or(lacks_log_start, Ordering::AcqRel);
         replica.watermark.send_replace(Watermark::new(log_start, self.next_offset, self.applied));
         replica.lacks_log_start.store(lacks_log_start, Ordering::Release);
         self.release_below(log_start);
+        if replica.offloaded.swap(offloaded.get(), Ordering::AcqRel) < offloaded.get() {
+            replica.purgeable.notify_one();
+        }
     }
 
     /// Lets the log be purged up to `log_start`, as far as the machine no longer needs those records.

@@ -20,10 +20,12 @@ pub(crate) struct Replica {
     pub(crate) log: Log,
     /// Written only by the state machine.
     pub(crate) watermark: watch::Sender<Watermark>,
-    /// Whether the watermark's log start is above the group's. Written only by the state machine.
+    /// Whether this replica cannot serve all records from the group's log start on. Written only by the state machine.
     pub(crate) lacks_log_start: AtomicBool,
     /// The offset below which records are no longer needed. Written only by the state machine.
     pub(crate) released: AtomicU64,
+    /// The offset below which other storage has the records, or 0. Written only by the state machine.
+    pub(crate) offloaded: AtomicU64,
     /// The new start of the log after a snapshot marker was installed, until the log is purged up to it.
     installed_marker: Mutex<Option<Marker>>,
     /// The index up to which the supervisor wants the log purged. The checkpoint at that index becomes the next
@@ -57,6 +59,7 @@ impl Replica {
             group: log.group(),
             log,
             watermark: watch::Sender::new(watermark),
+            offloaded: AtomicU64::new(0),
             lacks_log_start: AtomicBool::new(false),
             released: AtomicU64::new(0),
             installed_marker: Mutex::default(),

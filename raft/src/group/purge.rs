@@ -9,7 +9,7 @@ use storage::{Index, Marker, Offset, SealedEnd};
 ///
 /// | group contents | purged up to |
 /// |---|---|
-/// | records | the last checkpointed boundary with all its records below the log start offset, which only a trim advances |
+/// | records | the last checkpointed boundary with all its records trimmed or offloaded, which `watermark.log_start` stands for |
 /// | records with packs | also the last checkpointed boundary before the first pack with all its records in the packs |
 /// | commands only | the last checkpointed boundary before the last sealed segment |
 ///

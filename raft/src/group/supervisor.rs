@@ -210,7 +210,9 @@ async fn purge(group: &Arc<Inner>) -> Option<Instant> {
     let watermark = *group.replica.watermark.borrow();
     let ends = group.log.sealed_ends();
     let released = Offset::new(group.replica.released.load(Ordering::Acquire));
-    let watermark = Watermark { log_start: released.min(watermark.log_start), ..watermark };
+    let offloaded = Offset::new(group.replica.offloaded.load(Ordering::Acquire));
+    let needed_from = released.min(watermark.log_start).max(offloaded);
+    let watermark = Watermark { log_start: needed_from, ..watermark };
     let checkpoints = group.replica.checkpoints();
     let packs = group.log.packs();
     let target = purge_point(&ends, &checkpoints, watermark, packs.as_deref())?.position.index;

@@ -13,6 +13,7 @@
 //!     ├── transactions ── transactions and their coordinators
 //!     ├── queues   ── work queues, which Kafka clients know as share groups
 //!     ├── schemas  ── the schema registry
+//!     ├── tiering  ── uploads old records to a bucket, and removes unused objects
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
 //!     └── maintenance ── replica reconciliation, preferred-leader election, retention
 //!
@@ -42,6 +43,7 @@ mod routing;
 mod schemas;
 mod service;
 mod start;
+mod tiering;
 mod transactions;
 
 pub use access::{
@@ -88,6 +90,7 @@ pub use server_core::partition::{
     AbortedTransaction, FetchFrom, Freshness, LogEnds, OpenTransaction, PartitionRead, StableEnds,
 };
 pub use start::{BrokerLimits, BrokerOptions};
+pub use tiering::{PartitionTierStatus, TierBounds, TierStatus, Tiering, UnreadableOffsets};
 pub use transactions::{
     AtomicWrite, BlockedPartition, Connection, LISTED_TRANSACTIONS_MAX, ProducerRequest,
     TransactionFilter, TransactionStats, TransactionalWrite, Transactions,
@@ -114,6 +117,7 @@ struct BrokerComponents {
     transactions: Arc<Transactions>,
     queues: Arc<Queues>,
     schemas: Schemas,
+    tiering: Arc<Tiering>,
     access: Arc<Access>,
     monitor: Arc<Monitor>,
     /// The memory used by the running compaction.
@@ -153,6 +157,12 @@ impl Broker {
     #[doc(hidden)]
     pub fn schemas(&self) -> &Schemas {
         &self.components.schemas
+    }
+
+    /// Returns the tiered storage.
+    #[doc(hidden)]
+    pub fn tiering(&self) -> &Tiering {
+        &self.components.tiering
     }
 
     /// Returns the sessions of the mirrors and restores that write to this cluster.

@@ -31,6 +31,7 @@ impl Broker {
         memory.push(self.components.transactions.memory());
         memory.extend(self.components.queues.memory());
         memory.push(self.components.schemas.memory());
+        memory.extend(self.components.tiering.memory());
         memory
     }
 }

@@ -2,6 +2,7 @@
 //! it.
 
 use super::BrokerComponents;
+use super::cluster::ReadProbe;
 use super::cluster::{
     AwaitReconciliation, Change, GetBlockers, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
 };
@@ -27,6 +28,7 @@ use super::routing::{
     encode_not_served, encode_reply, undecodable, with_stages,
 };
 use super::schemas::ChangeSchemas;
+use super::tiering::{DiscardOffsets, GetTierStatus};
 use super::transactions::{
     AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
     DescribeTransaction, EndParticipant, Enlist, GetOrphanDecision, ListTransactions,
@@ -199,6 +201,9 @@ impl PeerService {
             ExportProgress::KIND => raw.serve::<ExportProgress>(queues).await,
             ImportProgress::KIND => raw.serve::<ImportProgress>(queues).await,
             GetQueueStats::KIND => raw.serve::<GetQueueStats>(queues).await,
+            ReadProbe::KIND => raw.serve::<ReadProbe>(cluster).await,
+            GetTierStatus::KIND => raw.serve::<GetTierStatus>(&*components.tiering).await,
+            DiscardOffsets::KIND => raw.serve::<DiscardOffsets>(&*components.tiering).await,
             GetRevision::KIND => raw.serve::<GetRevision>(replicas).await,
             ChangeSchemas::KIND => raw.serve::<ChangeSchemas>(&components.schemas).await,
             _ => {

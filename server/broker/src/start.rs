@@ -15,6 +15,7 @@ use super::replicas::{Admission, Replicas};
 use super::routing::{Peers, Router};
 use super::schemas::Schemas;
 use super::service::PeerService;
+use super::tiering::Tiering;
 use super::transactions::Transactions;
 use super::{Broker, BrokerComponents};
 use raft::transport::{Endpoint, PeerTls};
@@ -130,7 +131,9 @@ impl Broker {
         let router = Arc::new(Router::new(node, images, peers));
         let admission = Admission::new(limits.fetches_max, limits.produce_bytes_max);
         let copies = Copies::new(Arc::clone(&router), metadata.clone());
-        let replicas = Arc::new(Replicas::new(Arc::clone(&router), store, admission, copies)?);
+        let tasks = Tasks::new();
+        let replicas =
+            Arc::new(Replicas::new(Arc::clone(&router), store, admission, copies, &tasks)?);
         let registration = Registration { id, http, peer, rack, disk };
         let listeners = options.listeners;
         let initial_state = options.founding;
@@ -158,6 +161,7 @@ impl Broker {
             options.rebalance_delay,
             &options.live,
             limits.replicas_max,
+            tasks,
         ));
         service.open(&components);
         components.spawn_tasks(&options.live);
@@ -189,6 +193,7 @@ impl Broker {
 
 impl BrokerComponents {
     /// Creates the components that depend on the cluster: access control, consumer groups, transactions and monitoring.
+    #[expect(clippy::too_many_arguments, reason = "this is where all parts of a broker meet")]
     fn new(
         router: Arc<Router>,
         replicas: Arc<Replicas>,
@@ -197,8 +202,8 @@ impl BrokerComponents {
         rebalance_delay: Duration,
         live: &LiveConfig,
         replicas_max: usize,
+        tasks: Tasks,
     ) -> Self {
-        let tasks = Tasks::new();
         let access = Arc::new(Access::new(
             Arc::clone(&router),
             Arc::clone(&replicas),
@@ -237,7 +242,14 @@ impl BrokerComponents {
             Arc::clone(&groups),
             live.clone(),
         ));
+        let tiering = Tiering::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            live.clone(),
+        );
         Self {
+            tiering: Arc::new(tiering),
             schemas: Schemas::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster)),
             monitor,
             access,
@@ -289,9 +301,16 @@ impl BrokerComponents {
         tasks.spawn("moves", Mover { router: router(), cluster: cluster() }.run());
         tasks.spawn(
             "retention",
-            RetentionEnforcer { router: router(), cluster: cluster(), live: live.clone() }.run(),
+            RetentionEnforcer {
+                router: router(),
+                replicas: replicas(),
+                cluster: cluster(),
+                live: live.clone(),
+            }
+            .run(),
         );
         let scrubber = Scrubber { router: router(), replicas: replicas(), live: live.clone() };
+        tasks.spawn("tiering", Arc::clone(&self.tiering).run());
         tasks.spawn("scrub", scrubber.run());
         tasks.spawn("count records", count_records(replicas()));
         let compactor = Compactor {

@@ -9,6 +9,7 @@ mod live;
 mod plain_value;
 mod sample;
 pub mod share_defaults;
+mod tier;
 mod topic_settings;
 mod trace_url;
 pub mod units;
@@ -29,6 +30,7 @@ pub use listener::KafkaListener;
 pub use live::{ClusterSettings, LIVE, LiveConfig, check_live};
 pub use plain_value::plain_value;
 pub use sample::sample;
+pub use tier::TierConfig;
 pub use topic_settings::TopicSettings;
 pub use trace_url::TraceUrl;
 pub use web::{ConsoleAccess, ConsoleColour, HostName, WebOrigin};
@@ -372,9 +374,14 @@ impl Default for Config {
 /// The command name that clap requires. It is not part of the errors that users see.
 const NAME: &str = "ottla";
 
+/// Returns a command with the node's flags.
+fn flags_with_variables() -> Command {
+    TierConfig::augment_args(Config::augment_args(Command::new(NAME)))
+}
+
 /// Returns a command with the node's flags that ignores environment variables.
 fn flags() -> Command {
-    Config::augment_args(Command::new(NAME)).mut_args(|flag| flag.env(None::<&'static str>))
+    flags_with_variables().mut_args(|flag| flag.env(None::<&'static str>))
 }
 
 fn milliseconds(text: &str) -> Result<Duration, String> {
@@ -386,6 +393,8 @@ fn milliseconds(text: &str) -> Result<Duration, String> {
 pub const FEATURE_LEVEL: u32 = 5;
 /// The feature level of the built-in schema registry and its topic settings.
 pub const REGISTRY_LEVEL: u32 = 5;
+/// The feature level of tiered storage and its topic settings.
+pub const TIERING_LEVEL: u32 = 5;
 /// The maximum decompressed size of a stored batch when the node reads its records.
 pub const DECOMPRESSED_BATCH_BYTES_MAX: usize = 128 << 20;
 
@@ -663,7 +672,7 @@ mod tests {
 
     #[test]
     fn every_flag_has_an_environment_variable() {
-        for flag in Config::augment_args(Command::new(NAME)).get_arguments() {
+        for flag in flags_with_variables().get_arguments() {
             let variable = flag.get_long().unwrap().to_uppercase().replace('-', "_");
             assert_eq!(flag.get_env().unwrap().to_str(), Some(&*format!("OTTLA_{variable}")));
         }

@@ -8,6 +8,7 @@
 //!   queue                  the progress of work queues in a partition
 //!   registry               the subjects and schemas of the schema registry
 //!   retention compaction   which records are kept
+//!   tier                   the records that are kept in a bucket
 //!   security               authentication and authorization
 //!   client_limits          client connections and their memory limits
 //!   stages                 the latency breakdown of a request
@@ -35,4 +36,5 @@ pub mod retention;
 pub mod security;
 pub mod stages;
 pub mod tasks;
+pub mod tier;
 pub mod transaction;

@@ -9,6 +9,8 @@
 //!   follower             ── reads from a follower, under a lease from its leader
 //!   isolation            ── hides markers and aborted batches from readers
 //!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records are available
+//!   remote_reads         ── reads the records that were evicted to the tier
+//!   tiering              ── builds the objects of the tier, and checks them
 //!   machine              ── replicated state other than records: producers, compaction goals and transactions
 //!   transactions, aborts ── the open transactions, and the index of aborted ones
 //! ```
@@ -26,12 +28,16 @@ mod follower;
 mod isolation;
 mod lookup;
 pub(crate) mod machine;
+mod remote_reads;
+mod tiering;
 mod transactional_append;
 mod transactions;
 
+pub(crate) use aborts::AbortedSet;
 pub use aborts::AbortedTransaction;
 pub use append::{BatchAppend, Receipt};
 pub use copied::COPIED_SEQUENCE;
+pub(crate) use counts::records_within;
 pub use follower::{FollowerLease, FollowerState};
 pub use isolation::ReadView;
 pub use isolation::{PartitionRead, StableEnds};
@@ -50,6 +56,7 @@ use protocol::batch::{BatchError, RecordBatch};
 use raft::{
     FlushPolicy, Group, GroupHealth, NodeId, Offset, Outcome, ReadRefused, Role, Term, Watermark,
 };
+use remote_reads::StoredBatches;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -279,6 +286,7 @@ impl Partition {
             from,
             next: from,
             batches: Vec::new(),
+            aborted: Vec::new(),
             bytes: 0,
             skipped_bytes: 0,
             has_records: true,
@@ -325,7 +333,9 @@ impl Partition {
         };
         let mut result = PartitionRead::empty(from.get(), ends);
         if view == ReadView::raw(Isolation::Committed) {
-            result.aborted = self.aborted_among(&read.batches).await?;
+            result.aborted = read.aborted;
+            result.aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
+            result.aborted.dedup();
         }
         result.fetched.batches = read.batches;
         Ok(result)
@@ -340,10 +350,13 @@ impl Partition {
         view: ReadView,
     ) -> Result<(), PartitionReadError> {
         let _read_stage = stages::begin(Stage::Read, Some(self.group.id()));
-        let stored =
-            self.group.read_below(read.next, below, bytes_max.saturating_sub(read.bytes)).await?;
-        read.skipped_bytes += stored.iter().map(|batch| batch.bytes().len()).sum::<usize>();
-        for batch in self.hide_batches(stored, view).await? {
+        let bytes_left = bytes_max.saturating_sub(read.bytes);
+        let StoredBatches { mut batches, aborted } =
+            self.read_stored(read.next, below, bytes_left, view.isolation).await?;
+        read.skipped_bytes += batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
+        isolation::hide_batches(&mut batches, &aborted, view);
+        read.aborted.extend(aborted);
+        for batch in batches {
             read.next = end_offset(&batch);
             // A batch without requested records only marks how far the log was read. It does not count towards
             // `bytes_min`, and the next batch replaces it.
@@ -358,6 +371,58 @@ impl Partition {
             read.batches.push(batch);
         }
         Ok(())
+    }
+
+    /// Reads batches as [`Group::read_below`] does, from the log or from the tier.
+    async fn read_stored(
+        &self,
+        from: Offset,
+        below: Offset,
+        bytes_max: usize,
+        isolation: Isolation,
+    ) -> Result<StoredBatches, PartitionReadError> {
+        let is_local = || from.get() >= self.local_start();
+        if is_local() {
+            let batches = self.group.read_below(from, below, bytes_max).await?;
+            let aborted = match isolation {
+                Isolation::Committed => self.aborted_among(&batches).await?,
+                Isolation::Uncommitted => Vec::new(),
+            };
+            if is_local() {
+                return Ok(StoredBatches { batches, aborted });
+            }
+        }
+        Box::pin(self.read_remote(from.get()..below.get(), bytes_max)).await
+    }
+
+    /// Returns the batch that contains an offset, or the next one.
+    async fn batch_at(&self, offset: Offset) -> Result<Option<RecordBatch>, PartitionReadError> {
+        let stored =
+            self.read_stored(offset, Offset::new(u64::MAX), 1, Isolation::Uncommitted).await?;
+        Ok(stored.batches.into_iter().next())
+    }
+
+    /// Returns the first batch that ends after `from` and whose latest timestamp is at least `timestamp`.
+    async fn first_batch_since(
+        &self,
+        timestamp: i64,
+        mut from: Offset,
+    ) -> Result<Option<RecordBatch>, PartitionReadError> {
+        loop {
+            let evicted = from.get()..self.local_start();
+            if !evicted.is_empty() {
+                from = Offset::new(evicted.end);
+                if let Some(batch) = Box::pin(self.find_remote(timestamp, evicted)).await? {
+                    return Ok(Some(batch));
+                }
+            }
+            let found = self.group.find_timestamp(timestamp, from).await?;
+            if from.get() >= self.local_start() {
+                let Some(header) = found else { return Ok(None) };
+                // The log start offset may be inside a batch, and reads below it return nothing.
+                return self.batch_at(header.base_offset.max(from)).await;
+            }
+        }
     }
 
     /// Resolves the start position of `params` to an offset.
@@ -383,11 +448,11 @@ impl Partition {
             FetchFrom::Latest => end,
             FetchFrom::Last(count) => {
                 let back = i64::try_from(count).map_or(i64::MIN, |count| -count);
-                self.skip_records(end, back, ends.log_start..end, isolation).await?
+                Box::pin(self.skip_records(end, back, ends.log_start..end, isolation)).await?
             }
             FetchFrom::Timestamp(timestamp) => {
                 let log_start = Offset::new(ends.log_start);
-                let first = self.first_since(timestamp, log_start).await?;
+                let first = Box::pin(self.first_since(timestamp, log_start)).await?;
                 first.map_or(end, |offset| offset.get().min(end))
             }
         };
@@ -415,13 +480,11 @@ impl Partition {
         mut from: Offset,
     ) -> Result<Option<Offset>, PartitionReadError> {
         loop {
-            let Some(header) = self.group.find_timestamp(timestamp, from).await? else {
+            let Some(batch) = self.first_batch_since(timestamp, from).await? else {
                 return Ok(None);
             };
-            let base = header.base_offset;
-            // The log start offset may be inside a batch, and reads below it return nothing.
-            let read = self.group.read(base.max(from), 1).await?;
-            let Some(batch) = read.into_iter().next() else { return Ok(None) };
+            let base = Offset::new(u64::try_from(batch.base_offset()).unwrap_or(0));
+            let end = end_offset(&batch);
             // Decompression takes milliseconds, so it must not block a runtime thread.
             let decoded = blocking(move || {
                 let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?;
@@ -436,7 +499,7 @@ impl Partition {
                     return Ok(Some(Offset::new(u64::try_from(offset).unwrap_or(0))));
                 }
                 // All matching records of this batch were trimmed or compacted away.
-                Ok(Ok(None)) => from = header.next_offset(),
+                Ok(Ok(None)) => from = end,
                 // A batch that cannot be decompressed matches at its first record.
                 Ok(Err(_)) | Err(_) => return Ok(Some(base.max(from))),
             }
@@ -475,6 +538,8 @@ struct ReadProgress {
     /// The offset after the last batch.
     next: Offset,
     batches: Vec<RecordBatch>,
+    /// The aborted transactions that overlap the batches.
+    aborted: Vec<AbortedTransaction>,
     /// The size of the batches that have requested records.
     bytes: usize,
     /// The stored size of all other batches.

@@ -57,6 +57,7 @@ mod request;
 mod restart;
 mod safety;
 mod status;
+mod tier_probe;
 mod topic_plans;
 
 pub(super) use access_change::AccessChange;
@@ -73,6 +74,7 @@ pub use recovery::record_recovery;
 pub use relocation::{MoveRequest, PartitionMove};
 pub use request::{Created, NewTopic, REPLICATION_FACTORS};
 pub use status::LedPartition;
+pub(super) use tier_probe::{ReadProbe, has_tiered_topic, marker_path};
 
 use super::replicas::Replicas;
 use super::routing::Router;

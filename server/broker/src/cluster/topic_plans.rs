@@ -14,6 +14,7 @@ use server_core::config::{
     Config, ConfigError, TopicSettings, check_live, plain_value, share_defaults,
 };
 use server_core::error::{Error, ErrorKind};
+use server_core::metadata::settings::TIER_SETTINGS;
 use server_core::metadata::settings::{
     SCHEMA_REGISTRY_BUILTIN, canonical_changes, canonical_values,
 };
@@ -71,6 +72,7 @@ pub(super) fn topic_changes(
     let settings = topic.settings.with(&changes);
     check_registry(&settings, Some((name, topic.partition_count())))?;
     settings.check_consistent()?;
+    settings.check_replacement_of(&topic.settings)?;
     for queue in image.queues().filter(|queue| queue.topics.contains_key(&topic.id)) {
         check_delay(queue, name, &settings)?;
     }
@@ -85,7 +87,12 @@ pub(super) fn with_defaults(
 ) -> Result<BTreeMap<String, String>, Error> {
     // The defaults may come from this node's flags, which no other node has validated.
     let mut settings = topic_settings(image, &defaults.new_topic_settings.0)?;
-    settings.extend(topic_settings(image, requested)?);
+    let requested = topic_settings(image, requested)?;
+    // Tiering by default must not keep applications from creating their compacted topics.
+    if !Settings::of(requested.clone()).can_be_tiered() {
+        settings.retain(|name, _| !TIER_SETTINGS.contains(&name.as_str()));
+    }
+    settings.extend(requested);
     Settings::of(settings.clone()).check_consistent()?;
     Ok(settings)
 }

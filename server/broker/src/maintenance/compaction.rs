@@ -109,6 +109,10 @@ impl Compactor {
                 let (_, _, topic, _) = image.group(group.id())?;
                 let cleaning = topic.settings.cleaning()?;
                 let state = self.replicas.replicated(group.id())?;
+                // After tiering was disabled, the log lacks its start until the tier has ended.
+                if state.transactions.tier.evicted().is_some() {
+                    return None;
+                }
                 let lag = topic.settings.compaction_lag();
                 let is_compact_only = topic.settings.is_compacted_only();
                 Some(CompactedReplica { group, state, cleaning, lag, is_compact_only })
@@ -256,7 +260,10 @@ impl Compactor {
             let next = end.marker.next_offset;
             log_start < next && next <= first_kept
         });
-        if !frees_segments || !matches!(group.role(), Role::Leading { .. }) {
+        // Tiering may have begun during the pass, which then has not seen the evicted records.
+        let is_tiered =
+            self.replicas.local_replica(group.id()).is_none_or(|it| it.tier().evicted().is_some());
+        if is_tiered || !frees_segments || !matches!(group.role(), Role::Leading { .. }) {
             return;
         }
         let outcome = group.trim(first_kept, Instant::now() + PROPOSAL_TIMEOUT).await;

@@ -44,23 +44,20 @@ impl Repack<'_> {
         }
         let log = self.group.log().clone();
         let watermark = self.group.watermark();
+        let evicted = self.state.transactions.tier.evicted().unwrap_or(0);
+        let start = watermark.log_start.max(Offset::new(evicted));
         let (end, live_bytes) = if self.is_compacted {
             (goal.upto, decisions.live_bytes())
         } else {
             let end = Offset::new(self.state.transactions.last_stable_offset(&watermark));
             let log = log.clone();
             let (sealed, _) = blocking(move || log.record_ends()).await??;
-            let is_live = |it: &&SealedEnd| {
-                watermark.log_start < it.marker.next_offset && it.marker.next_offset <= end
-            };
+            let is_live =
+                |it: &&SealedEnd| start < it.marker.next_offset && it.marker.next_offset <= end;
             (end, sealed.iter().filter(is_live).map(|it| it.bytes).sum())
         };
-        let range = repack_range(
-            &log.sealed_ends(),
-            log.packs().as_deref(),
-            watermark.log_start..end,
-            live_bytes,
-        );
+        let range =
+            repack_range(&log.sealed_ends(), log.packs().as_deref(), start..end, live_bytes);
         let Some(range) = range.filter(|_| self.has_disk_space()) else { return Ok(None) };
 
         let packs = self.append_packs(range.clone(), term).await?;

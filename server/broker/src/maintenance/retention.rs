@@ -2,6 +2,7 @@
 //! settings require. Every replica then deletes its own segments.
 
 use crate::cluster::Cluster;
+use crate::replicas::Replicas;
 use crate::routing::Router;
 use futures::StreamExt;
 use futures::stream;
@@ -25,6 +26,7 @@ const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Trims logs that exceed their retention time or size.
 pub(crate) struct RetentionEnforcer {
     pub(crate) router: Arc<Router>,
+    pub(crate) replicas: Arc<Replicas>,
     pub(crate) cluster: Arc<Cluster>,
     /// The live settings, which include the interval between checks.
     pub(crate) live: LiveConfig,
@@ -87,7 +89,11 @@ impl RetentionEnforcer {
             }
             log.record_ends()
         };
+        let local_start = group.log().first_offset().get();
         let (sealed, active) = blocking(read_ends).await??;
+        // The tier comes last, so that it has whatever was evicted meanwhile.
+        let Some(replica) = self.replicas.local_replica(group.id()) else { return Ok(None) };
+        let (sealed, active) = replica.tier().snapshot().extent_with(local_start, &sealed, active);
         let extent = Extent {
             sealed: &sealed,
             active,

@@ -84,6 +84,7 @@ impl Replicas {
         // machine.
         let empty = || {
             let transactions = PartitionTransactions::new(self.store.state().clone(), group);
+            transactions.tier.connect(&self.remote_tier);
             ReplicatedState { transactions: Arc::new(transactions), ..ReplicatedState::default() }
         };
         let replicated = self.all_replicated().entry(group).or_insert_with(empty).clone();

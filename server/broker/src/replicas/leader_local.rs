@@ -11,7 +11,7 @@ use super::{
 use crate::routing::{LeaderRequirement, Leaders, NotServed, Serve, Target};
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::future::join_all;
+use futures::future::{BoxFuture, Either, join_all};
 use futures::stream::FuturesUnordered;
 use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
@@ -26,6 +26,9 @@ use server_core::stages::{self, Stage};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
+
+/// How long a fetch without records waits for a download from the tier, even if it has asked for less.
+const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
 
 /// A partition that was resolved in the metadata.
 #[derive(Debug, Clone)]
@@ -150,7 +153,7 @@ impl Replicas {
         isolation: Isolation,
     ) -> Result<Vec<Result<PartitionRead, NotServed>>, Error> {
         let _permit = self.admission.fetch()?;
-        let wait_deadline = Instant::now() + limits.wait;
+        let started_at = Instant::now();
         loop {
             let followers = match source {
                 ReadSource::Leader => Vec::new(),
@@ -160,10 +163,16 @@ impl Replicas {
                     Box::pin(self.leased_followers(&starts)).await
                 }
             };
-            let results = self.read_available(reads, &followers, limits.bytes_max, isolation).await;
+            let (results, downloads) =
+                self.read_available(reads, &followers, limits.bytes_max, isolation).await;
             let batches = results.iter().flatten().flat_map(|results| &results.batches);
             let bytes: usize = batches.map(|batch| batch.bytes().len()).sum();
-            let is_done = bytes >= limits.bytes_min || results.iter().any(Result::is_err);
+            // A reader that does not wait would otherwise ask again and again until its first download is complete.
+            let needs_download = bytes == 0 && !downloads.is_empty();
+            let wait_min = if needs_download { DOWNLOAD_WAIT_MIN } else { Duration::ZERO };
+            let wait_deadline = started_at + limits.wait.max(wait_min);
+            let has_enough = bytes >= limits.bytes_min && !needs_download;
+            let is_done = has_enough || results.iter().any(Result::is_err);
             if is_done || reads.is_empty() || Instant::now() >= wait_deadline {
                 return Ok(results);
             }
@@ -174,22 +183,26 @@ impl Replicas {
                     let replica = followers.next().flatten().or_else(|| self.replica(&read.at))?;
                     Some(replica.wait_for_readable(end, isolation))
                 };
-            let mut growth: FuturesUnordered<_> =
-                reads.iter().zip(&results).filter_map(await_growth).collect();
+            let mut changes: FuturesUnordered<_> =
+                reads.iter().zip(&results).filter_map(await_growth).map(Either::Left).collect();
+            changes.extend(downloads.into_iter().map(Either::Right));
             let _stage = stages::begin(Stage::Wait, None);
             // Read again after a change or after the timeout.
-            drop(timeout_at(wait_deadline, growth.next()).await);
+            drop(timeout_at(wait_deadline, changes.next()).await);
         }
     }
 
     /// Reads without waiting. `followers` is empty, or has the follower that serves each read, if any.
+    ///
+    /// A read that needs a download from the tier is empty, so that it does not delay the others. Also returns these downloads.
     async fn read_available(
         &self,
         reads: &[LocalRead],
         followers: &[Option<Partition>],
         mut bytes_left: usize,
         isolation: Isolation,
-    ) -> Vec<Result<PartitionRead, NotServed>> {
+    ) -> (Vec<Result<PartitionRead, NotServed>>, Vec<BoxFuture<'static, ()>>) {
+        let mut downloads = Vec::new();
         let mut results = Vec::with_capacity(reads.len());
         let mut has_batch = false;
         // Run these concurrently, because each may wait for a round of heartbeats.
@@ -199,6 +212,14 @@ impl Replicas {
             let follower = followers.next().and_then(Option::as_ref);
             if let Some(result) = early {
                 results.push(result);
+                continue;
+            }
+            if self.remote_tier.has_store()
+                && let Some(replica) = follower.cloned().or_else(|| self.replica(at))
+                && let Some(download) = replica.pending_download(*offset)
+            {
+                downloads.push(download);
+                results.push(Ok(PartitionRead::empty(*offset, replica.local_ends())));
                 continue;
             }
             let call = FetchBatches {
@@ -229,7 +250,7 @@ impl Replicas {
             }
             results.push(read);
         }
-        results
+        (results, downloads)
     }
 
     /// Returns the result without reading the log if the leader has no new records or has lost its quorum.

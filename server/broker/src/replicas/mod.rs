@@ -85,6 +85,8 @@ use schema_log::SchemaLog;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Topic;
 use server_core::partition::{Freshness, LogEnds, PartitionRead, ReplicatedState, StableEnds};
+use server_core::tasks::Tasks;
+use server_core::tier::RemoteTier;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::Arc;
@@ -117,6 +119,7 @@ pub struct Replicas {
     traffic: Traffic,
     follower_leases: FollowerLeases,
     schema_log: SchemaLog,
+    remote_tier: Arc<RemoteTier>,
 }
 
 impl Replicas {
@@ -126,8 +129,10 @@ impl Replicas {
         store: Store,
         admission: Admission,
         copies: Copies,
+        tasks: &Tasks,
     ) -> io::Result<Self> {
         Ok(Self {
+            remote_tier: Arc::new(RemoteTier::new(tasks)),
             hosted: HostedReplicas::on_disk(&store)?,
             router,
             store,
@@ -177,6 +182,11 @@ impl Replicas {
         check_batch_size(&target.name, bytes, topic.settings.batch_bytes_max())?;
         let _permit = self.admission.produce(bytes)?;
         self.router.route(self, target, append, deadline).await
+    }
+
+    /// Returns this node's access to the location of tiered storage.
+    pub(super) fn remote_tier(&self) -> &Arc<RemoteTier> {
+        &self.remote_tier
     }
 
     /// Reads one partition from its leader, up to its last stable offset and without aborted records.

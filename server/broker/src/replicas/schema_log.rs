@@ -97,6 +97,17 @@ impl Serve<GetRevision> for Replicas {
     }
 }
 
+impl Replicas {
+    /// Waits until this node has applied every metadata change that is committed now. Requires feature level 5.
+    pub(crate) async fn await_current_metadata(&self, deadline: Instant) -> Result<(), Error> {
+        let controller =
+            Target::metadata(self.router.image().brokers().map(|broker| broker.id).collect());
+        let Revision(revision) =
+            self.router.route(self, &controller, GetRevision, deadline).await?;
+        self.await_reconciled(revision, &[], deadline).await
+    }
+}
+
 impl LogIdentity {
     fn of(image: &Image) -> Option<Self> {
         let topic = image.topic(&topic_name()).ok().filter(|_| image.has_level(REGISTRY_LEVEL))?;
@@ -119,10 +130,7 @@ impl Replicas {
         let mut image = self.router.image();
         if LogIdentity::of(&image).is_none() {
             // This node may not have learned of the topic yet.
-            let controller = Target::metadata(image.brokers().map(|broker| broker.id).collect());
-            let Revision(revision) =
-                self.router.route(self, &controller, GetRevision, deadline).await?;
-            self.await_reconciled(revision, &[], deadline).await?;
+            self.await_current_metadata(deadline).await?;
             image = self.router.image();
         }
         let Some(log) = LogIdentity::of(&image) else { return Ok((Catalog::default(), 0)) };

@@ -383,7 +383,7 @@ impl Replicas {
     }
 
     /// Returns the local replica of a partition, and its topic.
-    pub(super) fn partition(&self, target: &Target) -> Result<(Partition, Arc<Topic>), NotServed> {
+    pub(crate) fn partition(&self, target: &Target) -> Result<(Partition, Arc<Topic>), NotServed> {
         let image = self.router.image();
         let Some((_, _, topic, placement)) = image.group(target.group) else {
             return Err(if image.is_deleted(target.group) {
@@ -411,7 +411,7 @@ impl Replicas {
     }
 
     /// Returns the partition interface of a group's local replica, if it is open.
-    pub(super) fn local_replica(&self, group: GroupId) -> Option<Partition> {
+    pub(crate) fn local_replica(&self, group: GroupId) -> Option<Partition> {
         self.partition_of(self.router.node().group(group)?)
     }
 

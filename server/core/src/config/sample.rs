@@ -1,7 +1,6 @@
 //! Generates a sample configuration file.
 
-use super::{Config, NAME};
-use clap::{Args as _, Command};
+use super::flags;
 use std::fmt::Write as _;
 
 /// Returns a configuration file that lists every setting with its help and default. All lines are commented out.
@@ -9,7 +8,7 @@ pub fn sample() -> String {
     let mut text = "# Node settings for `ottla server --config FILE`. Flags and OTTLA_* variables override them.\n\
                     # Durations and sizes also accept units, in quotes: \"30s\", \"7d\", \"10MB\", \"4GiB\".\n"
         .to_owned();
-    for flag in Config::augment_args(Command::new(NAME)).get_arguments() {
+    for flag in flags().get_arguments() {
         let (Some(name), false) = (flag.get_long(), flag.is_hide_set()) else { continue };
         let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
         let default = flag.get_default_values().first().map(|it| it.to_string_lossy().into_owned());

@@ -4,12 +4,13 @@ mod canonical;
 mod ignored;
 mod syntax;
 mod table;
+mod tiering;
 
 pub use canonical::is_satisfied;
 pub use canonical::{canonical_changes, canonical_values};
 pub use ignored::IgnoredSetting;
 pub use syntax::list;
-pub use table::{BATCH_BYTES_MAX, SCHEMA_REGISTRY_BUILTIN, Setting, TABLE};
+pub use table::{BATCH_BYTES_MAX, SCHEMA_REGISTRY_BUILTIN, Setting, TABLE, TIER_SETTINGS};
 
 use crate::compaction::{CompactionLag, CompactionPolicy};
 use crate::error::{Error, ErrorKind};
@@ -23,8 +24,8 @@ use table::{
     CLEANUP_POLICY, COMPRESSION_TYPE, DELETE_RETENTION_MS, FLUSH_MESSAGES, FLUSH_MS, FLUSH_POLICY,
     KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES,
     MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS, MESSAGE_TIMESTAMP_TYPE,
-    MIN_CLEANABLE_DIRTY_RATIO, MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, RETENTION_BYTES,
-    RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS, VALUE_SCHEMA_VALIDATION,
+    MIN_CLEANABLE_DIRTY_RATIO, MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, REMOTE_STORAGE_ENABLE,
+    RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS, VALUE_SCHEMA_VALIDATION,
 };
 
 /// The settings of a topic: the explicitly set values by name, and the effective values. The values are parsed once, on
@@ -51,6 +52,7 @@ struct EffectiveSettings {
     in_sync_min: usize,
     schema_validation: SchemaValidation,
     is_registry: bool,
+    is_tiered: bool,
 }
 
 /// The parts of a record that must name a schema which is registered for the topic.
@@ -202,6 +204,7 @@ impl Settings {
             );
             return Err(Error::new(ErrorKind::InvalidSettings, message));
         }
+        self.check_tiering()?;
         let CompactionLag { min_ms, max_ms } = self.compaction_lag();
         let Some(max_ms) = max_ms.filter(|max_ms| *max_ms < min_ms) else { return Ok(()) };
         let message = format!(
@@ -411,6 +414,7 @@ impl EffectiveSettings {
                 keys: texts.text(KEY_SCHEMA_VALIDATION) == "true",
                 values: texts.text(VALUE_SCHEMA_VALIDATION) == "true",
             },
+            is_tiered: texts.text(REMOTE_STORAGE_ENABLE) == "true",
             is_registry: texts.text(SCHEMA_REGISTRY_BUILTIN) == "true",
         }
     }

@@ -4,6 +4,7 @@
 //! log and would not fit into a checkpoint. Storing a checkpoint flushes the rows before it, and the replay after a
 //! restart writes the later ones again.
 
+use protocol::batch::RecordBatch;
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -84,16 +85,22 @@ impl AbortIndex {
 
 /// A set of aborted transactions that can be searched by batch.
 #[derive(Default)]
-pub(super) struct AbortedSet(BTreeMap<(i64, u64), u64>);
+pub(crate) struct AbortedSet(BTreeMap<(i64, u64), u64>);
 
 impl AbortedSet {
-    pub(super) fn new(aborted: &[AbortedTransaction]) -> Self {
+    pub(crate) fn new(aborted: &[AbortedTransaction]) -> Self {
         Self(
             aborted
                 .iter()
                 .map(|it| ((it.producer_id, it.marker_offset), it.first_offset))
                 .collect(),
         )
+    }
+
+    /// Returns whether a batch belongs to one of the transactions.
+    pub(crate) fn has_batch(&self, batch: &RecordBatch) -> bool {
+        batch.is_transactional()
+            && self.contains(batch.producer_id(), batch.base_offset().cast_unsigned())
     }
 
     /// Returns whether the producer's transactional batch at `offset` is aborted.

@@ -84,10 +84,7 @@ impl Partition {
         if ranges.iter().all(Range::is_empty) {
             return Ok(vec![0; ranges.len()]);
         }
-        self.with_counter(Isolation::Committed, STRETCH_SCANS_MAX, |counter| {
-            ranges.into_iter().map(|range| counter.count(range)).collect()
-        })
-        .await
+        self.count_ranges(ranges, Isolation::Committed, STRETCH_SCANS_MAX).await
     }
 
     /// Returns the offset that is `records` records after `from`, or before it if that number is negative. The result stays
@@ -103,16 +100,43 @@ impl Partition {
         let from = from.min(bounds.end).max(bounds.start);
         let wanted = records.unsigned_abs();
         // A trim may delete everything before the result, so it is never an estimate.
-        self.with_counter(isolation, usize::MAX, move |counter| {
-            if records < 0 {
-                let count = |distance| counter.count(from - distance..from);
-                Ok(from - shortest_distance(wanted, from - bounds.start, count)?)
-            } else {
-                let count = |distance| counter.count(from..from + distance);
-                Ok(from + shortest_distance(wanted, bounds.end.saturating_sub(from), count)?)
+        let count = |distance: u64| async move {
+            let range = if records < 0 { from - distance..from } else { from..from + distance };
+            Ok(self.count_ranges(vec![range], isolation, usize::MAX).await?.into_iter().sum())
+        };
+        if records < 0 {
+            Ok(from - shortest_distance(wanted, from - bounds.start, count).await?)
+        } else {
+            Ok(from + shortest_distance(wanted, bounds.end.saturating_sub(from), count).await?)
+        }
+    }
+
+    /// Counts the local part of each range in the log, and the rest in the tier.
+    async fn count_ranges(
+        &self,
+        ranges: Vec<Range<u64>>,
+        isolation: Isolation,
+        scans_max: usize,
+    ) -> Result<Vec<u64>, PartitionReadError> {
+        loop {
+            let local_start = self.local_start();
+            let local: Vec<_> = ranges.iter().map(|it| it.start.max(local_start)..it.end).collect();
+            let counted = self.with_counter(isolation, scans_max, |counter| {
+                local.into_iter().map(|range| counter.count(range)).collect()
+            });
+            let mut counts: Vec<u64> = match counted.await {
+                // An eviction has overtaken the count.
+                Err(_) if self.local_start() > local_start => continue,
+                counted => counted?,
+            };
+            for (count, range) in counts.iter_mut().zip(&ranges) {
+                let evicted = range.start..range.end.min(local_start);
+                if !evicted.is_empty() {
+                    *count += Box::pin(self.count_remote(evicted, isolation)).await?;
+                }
             }
-        })
-        .await
+            return Ok(counts);
+        }
     }
 
     /// Counts the first complete stretch that is not counted yet. Returns whether there was one.
@@ -162,15 +186,15 @@ impl Partition {
 }
 
 /// Returns the smallest distance up to `limit` whose `count` reaches `wanted`, or `limit` if there is none.
-fn shortest_distance(
+async fn shortest_distance<F: Future<Output = Result<u64, PartitionReadError>>>(
     wanted: u64,
     limit: u64,
-    mut count: impl FnMut(u64) -> io::Result<u64>,
-) -> io::Result<u64> {
+    count: impl Fn(u64) -> F,
+) -> Result<u64, PartitionReadError> {
     // A record takes an offset, so the distance is at least `wanted`. In a log without gaps, that is the answer.
     let mut low = wanted.min(limit);
     let mut high = low;
-    while count(high)? < wanted {
+    while count(high).await? < wanted {
         if high == limit {
             return Ok(limit);
         }
@@ -179,7 +203,7 @@ fn shortest_distance(
     }
     while low < high {
         let middle = low.midpoint(high);
-        if count(middle)? < wanted {
+        if count(middle).await? < wanted {
             low = middle + 1;
         } else {
             high = middle;
@@ -360,10 +384,7 @@ impl Counter<'_> {
         let from = Offset::new(first.max(range.start));
         let stored = self.log.read(from, header.next_offset(), 1)?.pop();
         let Some(stored) = stored else { return Ok(0) };
-        let batch = RecordBatch::stored(stored).map_err(io::Error::other)?;
-        let decoded = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
-        let offsets = decoded.iter().map_while(Result::ok).map(|it| it.offset.cast_unsigned());
-        Ok(offsets.filter(|offset| range.contains(offset)).map(|_| 1).sum())
+        Ok(records_within(&RecordBatch::stored(stored).map_err(io::Error::other)?, range))
     }
 
     fn check_present(&self, offset: u64) -> io::Result<()> {
@@ -374,6 +395,21 @@ impl Counter<'_> {
     }
 }
 
+/// Returns the number of records that a batch has in `range`. A marker has none. It may decompress the batch.
+pub(crate) fn records_within(batch: &RecordBatch, range: &Range<u64>) -> u64 {
+    let records = if batch.is_control() { 0 } else { u64::from(batch.record_count()) };
+    let span = u64::from(batch.span());
+    let first = batch.base_offset().cast_unsigned();
+    let overlap = (first + span).min(range.end).saturating_sub(first.max(range.start));
+    let at_most = records.min(overlap);
+    if at_most == 0 || overlap == span || records == span {
+        return at_most;
+    }
+    let Ok(decoded) = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX) else { return at_most };
+    let offsets = decoded.iter().map_while(Result::ok).map(|it| it.offset.cast_unsigned());
+    offsets.filter(|offset| range.contains(offset)).map(|_| 1).sum()
+}
+
 fn offsets(range: &Range<u64>) -> Range<Offset> {
     Offset::new(range.start)..Offset::new(range.end)
 }
@@ -382,12 +418,14 @@ fn offsets(range: &Range<u64>) -> Range<Offset> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_shortest_distance_is_the_first_that_has_enough_records() {
+    #[tokio::test]
+    async fn the_shortest_distance_is_the_first_that_has_enough_records() {
         let records = [3_u64, 4, 90, 91, 1000];
-        let count = |distance| Ok(records.iter().filter(|it| **it < distance).map(|_| 1).sum());
+        let count = |distance| async move {
+            Ok(records.iter().filter(|it| **it < distance).map(|_| 1).sum())
+        };
         for (wanted, distance) in [(0, 0), (1, 4), (2, 5), (3, 91), (5, 1001), (6, 5000)] {
-            assert_eq!(shortest_distance(wanted, 5000, count).unwrap(), distance);
+            assert_eq!(shortest_distance(wanted, 5000, count).await.unwrap(), distance);
         }
     }
 }

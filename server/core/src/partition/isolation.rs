@@ -88,32 +88,30 @@ impl ReadView {
     }
 }
 
-impl Partition {
-    /// Replaces the batches that the reader must not get with holes.
-    pub(super) async fn hide_batches(
-        &self,
-        mut batches: Vec<RecordBatch>,
-        view: ReadView,
-    ) -> Result<Vec<RecordBatch>, PartitionReadError> {
-        let hides_aborted = view.isolation == Isolation::Committed && !view.is_raw;
-        let aborted = if hides_aborted { self.aborted_among(&batches).await? } else { Vec::new() };
-        let aborted = AbortedSet::new(&aborted);
-        for batch in batches.iter_mut().filter(|batch| batch.is_transactional()) {
-            let is_hidden = if batch.is_control() {
-                let is_wanted = view.is_raw
-                    || (view.has_commits && matches!(batch.decision(), Ok(Some(Decision::Commit))));
-                // Some Kafka clients cannot parse a marker that compaction has emptied.
-                !is_wanted || batch.record_count() == 0
-            } else {
-                aborted.contains(batch.producer_id(), base_offset(batch))
-            };
-            if is_hidden {
-                *batch = batch.to_hole();
-            }
+/// Replaces the batches that the reader must not get with holes. `aborted` has the transactions that overlap them.
+pub(super) fn hide_batches(
+    batches: &mut [RecordBatch],
+    aborted: &[AbortedTransaction],
+    view: ReadView,
+) {
+    let hides_aborted = view.isolation == Isolation::Committed && !view.is_raw;
+    let aborted = AbortedSet::new(if hides_aborted { aborted } else { &[] });
+    for batch in batches.iter_mut().filter(|batch| batch.is_transactional()) {
+        let is_hidden = if batch.is_control() {
+            let is_wanted = view.is_raw
+                || (view.has_commits && matches!(batch.decision(), Ok(Some(Decision::Commit))));
+            // Some Kafka clients cannot parse a marker that compaction has emptied.
+            !is_wanted || batch.record_count() == 0
+        } else {
+            aborted.has_batch(batch)
+        };
+        if is_hidden {
+            *batch = batch.to_hole();
         }
-        Ok(batches)
     }
+}
 
+impl Partition {
     /// Returns the aborted transactions that overlap `batches`, which must be below the last stable offset.
     pub(super) async fn aborted_among(
         &self,

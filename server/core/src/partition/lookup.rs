@@ -94,7 +94,11 @@ impl Partition {
         let mut high = i64::MAX;
         while low <= high {
             let middle = i64::midpoint(low, high);
-            match self.group.find_timestamp(middle, from).await? {
+            match self
+                .group
+                .find_timestamp(middle, from.max(Offset::new(self.local_start())))
+                .await?
+            {
                 Some(header) => {
                     latest = Some(header.max_timestamp.max(middle));
                     low = header.max_timestamp.max(middle).saturating_add(1);
@@ -105,7 +109,8 @@ impl Partition {
                 None => high = middle - 1,
             }
         }
-        Ok(latest)
+        // The tier comes last, so that it has whatever was evicted during the search.
+        Ok(latest.max(Box::pin(self.latest_remote_time(from.get()..self.local_start())).await?))
     }
 
     /// Returns the offset from which batch headers describe only readable records, and the latest timestamp between the
@@ -115,7 +120,7 @@ impl Partition {
     ) -> Result<(Offset, Option<i64>), PartitionReadError> {
         let log_start = self.group.watermark().log_start;
         let start = i64::try_from(log_start.get()).unwrap_or(i64::MAX);
-        let first = self.group.read(log_start, 1).await?.into_iter().next();
+        let first = self.batch_at(log_start).await?;
         let Some(batch) = first.filter(|batch| batch.base_offset() < start) else {
             return Ok((log_start, None));
         };
@@ -135,7 +140,11 @@ impl Partition {
     ) -> Result<Vec<EpochStart>, PartitionReadError> {
         let log = self.group.log().clone();
         let read = blocking(move || epoch_starts(&log, high_watermark));
-        Ok(read.await.map_err(|error| PartitionReadError::Broken(error.to_string()))??)
+        let local = read.await.map_err(|error| PartitionReadError::Broken(error.to_string()))??;
+        // The tier comes last, so that it has whatever was evicted during the read.
+        let mut epochs = self.tier().snapshot().epochs_with(local);
+        epochs.retain(|it| it.start_offset < high_watermark);
+        Ok(epochs)
     }
 
     /// Returns the end offset of a leader epoch (KIP-320), or `None` if the epoch is newer than the current one. The

@@ -1,6 +1,6 @@
 //! The state machine of a partition, which holds the replicated state other than the records.
 //!
-//! Invariants, besides those of the [producer table](crate::producers) and the [queues](crate::queue):
+//! Invariants, besides those of the [producer table](crate::producers), the [queues](crate::queue) and the [tier](crate::tier):
 //!
 //! - A producer has at most one open transaction, and is exempt from eviction exactly while it has one.
 //! - The last stable offset is at or below the first record of every unfinished transaction, including copied ones. An
@@ -26,12 +26,14 @@ use crate::compaction::{Compact, Compactions, Goal};
 use crate::invariants::enforce;
 use crate::producers::{ProducerCheckpoint, ProducerStateManager, Table};
 use crate::queue::{Extensions, PartitionQueues, QueueCommand, QueuesCheckpoint};
+use crate::tier::{Tier, TierCommand};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::{self, RecordBatch, Sequenced};
 use raft::{Machine, Offset, Position};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
+use storage::planted;
 
 /// A command that a partition's maintenance proposes. It is encoded like the variant of `Entry` with the same index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +53,8 @@ pub(super) enum Entry {
     Queue(QueueCommand),
     /// Commits the copied transactions that began below an offset, without markers. Requires feature level 4.
     CommitCopied { below: u64 },
+    /// Changes the list of objects in the tier. Requires feature level 5.
+    Tier(TierCommand),
 }
 
 /// Encodes a command of the partition's queues as a log entry.
@@ -120,6 +124,8 @@ const VERSION_WITH_TRANSACTIONS: u8 = 2;
 const VERSION_WITH_QUEUES: u8 = 3;
 /// The version of a checkpoint in which [`CopiedTransactions`] and the [`Extensions`] of queues follow those three.
 const VERSION_WITH_EXTENSIONS: u8 = 4;
+/// The version of a checkpoint in which a [`Tier`] follows those five.
+const VERSION_WITH_TIER: u8 = 5;
 
 /// The serialized state of a partition without transactions, which nodes below feature level 2 can read.
 #[derive(Default, Serialize, Deserialize)]
@@ -146,6 +152,9 @@ impl Machine for PartitionMachine {
             }
             Entry::Queue(command) => self.state.queues.apply(command),
             Entry::CommitCopied { below } => self.state.transactions.commit_copied(below),
+            Entry::Tier(command) => {
+                return Ok(vec![self.state.transactions.tier.apply(command).into()]);
+            }
             Entry::Open(open) => {
                 touched = Some(open.producer.id);
                 self.state.producers.set_in_transaction(open.producer.id, true);
@@ -192,6 +201,10 @@ impl Machine for PartitionMachine {
         self.state.queues.first_unread().map(Offset::new)
     }
 
+    fn offloaded_below(&self) -> Option<Offset> {
+        self.state.transactions.tier.evicted().map(Offset::new)
+    }
+
     fn checkpoint(&self) -> Vec<u8> {
         let checkpoint = Checkpoint {
             producers: self.state.producers.checkpoint(),
@@ -201,6 +214,16 @@ impl Machine for PartitionMachine {
         let mut queues = self.state.queues.checkpoint();
         let extensions = queues.take_extensions();
         let copied = self.state.transactions.with_copied(Clone::clone);
+        let mut tier = self.state.transactions.tier.snapshot();
+        if planted!(TierNotCheckpointed) {
+            tier = Arc::default();
+        }
+        if tier.revision > 0 {
+            return storage::codec::encode_versioned(
+                VERSION_WITH_TIER,
+                &(checkpoint, transactions, queues, copied, extensions, tier),
+            );
+        }
         if copied != CopiedTransactions::default() || !extensions.is_empty() {
             return storage::codec::encode_versioned(
                 VERSION_WITH_EXTENSIONS,
@@ -222,6 +245,7 @@ impl Machine for PartitionMachine {
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
         let mut copied = CopiedTransactions::default();
         let mut extensions = Extensions::new();
+        let mut tier = Tier::default();
         let ((checkpoint, transactions), mut queues) = match storage::codec::version_of(state) {
             // The checkpoint predates partition state.
             _ if state.is_empty() => Default::default(),
@@ -238,9 +262,14 @@ impl Machine for PartitionMachine {
                 (earlier_parts, copied, extensions) = storage::codec::decode(state)?;
                 earlier_parts
             }
+            VERSION_WITH_TIER => {
+                let earlier_parts;
+                (earlier_parts, copied, extensions, tier) = storage::codec::decode(state)?;
+                earlier_parts
+            }
             version => {
                 let message = format!(
-                    "the partition checkpoint has format {version}; this version supports formats up to {VERSION_WITH_EXTENSIONS}"
+                    "the partition checkpoint has format {version}; this version supports formats up to {VERSION_WITH_TIER}"
                 );
                 return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }
@@ -254,6 +283,7 @@ impl Machine for PartitionMachine {
         *self.state.compactions.lock() = compactions;
         self.state.transactions.restore(transactions);
         self.state.transactions.restore_copied(copied, self.state.producers.may_have_transacted());
+        self.state.transactions.tier.restore(tier);
         queues.set_extensions(extensions);
         self.state.queues.restore(queues);
         enforce(|| self.check_invariants());

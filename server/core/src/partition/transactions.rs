@@ -10,6 +10,7 @@ use super::copied::CopiedTransactions;
 use super::counts::RecordCounts;
 use crate::compaction::AbortLookup;
 use crate::invariants::{CheckResult, ensure};
+use crate::tier::ReplicaTier;
 use crate::transaction::{Admitted, Gate, GateChange, ProducerEpoch, Ticket, TransactionalId};
 use parking_lot::Mutex;
 use protocol::api::TransactionHistory;
@@ -49,6 +50,9 @@ pub struct PartitionTransactions {
     /// The numbers of records that committed reads return.
     #[doc(hidden)]
     pub counts: RecordCounts,
+    /// The records that are kept in a bucket.
+    #[doc(hidden)]
+    pub tier: ReplicaTier,
 }
 
 #[derive(Default)]

@@ -340,7 +340,8 @@ impl PartitionQueues {
     }
 
     /// Returns the first offset that one of the cursors has not read.
-    pub(crate) fn first_unread(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn first_unread(&self) -> Option<u64> {
         self.applied.lock().cursors.values().map(|progress| progress.next).min()
     }
 

@@ -6,7 +6,8 @@
 use super::ignored::IgnoredSetting;
 use super::table::{
     FLUSH_MESSAGES, FLUSH_MS, KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS,
-    MIN_COMPACTION_LAG_MS, SCHEMA_REGISTRY_BUILTIN, Setting, VALUE_SCHEMA_VALIDATION,
+    MIN_COMPACTION_LAG_MS, REMOTE_STORAGE_ENABLE, SCHEMA_REGISTRY_BUILTIN, Setting, TIER_SETTINGS,
+    VALUE_SCHEMA_VALIDATION,
 };
 use crate::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
@@ -73,12 +74,14 @@ pub fn is_satisfied(name: &str, current: Option<&str>, desired: &str) -> bool {
 fn is_kafka_default(name: &str, value: &str) -> bool {
     match name {
         FLUSH_MESSAGES | FLUSH_MS | MAX_COMPACTION_LAG_MS => value.parse() == Ok(LIMIT_MAX),
-        KEY_SCHEMA_VALIDATION | VALUE_SCHEMA_VALIDATION | SCHEMA_REGISTRY_BUILTIN => {
-            value == "false"
-        }
+        KEY_SCHEMA_VALIDATION
+        | VALUE_SCHEMA_VALIDATION
+        | SCHEMA_REGISTRY_BUILTIN
+        | REMOTE_STORAGE_ENABLE => value == "false",
         LEADER_RACK => value.is_empty(),
         MIN_COMPACTION_LAG_MS => value == "0",
-        _ => false,
+        // The other settings of tiering have no effect without it.
+        _ => TIER_SETTINGS.contains(&name),
     }
 }
 

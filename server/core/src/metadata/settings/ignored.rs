@@ -43,16 +43,11 @@ const IGNORED: &[IgnoredSetting] = &[
     ignored("index.interval.bytes", IgnoredSettingValues::Integer(0, INT_MAX)),
     ignored("internal.segment.bytes", IgnoredSettingValues::Integer(0, INT_MAX)),
     ignored("leader.replication.throttled.replicas", IgnoredSettingValues::Replicas),
-    ignored("local.retention.bytes", IgnoredSettingValues::Integer(-2, i64::MAX)),
-    ignored("local.retention.ms", IgnoredSettingValues::Integer(-2, i64::MAX)),
     ignored("message.downconversion.enable", IgnoredSettingValues::Boolean),
     ignored("message.format.version", IgnoredSettingValues::Any),
     ignored("preallocate", IgnoredSettingValues::Boolean),
     ignored("remote.copy.lag.bytes", IgnoredSettingValues::Integer(-1, i64::MAX)),
     ignored("remote.copy.lag.ms", IgnoredSettingValues::Integer(-1, i64::MAX)),
-    ignored("remote.log.copy.disable", IgnoredSettingValues::Boolean),
-    ignored("remote.log.delete.on.disable", IgnoredSettingValues::Boolean),
-    ignored("remote.storage.enable", IgnoredSettingValues::False("Ottla has no tiered storage")),
     ignored("segment.index.bytes", IgnoredSettingValues::Integer(4, INT_MAX)),
     ignored("segment.jitter.ms", IgnoredSettingValues::Integer(0, i64::MAX)),
     ignored(
@@ -127,7 +122,6 @@ mod tests {
         for (name, value) in [
             ("preallocate", " TRUE"),
             ("unclean.leader.election.enable", "False"),
-            ("local.retention.ms", "60000"),
             ("leader.replication.throttled.replicas", ""),
             ("leader.replication.throttled.replicas", "*"),
             ("leader.replication.throttled.replicas", "0:1, 1:2"),
@@ -142,7 +136,6 @@ mod tests {
             ("preallocate", "yes", "true or false"),
             ("segment.jitter.ms", "-1", "from 0"),
             ("leader.replication.throttled.replicas", "x", "PARTITION:BROKER"),
-            ("remote.storage.enable", "true", "no tiered storage"),
             ("unclean.leader.election.enable", "True", "never elected"),
         ] {
             let error = check(name, value).unwrap_err();

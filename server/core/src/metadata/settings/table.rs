@@ -2,7 +2,7 @@
 
 use super::syntax;
 use crate::config::units::{self, Quantity};
-use crate::config::{REGISTRY_LEVEL, nearest};
+use crate::config::{REGISTRY_LEVEL, TIERING_LEVEL, nearest};
 use crate::error::{Error, ErrorKind};
 
 /// The definition of a topic setting.
@@ -37,6 +37,8 @@ enum AllowedSettingValues {
     Limit,
     /// Any number below 2^63, where every negative number means no limit.
     SignedLimit,
+    /// A limit, or -2 for the limit of the whole log.
+    LocalLimit,
     /// A decimal fraction from 0 to 1.
     Ratio,
     /// The name of a rack, which may be empty.
@@ -51,6 +53,8 @@ pub(super) const FLUSH_MS: &str = "flush.ms";
 pub(super) const FLUSH_POLICY: &str = "flush.policy";
 pub(super) const KEY_SCHEMA_VALIDATION: &str = "confluent.key.schema.validation";
 pub(super) const LEADER_RACK: &str = "leader.rack";
+pub(super) const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
+pub(super) const LOCAL_RETENTION_MS: &str = "local.retention.ms";
 pub(super) const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 pub(super) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 pub(super) const MESSAGE_TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
@@ -59,6 +63,9 @@ pub(super) const MESSAGE_TIMESTAMP_TYPE: &str = "message.timestamp.type";
 pub(super) const MIN_CLEANABLE_DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
 pub(super) const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
 pub(super) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+pub(super) const REMOTE_COPY_DISABLE: &str = "remote.log.copy.disable";
+pub(super) const REMOTE_DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+pub(super) const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
 pub(super) const RETENTION_MS: &str = "retention.ms";
 pub const SCHEMA_REGISTRY_BUILTIN: &str = "schema.registry.builtin";
@@ -66,6 +73,17 @@ pub(super) const SEGMENT_BYTES: &str = "segment.bytes";
 pub(super) const SEGMENT_MS: &str = "segment.ms";
 pub(super) const VALUE_SCHEMA_VALIDATION: &str = "confluent.value.schema.validation";
 
+/// The settings of tiered storage.
+pub const TIER_SETTINGS: [&str; 5] = [
+    LOCAL_RETENTION_BYTES,
+    LOCAL_RETENTION_MS,
+    REMOTE_COPY_DISABLE,
+    REMOTE_DELETE_ON_DISABLE,
+    REMOTE_STORAGE_ENABLE,
+];
+
+/// The value of a local limit that equals the limit of the whole log.
+pub(super) const AS_TOTAL: &str = "-2";
 /// The value for "no limit", as in Kafka. For `NumberOrBroker` it selects the broker's setting.
 const UNSET: &str = "-1";
 /// The largest limit. Kafka stores limits as signed 64-bit integers.
@@ -156,6 +174,20 @@ pub const TABLE: &[Setting] = &[
         values: AllowedSettingValues::Rack,
     },
     Setting {
+        name: LOCAL_RETENTION_BYTES,
+        default: "-2",
+        documentation: "With remote.storage.enable=true: the minimum number of bytes per partition that replicas keep \
+                        on their disks. At most retention.bytes; -1 for no limit, or -2 for retention.bytes.",
+        values: AllowedSettingValues::LocalLimit,
+    },
+    Setting {
+        name: LOCAL_RETENTION_MS,
+        default: "-2",
+        documentation: "With remote.storage.enable=true: the minimum time that replicas keep a record on their disks, \
+                        in milliseconds. At most retention.ms; -1 for no limit, or -2 for retention.ms.",
+        values: AllowedSettingValues::LocalLimit,
+    },
+    Setting {
         name: MAX_COMPACTION_LAG_MS,
         default: "9223372036854775807",
         documentation: "With cleanup.policy=compact: the maximum time, in milliseconds, between the append of a \
@@ -216,6 +248,27 @@ pub const TABLE: &[Setting] = &[
                         is acknowledged by a majority regardless of this value. A value above the replication \
                         factor rejects every write.",
         values: AllowedSettingValues::Number { min: 1, max: INT_MAX },
+    },
+    Setting {
+        name: REMOTE_COPY_DISABLE,
+        default: "false",
+        documentation: "With remote.storage.enable=true: whether uploads are stopped, while uploaded records stay \
+                        readable: true or false. The local limits must then equal those of the whole log.",
+        values: AllowedSettingValues::Boolean,
+    },
+    Setting {
+        name: REMOTE_DELETE_ON_DISABLE,
+        default: "false",
+        documentation: "Whether remote.storage.enable may be set to false, which deletes the records that are no \
+                        longer on the disks: true or false.",
+        values: AllowedSettingValues::Boolean,
+    },
+    Setting {
+        name: REMOTE_STORAGE_ENABLE,
+        default: "false",
+        documentation: "Whether sealed segments are uploaded to the brokers' --tier-location: true or false. A \
+                        compacted topic cannot be tiered.",
+        values: AllowedSettingValues::Boolean,
     },
     Setting {
         name: RETENTION_BYTES,
@@ -299,6 +352,7 @@ impl Setting {
             KEY_SCHEMA_VALIDATION | VALUE_SCHEMA_VALIDATION | SCHEMA_REGISTRY_BUILTIN => {
                 return REGISTRY_LEVEL;
             }
+            name if TIER_SETTINGS.contains(&name) => return TIERING_LEVEL,
             CLEANUP_POLICY => !value.is_empty(),
             FLUSH_MESSAGES => within(1, 1_000_000_000),
             FLUSH_MS => within(1, 3_600_000),
@@ -344,6 +398,7 @@ impl AllowedSettingValues {
             }
             Self::Limit => within(0, LIMIT_MAX).or_else(|| unset(number? == -1)),
             Self::SignedLimit => within(0, LIMIT_MAX).or_else(|| unset(number? < 0)),
+            Self::LocalLimit => number.filter(|number| *number >= -2).map(|it| it.to_string()),
             Self::Rack => {
                 let rack = syntax::trim(value);
                 let is_valid = rack.len() <= RACK_BYTES_MAX && !rack.contains(char::is_control);
@@ -370,6 +425,11 @@ impl AllowedSettingValues {
             }
             Self::Rack => {
                 format!("a rack of at most {RACK_BYTES_MAX} bytes without control characters")
+            }
+            Self::LocalLimit => {
+                format!(
+                    "a number from 0 to {LIMIT_MAX}, {UNSET} for no limit, or {AS_TOTAL} for that of the whole log"
+                )
             }
             Self::Ratio => "a decimal fraction from 0 to 1".into(),
         }

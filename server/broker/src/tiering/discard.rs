@@ -1,0 +1,99 @@
+//! Gives up offsets whose only copy is lost, so that readers can pass them. Only an operator decides this.
+
+use super::Tiering;
+use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use protocol::TopicPartition;
+use serde::{Deserialize, Serialize};
+use server_core::error::{Error, ErrorKind};
+use server_core::partition::Freshness;
+use server_core::tier::{DISCARDS_MAX, TierChange};
+use std::ops::Range;
+use tokio::time::Instant;
+
+/// Discards the unreadable offsets around this one.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct DiscardOffsets(u64);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Discarded(Range<u64>);
+
+impl Call for DiscardOffsets {
+    type Reply = Discarded;
+    const KIND: u8 = 152;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Idempotent
+    }
+}
+
+plain_messages!(DiscardOffsets, Discarded);
+
+impl Tiering {
+    /// Gives up the damaged block, the missing object or the gap that contains an offset, and returns its offsets. Fails
+    /// unless the leader confirms that they are lost.
+    pub async fn discard(
+        &self,
+        at: &TopicPartition,
+        offset: u64,
+        deadline: Instant,
+    ) -> Result<Range<u64>, Error> {
+        let target = self.router.partition(&at.topic, at.partition)?;
+        if !self.router.image().topic(&at.topic)?.settings.is_tiered() {
+            return Err(Error::new(
+                ErrorKind::IllegalState,
+                format!("topic {} is not tiered", at.topic),
+            ));
+        }
+        Ok(Box::pin(self.router.route(self, &target, DiscardOffsets(offset), deadline)).await?.0)
+    }
+}
+
+impl Serve<DiscardOffsets> for Tiering {
+    async fn serve(
+        &self,
+        target: &Target,
+        DiscardOffsets(offset): DiscardOffsets,
+        deadline: Instant,
+    ) -> Result<Discarded, NotServed> {
+        let (partition, _) = self.replicas.partition(target)?;
+        let to_error = |error| self.router.read_error(target, error);
+        let refusal = |kind, reason: &str| Error::new(kind, format!("{}: {reason}", target.name));
+        let ends = partition.log_ends(Freshness::Linearizable, deadline).await.map_err(to_error)?;
+        let tier = partition.tier().snapshot();
+        if let Some(earlier) = tier.discarded.iter().find(|it| it.contains(&offset)) {
+            return Ok(Discarded(earlier.clone()));
+        }
+        let local_start = partition.local_start();
+        let mut lost = None;
+        if (ends.log_start..local_start).contains(&offset) {
+            lost = partition.find_loss(&tier, offset).await.map_err(to_error)?;
+        }
+        let Some(lost) = lost else {
+            let reason = format!(
+                "offset {offset} is not in a missing or damaged object, so nothing is discarded"
+            );
+            return Err(refusal(ErrorKind::IllegalState, &reason).into());
+        };
+        // In a wrong location, every object is missing.
+        self.check_location().await.map_err(|reason| refusal(ErrorKind::NotReady, &reason))?;
+        if tier.discarded.len() >= DISCARDS_MAX {
+            let reason =
+                format!("{DISCARDS_MAX} ranges are discarded already; trim the partition instead");
+            return Err(refusal(ErrorKind::IllegalState, &reason).into());
+        }
+        // The rest of an object that is evicted only in part is still local.
+        let offsets = lost.start..lost.end.min(local_start);
+        if !partition
+            .change_tier(&tier, TierChange::Discard { offsets: offsets.clone() }, deadline)
+            .await
+        {
+            return Err(refusal(
+                ErrorKind::OutcomeUnknown,
+                "the partition changed during the request",
+            )
+            .into());
+        }
+        drop(partition.find_loss(&partition.tier().snapshot(), offset).await);
+        Ok(Discarded(offsets))
+    }
+}

@@ -1,0 +1,327 @@
+//! Reads, counts and searches the records that a replica has evicted to its [tier](crate::tier).
+//!
+//! Offsets below [`Partition::local_start`] are read from the tier, and all others from the log. An eviction can overtake a
+//! read of the log and remove its records or their aborts, so the reader checks the local start again afterwards.
+
+use super::aborts::{AbortedSet, AbortedTransaction};
+use super::{Partition, PartitionReadError, end_offset, records_within};
+use crate::tasks::blocking;
+use crate::tier::{Block, Object, ObjectError, ObjectIndex, Piece, RemoteTier, Summary, Tier};
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::api::Isolation;
+use protocol::batch::RecordBatch;
+use std::ops::Range;
+use std::sync::Arc;
+use storage::planted;
+use tokio::time::timeout;
+
+/// The beginning of a [`PartitionReadError::Broken`] that is a failure of the tier. That enum cannot gain a variant.
+const TIER_FAILURE: &str = "tiered storage: ";
+/// The size from which a read is taken for one of a series, so that the next blocks are downloaded in advance.
+const SEQUENTIAL_BYTES_MIN: usize = 16 << 10;
+
+/// Batches as the log has stored them.
+#[derive(Default)]
+pub(super) struct StoredBatches {
+    pub(super) batches: Vec<RecordBatch>,
+    /// The aborted transactions that overlap them. A read that is not committed may leave them out.
+    pub(super) aborted: Vec<AbortedTransaction>,
+}
+
+/// The block that contains an offset.
+struct Loaded {
+    end: u64,
+    batches: Arc<Vec<RecordBatch>>,
+    index: Arc<ObjectIndex>,
+}
+
+/// Consecutive offsets of the tier.
+enum Stretch {
+    /// The list or an index has told enough about them.
+    Summarized {
+        end: u64,
+        summary: Summary,
+    },
+    Loaded(Loaded),
+}
+
+impl PartitionReadError {
+    pub(super) fn of_tier(reason: &str) -> Self {
+        Self::Broken(format!("{TIER_FAILURE}{reason}"))
+    }
+
+    /// Returns the message if the tier has failed. The replica is then intact, and another attempt may succeed.
+    #[doc(hidden)]
+    pub fn tier_failure(&self) -> Option<&str> {
+        let Self::Broken(reason) = self else { return None };
+        reason.starts_with(TIER_FAILURE).then_some(reason)
+    }
+}
+
+impl Partition {
+    /// Returns the offset below which records are read from the tier, or 0 if the partition is not tiered.
+    #[doc(hidden)]
+    pub fn local_start(&self) -> u64 {
+        // The survivor of a recovery may lack records whose eviction it has never applied.
+        let local_start = |evicted: u64| evicted.max(self.group.log().first_offset().get());
+        self.tier().evicted().map_or(0, local_start)
+    }
+
+    /// Starts the download that a read of `offset` needs, and returns its completion if the read would have to wait.
+    #[doc(hidden)]
+    pub fn pending_download(&self, offset: u64) -> Option<BoxFuture<'static, ()>> {
+        let is_remote =
+            offset < self.local_start() && offset >= self.group.watermark().log_start.get();
+        if !is_remote || self.read_term().is_err() {
+            return None;
+        }
+        let partition = self.clone();
+        let download =
+            async move { drop(partition.load(&partition.tier().snapshot(), offset).await) };
+        let mut download = download.boxed();
+        (&mut download).now_or_never().is_none().then_some(download)
+    }
+
+    /// Reads batches as [`raft::Group::read_below`] does. It waits only for the first block.
+    pub(super) async fn read_remote(
+        &self,
+        offsets: Range<u64>,
+        bytes_max: usize,
+    ) -> Result<StoredBatches, PartitionReadError> {
+        let tier = self.tier().snapshot();
+        let end = self.local_start().min(offsets.end);
+        let is_trimmed = || offsets.start < self.group.watermark().log_start.get();
+        let mut stored = StoredBatches::default();
+        if offsets.is_empty() || is_trimmed() {
+            return Ok(stored);
+        }
+        let mut block = match self.load(&tier, offsets.start).await {
+            Err(_) if is_trimmed() => return Ok(stored),
+            loaded => loaded?,
+        };
+        let mut next = offsets.start;
+        let mut bytes = 0;
+        loop {
+            let from = next;
+            for batch in block.batches_from(from) {
+                bytes += batch.bytes().len();
+                if bytes > bytes_max && !stored.batches.is_empty() {
+                    break;
+                }
+                next = end_offset(batch).get();
+                stored.batches.push(detach(batch));
+            }
+            stored.aborted.extend(block.index.aborted_in(&(from..next)));
+            if bytes >= bytes_max || next >= end {
+                break;
+            }
+            let Some(Ok(following)) = self.load(&tier, next).now_or_never() else { break };
+            block = following;
+        }
+        if bytes_max >= SEQUENTIAL_BYTES_MIN {
+            self.remote()?.read_ahead(&tier, next..end);
+        }
+        Ok(stored)
+    }
+
+    /// Counts the records among offsets below the local start.
+    pub(super) async fn count_remote(
+        &self,
+        offsets: Range<u64>,
+        isolation: Isolation,
+    ) -> Result<u64, PartitionReadError> {
+        let tier = self.tier().snapshot();
+        let mut records = 0;
+        let mut next = offsets.start;
+        while next < offsets.end {
+            let suffices = |part: &Range<u64>, summary: &Summary| {
+                let is_dense = summary.records(isolation) == part.end - part.start;
+                is_dense || (part.start == next && part.end <= offsets.end)
+            };
+            match self.stretch_at(&tier, next, &suffices).await? {
+                Stretch::Summarized { end, summary } => {
+                    records += summary.records(isolation).min(end.min(offsets.end) - next);
+                    next = end;
+                }
+                Stretch::Loaded(block) => {
+                    let wanted = next..offsets.end;
+                    next = block.end;
+                    let counted = blocking(move || block.count(&wanted, isolation)).await;
+                    records +=
+                        counted.map_err(|error| PartitionReadError::Broken(error.to_string()))?;
+                }
+            }
+        }
+        Ok(records)
+    }
+
+    /// Returns the first batch among offsets below the local start whose latest timestamp is at least `timestamp`.
+    pub(super) async fn find_remote(
+        &self,
+        timestamp: i64,
+        mut offsets: Range<u64>,
+    ) -> Result<Option<RecordBatch>, PartitionReadError> {
+        let tier = self.tier().snapshot();
+        let is_earlier =
+            |_: &Range<u64>, summary: &Summary| summary.max_timestamp < Some(timestamp);
+        while !offsets.is_empty() {
+            offsets.start = match self.stretch_at(&tier, offsets.start, &is_earlier).await? {
+                Stretch::Summarized { end, .. } => end,
+                Stretch::Loaded(block) => {
+                    let mut batches = block.batches_from(offsets.start).iter();
+                    if let Some(found) = batches.find(|it| it.max_timestamp() >= timestamp) {
+                        return Ok(Some(found.clone()));
+                    }
+                    block.end
+                }
+            };
+        }
+        Ok(None)
+    }
+
+    /// Returns the latest timestamp of the batches among offsets below the local start.
+    pub(super) async fn latest_remote_time(
+        &self,
+        mut offsets: Range<u64>,
+    ) -> Result<Option<i64>, PartitionReadError> {
+        let tier = self.tier().snapshot();
+        let mut latest = None;
+        while !offsets.is_empty() {
+            let is_whole = |part: &Range<u64>, _: &Summary| part.start == offsets.start;
+            let (end, time) = match self.stretch_at(&tier, offsets.start, &is_whole).await? {
+                Stretch::Summarized { end, summary } => (end, summary.max_timestamp),
+                Stretch::Loaded(block) => {
+                    let times =
+                        block.batches_from(offsets.start).iter().map(RecordBatch::max_timestamp);
+                    (block.end, times.max())
+                }
+            };
+            latest = latest.max(time);
+            offsets.start = end;
+        }
+        Ok(latest.filter(|time| *time >= 0))
+    }
+
+    /// Returns the object or else the block at an offset if its summary `suffices`, and downloads the block otherwise.
+    async fn stretch_at(
+        &self,
+        tier: &Tier,
+        offset: u64,
+        suffices: &(dyn Fn(&Range<u64>, &Summary) -> bool + Sync),
+    ) -> Result<Stretch, PartitionReadError> {
+        if let Piece::Object(object) = tier.piece_at(offset) {
+            if suffices(&object.offsets(), &object.summary) && tier.is_intact(&object.offsets()) {
+                return Ok(Stretch::Summarized { end: object.name.next, summary: object.summary });
+            }
+            let (_, block) = self.locate(tier, object, offset).await?;
+            if suffices(&block.offsets, &block.summary) {
+                return Ok(Stretch::Summarized { end: block.offsets.end, summary: block.summary });
+            }
+        }
+        self.load(tier, offset).await.map(Stretch::Loaded)
+    }
+
+    async fn load(&self, tier: &Tier, offset: u64) -> Result<Loaded, PartitionReadError> {
+        let object = match tier.piece_at(offset) {
+            Piece::Object(object) => object,
+            Piece::Discarded { end } => return Ok(Loaded::without_records(offset..end)),
+            Piece::Unlisted => {
+                return Err(PartitionReadError::of_tier(&format!("no object has offset {offset}")));
+            }
+        };
+        let path = tier.path_of(object);
+        let load = async {
+            let (index, block) = self.locate(tier, object, offset).await?;
+            let batches = self.remote()?.block(&path, &block).await;
+            let batches = batches.map_err(|error| self.report(&path, &block.offsets, &error))?;
+            Ok(Loaded { end: block.offsets.end, batches, index })
+        };
+        let too_slow = |_elapsed| Err(self.report(&path, &object.offsets(), &ObjectError::slow()));
+        timeout(RemoteTier::WAIT_MAX, load).await.unwrap_or_else(too_slow)
+    }
+
+    /// Returns the index of an object, and the block that contains an offset.
+    async fn locate(
+        &self,
+        tier: &Tier,
+        object: &Object,
+        offset: u64,
+    ) -> Result<(Arc<ObjectIndex>, Block), PartitionReadError> {
+        let path = tier.path_of(object);
+        let failure = |error| self.report(&path, &object.offsets(), &error);
+        let index = self.remote()?.index(&path, object).await.map_err(failure)?;
+        let block = index.blocks_from(offset).first().cloned();
+        let block = block
+            .ok_or_else(|| failure(ObjectError::Damaged("its index ends early".to_owned())))?;
+        Ok((index, block))
+    }
+
+    pub(super) fn remote(&self) -> Result<&Arc<RemoteTier>, PartitionReadError> {
+        let missing = || PartitionReadError::of_tier(&ObjectError::no_location().to_string());
+        self.tier().remote().ok_or_else(missing)
+    }
+
+    /// Returns the error for offsets that cannot be read, and remembers them if their object is at fault.
+    pub(super) fn report(
+        &self,
+        path: &str,
+        offsets: &Range<u64>,
+        error: &ObjectError,
+    ) -> PartitionReadError {
+        if planted!(MissingAsOutOfRange) && *error == ObjectError::Missing {
+            let end = self.group.watermark().high_watermark.get();
+            return PartitionReadError::OutOfRange {
+                offset: offsets.start,
+                start: offsets.end,
+                end,
+            };
+        }
+        let mut reason = error.to_string();
+        if !matches!(error, ObjectError::Unavailable(_)) {
+            reason = format!("{reason} ({path})");
+            if self.tier().add_unreadable(offsets, &reason) {
+                tracing::error!(
+                    partition = self.group.name(),
+                    ?offsets,
+                    reason,
+                    "tiered records cannot be read"
+                );
+            }
+        }
+        let last = offsets.end - 1;
+        PartitionReadError::of_tier(&format!(
+            "cannot read offsets {} to {last}: {reason}",
+            offsets.start
+        ))
+    }
+}
+
+impl Loaded {
+    fn without_records(offsets: Range<u64>) -> Self {
+        let span = i32::try_from(offsets.end - offsets.start).unwrap_or(i32::MAX).cast_unsigned();
+        let hole = RecordBatch::hole(offsets.start.cast_signed(), span);
+        Self { end: end_offset(&hole).get(), batches: Arc::new(vec![hole]), index: Arc::default() }
+    }
+
+    /// Returns the batches that end after an offset.
+    fn batches_from(&self, offset: u64) -> &[RecordBatch] {
+        self.batches.split_at(self.batches.partition_point(|it| end_offset(it).get() <= offset)).1
+    }
+
+    fn count(&self, offsets: &Range<u64>, isolation: Isolation) -> u64 {
+        let aborted = match isolation {
+            Isolation::Committed => AbortedSet::new(&self.index.aborted_in(offsets)),
+            Isolation::Uncommitted => AbortedSet::default(),
+        };
+        let visible = self.batches_from(offsets.start).iter().filter(|it| !aborted.has_batch(it));
+        visible.map(|batch| records_within(batch, offsets)).sum()
+    }
+}
+
+/// Copies a batch, so that a response does not keep its whole block in memory after the cache has evicted it.
+fn detach(batch: &RecordBatch) -> RecordBatch {
+    RecordBatch::stored(Bytes::copy_from_slice(batch.bytes()))
+        .unwrap_or_else(|_invalid| batch.clone())
+}

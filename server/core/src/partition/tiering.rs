@@ -1,0 +1,115 @@
+//! What the maintenance of a [tier](crate::tier) needs from its partition: objects to upload, commands, and checks.
+
+use super::machine::Entry;
+use super::{Partition, PartitionReadError};
+use crate::tasks::blocking;
+use crate::tier::{
+    BLOCK_BYTES, ObjectBuilder, ObjectError, Piece, PlannedObject, ReplicaTier, Tier, TierChange,
+    TierCommand, Upload,
+};
+use raft::{Group, Offset, Outcome, Proposal};
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+impl Partition {
+    #[doc(hidden)]
+    pub fn tier(&self) -> &ReplicaTier {
+        &self.transactions.tier
+    }
+
+    #[doc(hidden)]
+    pub fn raft_group(&self) -> &Group {
+        &self.group
+    }
+
+    /// Proposes a change that was decided on `tier`. Returns whether it is known to have taken effect.
+    #[doc(hidden)]
+    pub async fn change_tier(&self, tier: &Tier, change: TierChange, deadline: Instant) -> bool {
+        let command =
+            storage::codec::encode(&Entry::Tier(TierCommand { revision: tier.revision, change }));
+        let outcome = self.group.propose(Proposal::command(command), deadline).await;
+        matches!(outcome, Outcome::Appended(appended) if appended.answer == [u8::from(true)])
+    }
+
+    /// Reads the next object of `tier` from the log. Returns `None` if its records were trimmed or evicted meanwhile.
+    #[doc(hidden)]
+    pub async fn build_object(
+        &self,
+        tier: &Tier,
+        planned: PlannedObject,
+    ) -> Result<Option<Upload>, PartitionReadError> {
+        let term = self.leader_term()?;
+        let mut builder =
+            ObjectBuilder::new(tier.end, tier.revision, term.get(), planned.appended_ms);
+        while builder.next_offset() < planned.end && !builder.is_full() {
+            let from = Offset::new(builder.next_offset());
+            let batches =
+                self.group.read_below(from, Offset::new(planned.end), BLOCK_BYTES).await?;
+            if batches.is_empty() {
+                return Ok(None);
+            }
+            let aborted = self.aborted_among(&batches).await?;
+            let added = blocking(move || {
+                builder.add_block(&batches, aborted);
+                builder
+            });
+            builder = added.await.map_err(|error| PartitionReadError::Broken(error.to_string()))?;
+        }
+        let mut epochs = self.epoch_starts(builder.next_offset()).await?;
+        let begun = epochs.partition_point(|it| it.start_offset <= tier.end);
+        epochs.drain(..begun.saturating_sub(1));
+        // A purge may have removed aborts and epochs of records that were read before it.
+        let is_intact = self.local_start() <= tier.end;
+        Ok(is_intact.then(|| builder.finish(epochs)))
+    }
+
+    /// Returns the offsets that neither the tier nor this replica has. On a leader, only a recovery leaves any.
+    #[doc(hidden)]
+    pub fn tier_gap(&self) -> Option<Range<u64>> {
+        let local_start = self.local_start();
+        let start = self.tier().snapshot().end.max(self.group.watermark().log_start.get());
+        (start < local_start).then_some(start..local_start)
+    }
+
+    /// Returns the offsets that are known to be unreadable, each with the reason.
+    #[doc(hidden)]
+    pub fn unreadable_offsets(&self) -> Vec<(Range<u64>, String)> {
+        let mut unreadable = self.tier().unreadable(self.group.watermark().log_start.get());
+        let reason = "the records are not on this replica, and no listed object has them";
+        unreadable.extend(self.tier_gap().map(|gap| (gap, reason.to_owned())));
+        unreadable
+    }
+
+    /// Downloads the block at an evicted offset anew, and updates what is known to be unreadable. Returns the offsets of the
+    /// block, or of its whole object, if they are lost.
+    #[doc(hidden)]
+    pub async fn find_loss(
+        &self,
+        tier: &Tier,
+        offset: u64,
+    ) -> Result<Option<Range<u64>>, PartitionReadError> {
+        let Piece::Object(object) = tier.piece_at(offset) else {
+            self.tier().clear_unreadable(offset);
+            return Ok(self.tier_gap().filter(|gap| gap.contains(&offset)));
+        };
+        let remote = self.remote()?;
+        let path = tier.path_of(object);
+        let mut offsets = object.offsets();
+        let download = async {
+            let index = Arc::clone(remote).download_index(path.clone(), *object).await?;
+            let Some(block) = index.blocks_from(offset).first() else { return Ok(()) };
+            offsets = block.offsets.clone();
+            Arc::clone(remote).download_block(path.clone(), block.clone()).await.map(drop)
+        };
+        let Err(error) = download.await else {
+            self.tier().clear_unreadable(offset);
+            return Ok(None);
+        };
+        let failure = self.report(&path, &offsets, &error);
+        match error {
+            ObjectError::Missing | ObjectError::Damaged(_) => Ok(Some(offsets)),
+            ObjectError::Unavailable(_) => Err(failure),
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! Tiered storage: the old records of a partition are objects in a bucket, and its replicas keep only the recent ones.
+//!
+//! ```text
+//!   state      the replicated list of a partition's objects
+//!   replica    what one replica knows of its tier
+//!   format     the contents of an object
+//!   policy     what to upload, and what retention counts
+//!   store      the interface to the bucket
+//!   remote     a node's requests to it, and its verified reads
+//!   downloads  the cache of those reads
+//! ```
+
+mod downloads;
+mod format;
+mod policy;
+mod remote;
+mod replica;
+mod state;
+mod store;
+
+pub(crate) use format::{BLOCK_BYTES, Block, ObjectBuilder, ObjectIndex, Summary};
+pub use format::{OBJECT_BYTES_MAX, Upload};
+pub use policy::{PlannedObject, TierPolicy};
+pub use remote::{ObjectError, RemoteTier};
+pub use replica::ReplicaTier;
+pub(crate) use state::Piece;
+pub use state::{DISCARDS_MAX, OBJECTS_MAX, Object, ObjectName, Tier, TierChange, TierCommand};
+pub use store::{ObjectStore, StoreError, StoreResult};

@@ -1,0 +1,45 @@
+//! The interface to the bucket or the shared directory that holds the objects.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use std::fmt::Debug;
+use std::ops::Range;
+
+/// The result of a request to an [`ObjectStore`].
+pub type StoreResult<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+
+/// A location that all brokers share. Paths are relative to it, with `/` between their parts.
+///
+/// A failed request may still take effect. Callers limit the duration of every request, and verify what they read.
+pub trait ObjectStore: Debug + Send + Sync {
+    /// Writes an object atomically and durably.
+    fn put<'a>(&'a self, path: &'a str, chunks: Vec<Bytes>) -> StoreResult<'a, ()>;
+
+    /// Reads a range of bytes. Returns fewer, or none, if the object ends before the range does.
+    fn get<'a>(&'a self, path: &'a str, range: Range<u64>) -> StoreResult<'a, Bytes>;
+
+    /// Returns the full path and the size of up to `count_max` objects below a directory, at any depth and in any order.
+    fn list<'a>(
+        &'a self,
+        directory: &'a str,
+        count_max: usize,
+    ) -> StoreResult<'a, Vec<(String, u64)>>;
+
+    /// Returns the names of the directories that are directly in a directory.
+    fn directories<'a>(&'a self, directory: &'a str) -> StoreResult<'a, Vec<String>>;
+
+    /// Removes an object, if it exists.
+    fn delete<'a>(&'a self, path: &'a str) -> StoreResult<'a, ()>;
+}
+
+/// The failure of a request to an [`ObjectStore`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// The store has responded that the object does not exist.
+    #[error("the object does not exist")]
+    NotFound,
+    /// Any other failure. Clients may see the text, so it contains no secrets.
+    #[error("{0}")]
+    Unavailable(String),
+}
