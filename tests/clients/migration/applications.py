@@ -134,6 +134,28 @@ def flink_resumes_from_its_checkpoint(kafka, ottla, programs):
     copy(ottla, 300)
 
 
+def flink_resumes_from_its_savepoint(kafka, ottla, programs):
+    def job(cluster, *options):
+        return Process(programs.command("-Dprefix=saved-", *options, "FlinkCopier", state, cluster.addresses, jars="frameworks"))
+
+    state, flags = WORK / "saved", ["--from", kafka.url(), "--topics", "saved-.*"]
+    create_input(kafka, "saved-input")
+    kafka.create("saved-output", PARTITIONS)
+    feed(kafka, "saved-input", 0, 100, aborts=False)
+    with ottla.mirror(*flags):
+        with job(kafka, f"-Dsavepoints={state.as_uri()}") as first:
+            first.until("its transactions have all records", lambda: sum(kafka.ends(["saved-output"]).values()) >= 100)
+            first.child.stdin.close()
+            assert_equal(first.wait(), 0)
+        feed(kafka, "saved-input", 100, 200, aborts=False)
+        assert_output(kafka, "saved-output", values(100))
+        ottla.run("mirror", "promote", *flags)
+    next(state.glob("savepoint-*")).rename(state / "checkpoints/chk-1")
+    # The sink's state holds a transaction of Kafka, which Flink would try to commit again in Ottla.
+    with job(ottla, "-DnewSink=true") as second:
+        await_output(second, ottla, "saved-output", values(200))
+
+
 def a_drained_share_group_resumes_as_a_queue(kafka, ottla, programs):
     flags = ["--from", kafka.url(), "--topics", "jobs"]
     settings = ["share.auto.offset.reset=earliest", "share.isolation.level=read_committed", "share.record.lock.duration.ms=45000"]
@@ -163,7 +185,9 @@ def a_share_group_with_a_backlog_resumes_at_its_start_offset(kafka, ottla, progr
     start = int(programs.lines(*tool, "--describe", "--group", "senders")[-1].split()[3])
     assert 0 < start <= 200, start
     ottla.run("mirror", *flags, "--once")
-    ottla.run("mirror", "promote", *flags)
+    if start < 200:
+        assert_mentions(ottla.run("mirror", "promote", *flags, code=5), "senders", "--repeat-jobs", str(200 - start))
+    ottla.run("mirror", "promote", *flags, "--repeat-jobs")
     delivered = programs.lines("ShareReader", ottla.addresses, "senders", "mails", 250 - start)
     assert_equal(delivered, [f"value-{number}" for number in range(start, 250)])
 
@@ -172,6 +196,7 @@ STEPS = [
     consumer_groups_resume,
     streams_resumes_with_its_state,
     flink_resumes_from_its_checkpoint,
+    flink_resumes_from_its_savepoint,
     a_drained_share_group_resumes_as_a_queue,
     a_share_group_with_a_backlog_resumes_at_its_start_offset,
     members_of_newer_protocols_block_promotion,

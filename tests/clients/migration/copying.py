@@ -11,7 +11,7 @@ from harness.cluster import results
 from harness.judge import assert_copied, assert_same_records, await_copied
 from harness.kafka import Kafka
 from harness.ottla import Ottla
-from harness.processes import until
+from harness.processes import WORK, until
 from harness.steps import assert_equal, assert_mentions, run_steps
 from harness.writer import TransactionalWriter, Writer, repeating
 
@@ -75,6 +75,16 @@ def schemas_keep_their_ids(kafka, ottla):
         assert_equal(json.loads(ottla.get(f"/schemas/ids/{schema_id}")["schema"]), schema)
         assert_equal(ottla.get(f"/subjects/orders-value/versions/{version}")["id"], schema_id)
     assert_equal(ottla.get("/config/orders-value")["compatibilityLevel"], "BACKWARD_TRANSITIVE")
+
+
+def a_promoted_registry_continues_the_ids(kafka, ottla):
+    copy_fixtures(kafka, ottla)
+    schema = WORK / "name.avsc"
+    schema.write_text('"string"')
+    ottla.fail("schema", "register", "names-value", schema)
+    ottla.run("mirror", "promote", "--from", kafka.url(), "--topics", "_schemas|orders")
+    ottla.run("schema", "register", "names-value", schema)
+    assert ottla.get("/subjects/names-value/versions/1")["id"] > max(fixtures.SCHEMAS)
 
 
 def a_killed_mirror_resumes(kafka, ottla):
@@ -196,6 +206,30 @@ def a_recreated_topic_is_refused(kafka, ottla):
     assert_equal(ottla.records("replaced"), before)
 
 
+def a_promotion_can_be_taken_back(kafka, ottla):
+    kafka.create("returned")
+    flags, writer = ["--from", kafka.url(), "--topics", "returned"], Writer(kafka)
+    writer.write("returned", range(10))
+    kafka.commit("replay", [TopicPartition("returned", 0, 8)])
+    ottla.run("mirror", *flags, "--once")
+    ottla.run("mirror", "promote", *flags)
+    writer.write("returned", range(10, 20))
+    kafka.commit("replay", [TopicPartition("returned", 0, 3)])
+    ottla.run("mirror", "verify", *flags, code=1)
+    ottla.run("mirror", *flags, "--once", "--adopt", "returned")
+    assert_mentions(ottla.run("mirror", "promote", *flags, code=5), "replay", "--later-offsets")
+    ottla.run("mirror", "promote", *flags, "--later-offsets", "rewind")
+    assert_copied(kafka, ottla, ["returned"])
+    assert_equal(ottla.committed("replay"), kafka.committed("replay"))
+
+
+def old_message_formats_are_refused(kafka, ottla):
+    kafka.create("legacy", settings={"message.format.version": "0.10.2"})
+    Writer(kafka, {"enable.idempotence": False}).write("legacy", range(10))
+    for mode in ("--dry-run", "--once"):
+        assert_mentions(ottla.fail("mirror", "--from", kafka.url(), "--topics", "legacy", mode), "legacy", "format")
+
+
 STEPS = [
     dry_run_changes_nothing,
     records_keep_their_offsets,
@@ -209,8 +243,12 @@ STEPS = [
     only_idle_topics_are_promoted,
     verify_finds_each_kind_of_difference,
     a_recreated_topic_is_refused,
+    a_promotion_can_be_taken_back,
+    a_promoted_registry_continues_the_ids,
 ]
 
 if __name__ == "__main__":
     suite, binary, jars = sys.argv[1:]
-    run_steps(suite, STEPS, Kafka(jars, fixtures.BROKER_DEFAULTS), Ottla(binary))
+    broker = Kafka(jars, fixtures.BROKER_DEFAULTS)
+    # Kafka 4 cannot write the old formats.
+    run_steps(suite, [*STEPS, old_message_formats_are_refused] if broker.has_zookeeper else STEPS, broker, Ottla(binary))

@@ -2,15 +2,17 @@
 Run: faults.py SUITE OTTLA JARS"""
 
 import random
+import re
 import sys
 
 from confluent_kafka import KafkaException, TopicPartition
 from fixtures import COMPACTED, await_cleaned
+from harness.cluster import metadata
 from harness.judge import assert_copied, await_copied, latest_values
 from harness.kafka import Kafka
 from harness.ottla import Ottla
 from harness.processes import until
-from harness.steps import assert_equal, assert_mentions, run_steps
+from harness.steps import assert_equal, run_steps
 from harness.writer import TransactionalWriter, Writer, repeating
 
 SETTINGS = {"default.replication.factor": 3, "unclean.leader.election.interval.ms": 1000}
@@ -78,12 +80,25 @@ def kills_lose_no_record(kafka, ottla):
                     kafka.start(broker)
                     kafka.await_in_sync()
                 await_progress(mirror, kafka, ottla)
+                ottla.run("mirror", "verify", *flags)
                 mirror.kill()
     kafka.await_markers(REPLICAS)
     ottla.run("mirror", "promote", *flags)
     assert_copied(kafka, ottla, REPLICAS)
     ottla.run("mirror", "verify", *flags)
     assert_equal([len(ottla.topics()[topic].partitions[0].replicas) for topic in REPLICAS], [3, 3])
+
+
+def a_throttled_copy_resumes_inside_its_backlog(kafka, ottla):
+    kafka.create("backlog")
+    flags = ["--from", kafka.url(), "--topics", "backlog"]
+    Writer(kafka, {"batch.size": 50_000}).write("backlog", range(20_000), label="x" * 1000)
+    with ottla.mirror(*flags, "--throttle", "200KiB", "--session-timeout", "1s") as mirror:
+        mirror.until("it shows the remaining time", lambda: " left" in mirror.output())
+        mirror.kill()
+    assert 0 < ottla.ends(["backlog"])["backlog", 0] < 20_000
+    ottla.run("mirror", *flags, "--once")
+    assert_copied(kafka, ottla, ["backlog"])
 
 
 def a_missed_tombstone_deletes_its_key(kafka, ottla):
@@ -122,16 +137,21 @@ def assert_damage_stops_topics(kafka, ottla, topics, damage, reason):
         writer = Writer(kafka)
         for topic in [*topics, healthy]:
             writer.write(topic, range(100), label="new")
-        mirror.until("the status has the reason", lambda: reason in (ottla.status(watched).get("error") or ""))
+        mirror.until("the status has the reason", lambda: re.search(reason, ottla.status(watched).get("error") or ""))
         assert_equal(ottla.status(watched)["state"], "failing")
         await_copied(mirror, kafka, ottla, [healthy])
-        assert_mentions(mirror.output(), watched, reason)
+        assert re.search(f"{watched}.*({reason})", mirror.output())
     for topic in topics:
         for mode in ("--dry-run", "--once"):
-            assert_mentions(ottla.fail("mirror", *flags, topic, mode), topic, reason)
+            output = ottla.fail("mirror", *flags, topic, mode)
+            assert re.search(f"{topic}.*({reason})", output), output
         ottla.fail("mirror", "promote", *flags, topic)
         ottla.run("mirror", "verify", *flags, topic, code=1)
     assert_equal((ottla.read(topics), ottla.ends(topics)), before)
+    with ottla.mirror(*flags, f"{watched}|{healthy}") as mirror:
+        mirror.until("it warns", lambda: re.search(reason, mirror.output()))
+        ottla.run("topic", "delete", watched, "--yes")
+        await_copied(mirror, kafka, ottla, [watched])
 
 
 def a_recreated_topic_stops(kafka, ottla):
@@ -156,6 +176,7 @@ def a_truncated_topic_stops(kafka, ottla):
     for topic in topics:
         writer.write(topic, range(20))
     kafka.kill(2)
+    until("broker 2 is fenced", lambda: 2 not in metadata(kafka.admin).brokers)
     for topic in topics:
         writer.write(topic, range(20, 40))
 
@@ -167,10 +188,16 @@ def a_truncated_topic_stops(kafka, ottla):
         kafka.start(1)
         kafka.await_in_sync()
 
-    assert_damage_stops_topics(kafka, ottla, topics, elect_stale_replica, "truncat")
+    assert_damage_stops_topics(kafka, ottla, topics, elect_stale_replica, "truncated|lost records")
 
 
-STEPS = [a_missed_tombstone_deletes_its_key, a_recreated_topic_stops, kills_lose_no_record, a_truncated_topic_stops]
+STEPS = [
+    a_throttled_copy_resumes_inside_its_backlog,
+    a_missed_tombstone_deletes_its_key,
+    a_recreated_topic_stops,
+    kills_lose_no_record,
+    a_truncated_topic_stops,
+]
 
 if __name__ == "__main__":
     suite, binary, jars = sys.argv[1:]

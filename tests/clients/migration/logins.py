@@ -118,7 +118,7 @@ def mistaken():
     """Yields logins that must fail, each with a word that the error must contain."""
     _, plain = of_user("mirror")
     yield ("TLS", JAVA_TLS | {"ssl.truststore.location": file("other-ca.crt")}), "certificate"
-    yield ("TLS", JAVA_TLS | {"ssl.truststore.location": file("missing.crt")}), "missing.crt"
+    yield ("TLS", JAVA_TLS | {"ssl.truststore.location": file("missing.crt")}), "ssl.truststore.location on line 3"
     yield ("MISNAMED", JAVA_TLS), "certificate"
     yield ("MUTUAL", JAVA_TLS), "certificate"
     yield next(with_certificates("stranger")), "certificate"

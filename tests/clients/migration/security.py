@@ -1,16 +1,18 @@
 """Mirrors a secured Kafka broker into a secured Ottla. Run: security.py SUITE OTTLA JARS"""
 
+import re
 import sys
+import tempfile
 import time
 
 import logins
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AclBinding, AclBindingFilter
-from harness.certificates import create_stores, file
+from harness.certificates import convert, create_stores, file
 from harness.cluster import results
 from harness.judge import assert_copied, await_copied
 from harness.ottla import Ottla
-from harness.processes import DEADLINE, properties, until
+from harness.processes import DEADLINE, WORK, properties, until
 from harness.programs import Programs
 from harness.steps import assert_equal, assert_mentions, run_steps
 from harness.tokens import TOKEN_HEADER, TokenEndpoint
@@ -92,9 +94,14 @@ def a_mirror_outlives_its_token(kafka, ottla, _):
 def key_stores_work_or_name_a_conversion(kafka, ottla, _):
     create_stores()
     kafka.create("stores")
-    for login in logins.with_stores():
-        code, output = ottla.attempt("mirror", *source(kafka, login, "stores"), "--once")
-        assert code == 0 or "openssl " in output or "keytool " in output, output
+    for listener, settings in logins.with_stores():
+        code, output = ottla.attempt("mirror", *source(kafka, (listener, settings), "stores"), "--once")
+        if code != 0:
+            hint = re.search(r"run `(.+)`, then set ([\w.]+)=([\w.-]+)", output)
+            assert hint, output
+            directory = tempfile.mkdtemp(dir=WORK)
+            convert(hint[1], directory)
+            ottla.run("mirror", *source(kafka, (listener, settings | {hint[2]: f"{directory}/{hint[3]}"}), "stores"), "--once")
 
 
 def wrong_secrets_are_reported(kafka, ottla, _):
@@ -150,7 +157,7 @@ def the_documented_permissions_suffice(kafka, ottla, programs):
     ottla.run("mirror", *flags, "--dry-run", "--include", "acls")
     ottla.run("mirror", *flags, "--once")
     writer.write("ledger", range(10, 20))
-    ottla.run("mirror", "promote", *flags)
+    ottla.run("mirror", "promote", *flags, "--repeat-jobs")
     ottla.run("mirror", "verify", *flags)
     assert_copied(kafka, ottla, ["ledger"])
     assert_equal(ottla.committed("auditors"), {("ledger", 0): (6, "")})
@@ -192,6 +199,22 @@ def acls_and_quotas_are_copied(kafka, ottla, programs):
     assert_equal(quotas, expected)
 
 
+def revoking_write_in_kafka_keeps_it_in_ottla(kafka, ottla, _):
+    """Follows the runbook's cutover, which locks the producers out of Kafka."""
+    kafka.create("fenced")
+    write = acl("carol", "write", "topic", "fenced")
+    add_acls(kafka, write)
+    flags = source(kafka, logins.of_user("mirror"), "fenced")
+    with ottla.mirror(*flags, "--include", "acls") as mirror:
+        mirror.until("the ACL is copied", lambda: write in acls(ottla))
+        results(kafka.admin.delete_acls([AclBindingFilter("any", None, "any", "User:carol", None, "any", "any")]))
+        later = acl("carol", "read", "topic", "fenced")
+        add_acls(kafka, later)
+        mirror.until("a later change is copied", lambda: later in acls(ottla))
+        ottla.run("mirror", "promote", *flags)
+    assert write in acls(ottla), mirror.output()
+
+
 STEPS = [
     tls_works,
     client_certificates_work,
@@ -204,6 +227,7 @@ STEPS = [
     a_dry_run_names_missing_permissions,
     the_documented_permissions_suffice,
     acls_and_quotas_are_copied,
+    revoking_write_in_kafka_keeps_it_in_ottla,
 ]
 
 if __name__ == "__main__":

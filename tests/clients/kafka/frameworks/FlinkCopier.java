@@ -1,5 +1,7 @@
 // Copies a topic with Flink's exactly-once sink for go/exactlyonce: FlinkCopier CHECKPOINT-DIRECTORY ADDRESSES.
 // After a restart it resumes from the latest checkpoint, and commits the transactions that the checkpoint holds.
+// -Dprefix=TEXT precedes the names of its topics. With -Dsavepoints=URI it takes no periodic checkpoints, and stops with a
+// savepoint when its standard input ends. -DnewSink=true gives the sink another uid, which discards its state.
 
 import java.io.IOException;
 import java.nio.file.Files;
@@ -14,16 +16,21 @@ import org.apache.flink.connector.base.DeliveryGuarantee;
 import org.apache.flink.connector.kafka.sink.KafkaRecordSerializationSchema;
 import org.apache.flink.connector.kafka.sink.KafkaSink;
 import org.apache.flink.connector.kafka.source.KafkaSource;
+import org.apache.flink.core.execution.SavepointFormatType;
 import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 
 public class FlinkCopier {
     public static void main(String[] args) throws Exception {
+        String prefix = System.getProperty("prefix", "");
+        String savepoints = System.getProperty("savepoints");
+        boolean newSink = Boolean.getBoolean("newSink");
         Path checkpoints = Files.createDirectories(Path.of(args[0], "checkpoints"));
         Path temporary = Files.createDirectories(Path.of(args[0], "tmp"));
         Configuration configuration = Configuration.fromMap(Map.of(
-                "execution.checkpointing.interval", "500 ms",
+                "execution.checkpointing.interval", savepoints == null ? "500 ms" : "365 d",
                 "execution.checkpointing.dir", checkpoints.toUri().toString(),
                 "execution.checkpointing.externalized-checkpoint-retention", "RETAIN_ON_CANCELLATION",
+                "execution.state-recovery.ignore-unclaimed-state", String.valueOf(newSink),
                 "io.tmp.dirs", temporary.toString(),
                 "rest.bind-address", "127.0.0.1",
                 "jobmanager.bind-host", "127.0.0.1",
@@ -34,23 +41,30 @@ public class FlinkCopier {
         });
         KafkaSource<String> source = KafkaSource.<String>builder()
                 .setBootstrapServers(args[1])
-                .setTopics("input")
+                .setTopics(prefix + "input")
                 .setGroupId("copiers")
                 .setValueOnlyDeserializer(new SimpleStringSchema())
                 .build();
         KafkaSink<String> sink = KafkaSink.<String>builder()
                 .setBootstrapServers(args[1])
                 .setDeliveryGuarantee(DeliveryGuarantee.EXACTLY_ONCE)
-                .setTransactionalIdPrefix("copier")
+                .setTransactionalIdPrefix(prefix + "copier")
                 .setRecordSerializer(KafkaRecordSerializationSchema.builder()
-                        .setTopic("output")
+                        .setTopic(prefix + "output")
                         .setKeySerializationSchema(new SimpleStringSchema())
                         .setValueSerializationSchema(new SimpleStringSchema())
                         .build())
                 .build();
         var environment = StreamExecutionEnvironment.createLocalEnvironment(2, configuration);
-        environment.fromSource(source, WatermarkStrategy.noWatermarks(), "input").uid("input").sinkTo(sink).uid("output");
-        environment.execute("copier");
+        environment.fromSource(source, WatermarkStrategy.noWatermarks(), "input").uid("input")
+                .sinkTo(sink).uid(newSink ? "new-output" : "output");
+        if (savepoints == null) {
+            environment.execute("copier");
+        } else {
+            var job = environment.executeAsync("copier");
+            System.in.readAllBytes();
+            job.stopWithSavepoint(false, savepoints, SavepointFormatType.CANONICAL).get();
+        }
     }
 
     /** Finds the complete checkpoint with the highest number. Their paths are JOB/chk-NUMBER/_metadata. */

@@ -1,6 +1,8 @@
 """Creates certificates and key stores with openssl and keytool."""
 
-from .processes import WORK, output_of
+import subprocess
+
+from .processes import DEADLINE, WORK, output_of
 
 STORE_PASSWORD = "store-hunter2"
 
@@ -38,3 +40,13 @@ def create_stores():
     output_of([*keytool, "-importkeystore", *source, "-destkeystore", file("mirror.jks"), "-deststoretype", "JKS"])
     for name, kind in (("trust.p12", "PKCS12"), ("trust.jks", "JKS")):
         output_of([*keytool, "-importcert", "-file", file("ca.crt"), "-keystore", file(name), "-storetype", kind])
+
+
+def convert(commands, directory):
+    """Runs the commands of a hint, and answers their password prompts."""
+    # In a session without a terminal, the prompts read standard input.
+    options = {"start_new_session": True, "input": f"{STORE_PASSWORD}\n" * 3, "text": True, "capture_output": True}
+    for command in commands.split(" && "):
+        assert command.startswith(("openssl ", "keytool ")), command
+        done = subprocess.run(command, shell=True, cwd=directory, timeout=DEADLINE, check=False, **options)
+        assert done.returncode == 0, f"{command}\n{done.stderr}"

@@ -1,12 +1,11 @@
 """Reads and administers a cluster through librdkafka, in the same way for Kafka and for Ottla."""
 
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import NamedTuple
 
 from confluent_kafka import (
     OFFSET_BEGINNING,
     Consumer,
-    ConsumerGroupTopicPartitions,
     IsolationLevel,
     KafkaError,
     KafkaException,
@@ -37,6 +36,16 @@ def results(futures):
     return [future.result(DEADLINE) for future in futures.values()]
 
 
+def metadata(client):
+    """librdkafka keeps a request at the broker that it chose, even if that one has died, so this asks again."""
+
+    def ask():
+        with suppress(KafkaException):
+            return client.list_topics(timeout=5)
+
+    return until("a broker answers", ask)
+
+
 class Cluster:
     def __init__(self, addresses, login=None):
         self.addresses = ",".join(addresses)
@@ -49,14 +58,21 @@ class Cluster:
         self.admin = AdminClient(self.client_settings)
 
     def topics(self):
-        return self.admin.list_topics(timeout=DEADLINE).topics
+        return metadata(self.admin).topics
 
     def partitions(self, topics):
         known = self.topics()
         return [(topic, number) for topic in topics if topic in known for number in sorted(known[topic].partitions)]
 
     def create(self, topic, partitions=1, settings=None, **placement):
-        results(self.admin.create_topics([NewTopic(topic, partitions, config=settings or {}, **placement)]))
+        def created():
+            request = NewTopic(topic, partitions, config=settings or {}, **placement)
+            error = self.admin.create_topics([request])[topic].exception(DEADLINE)
+            # With ZooKeeper, a deleted topic keeps its name for a moment after it has left the metadata.
+            assert error is None or error.args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS, error
+            return error is None
+
+        until(f"the name {topic} is free", created)
         until(f"{topic} has leaders", lambda: len(self.ends([topic])) == partitions)
 
     def delete(self, topic):
@@ -139,8 +155,10 @@ class Cluster:
             assert not any(it.error for it in consumer.commit(offsets=offsets, asynchronous=False))
 
     def group_offsets(self, group):
-        [found] = results(self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)]))
-        return found.topic_partitions
+        # librdkafka's admin client can hang or abort when a coordinator has moved, so a consumer asks.
+        partitions = [TopicPartition(*partition) for partition in self.partitions(self.topics())]
+        with self.consumer(group) as consumer:
+            return [it for it in consumer.committed(partitions, DEADLINE) if it.offset >= 0]
 
     def committed(self, group):
         return {(it.topic, it.partition): (it.offset, it.metadata or "") for it in self.group_offsets(group)}

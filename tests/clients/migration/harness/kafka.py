@@ -4,7 +4,7 @@ import struct
 from pathlib import Path
 from typing import NamedTuple
 
-from .cluster import Cluster
+from .cluster import Cluster, metadata
 from .processes import (
     DEADLINE,
     WORK,
@@ -54,7 +54,7 @@ class Kafka(Cluster):
         self.processes = {}
         self.start(*self.ports)
         super().__init__(self._addresses("PLAINTEXT"))
-        until("all brokers are registered", lambda: len(self.admin.list_topics(timeout=DEADLINE).brokers) == brokers)
+        until("all brokers are registered", lambda: len(metadata(self.admin).brokers) == brokers)
 
     def _start_zookeeper(self):
         port = free_port()

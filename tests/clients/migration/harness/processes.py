@@ -17,6 +17,8 @@ WORK = Path(tempfile.mkdtemp(prefix="ottla-migration-"))
 atexit.register(shutil.rmtree, WORK, ignore_errors=True)
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
 
+# On Linux, this ends the children even if the suite is killed.
+_TIED = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
 _files = itertools.count()
 # These are below the ephemeral range, so no outgoing connection takes the port of a broker that is down.
 _ports = itertools.count(12_000 + os.getpid() % 400 * 20)
@@ -71,7 +73,7 @@ class Process:
     def __init__(self, words):
         self.log = WORK / f"{next(_files)}.log"
         with self.log.open("w") as log:
-            self.child = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=log, stderr=log)
+            self.child = subprocess.Popen([*_TIED, *words], stdin=subprocess.PIPE, stdout=log, stderr=log)
         atexit.register(self.kill)
 
     def __enter__(self):

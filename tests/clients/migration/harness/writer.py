@@ -6,6 +6,7 @@ from contextlib import contextmanager
 
 from confluent_kafka import KafkaException, Producer
 
+from .cluster import metadata
 from .processes import DEADLINE
 
 
@@ -14,7 +15,7 @@ class Writer:
         # The long linger leaves it to flush() to end a batch.
         defaults = {"enable.idempotence": True, "linger.ms": 1000, "message.max.bytes": 4_000_000}
         self.producer = Producer(cluster.client_settings | defaults | (settings or {}))
-        self.producer.list_topics(timeout=DEADLINE)
+        metadata(self.producer)
         self.reports = []
 
     def send(self, topic, key, value, partition=0, **fields):
