@@ -132,10 +132,15 @@ def a_dry_run_names_missing_permissions(kafka, ottla, _):
     report = ottla.fail("mirror", *flags, "--dry-run", "--include", "acls,quotas")
     for words in (("Read", "partial-a"), ("DescribeConfigs", "partial-b"), ("Describe ", "cluster"), ("DescribeConfigs", "cluster")):
         assert any(all(word in line for word in words) for line in report.splitlines()), f"no line has {words}:\n{report}"
-    # With Describe on the cluster, Kafka lists a group whose offsets it withholds.
-    kafka.commit("private", [TopicPartition("partial-a", 0, 2)])
-    add_acls(kafka, acl("limited", "describe", "broker", "kafka-cluster"), acl("limited", "read", "topic", "partial-a"))
-    _, report = ottla.attempt("mirror", *source(kafka, logins.of_user("limited"), "partial-a"), "--dry-run")
+
+
+def a_dry_run_names_hidden_groups(kafka, ottla, _):
+    """With Describe on the cluster, Kafka lists a group whose offsets it withholds."""
+    kafka.create("shared")
+    kafka.commit("private", [TopicPartition("shared", 0, 0)])
+    on_topic = [acl("groupless", operation, "topic", "shared") for operation in ("read", "describe_configs")]
+    add_acls(kafka, acl("groupless", "describe", "broker", "kafka-cluster"), *on_topic)
+    report = ottla.fail("mirror", *source(kafka, logins.of_user("groupless"), "shared"), "--dry-run")
     assert_mentions(report, "Describe", "private")
 
 
@@ -201,17 +206,19 @@ def acls_and_quotas_are_copied(kafka, ottla, programs):
 
 def revoking_write_in_kafka_keeps_it_in_ottla(kafka, ottla, _):
     """Follows the runbook's cutover, which locks the producers out of Kafka."""
-    kafka.create("fenced")
-    write = acl("carol", "write", "topic", "fenced")
+    for topic in ("fenced", "remaining"):
+        kafka.create(topic)
+    write, login = acl("carol", "write", "topic", "fenced"), logins.of_user("mirror")
     add_acls(kafka, write)
-    flags = source(kafka, logins.of_user("mirror"), "fenced")
-    with ottla.mirror(*flags, "--include", "acls") as mirror:
+    with ottla.mirror(*source(kafka, login, "fenced|remaining.*"), "--include", "acls") as mirror:
         mirror.until("the ACL is copied", lambda: write in acls(ottla))
+        mirror.until("the topic is mirrored", lambda: ottla.status("fenced")["state"] == "mirroring")
+        ottla.run("mirror", "promote", *source(kafka, login, "fenced"))
         results(kafka.admin.delete_acls([AclBindingFilter("any", None, "any", "User:carol", None, "any", "any")]))
-        later = acl("carol", "read", "topic", "fenced")
-        add_acls(kafka, later)
-        mirror.until("a later change is copied", lambda: later in acls(ottla))
-        ottla.run("mirror", "promote", *flags)
+        # Each new topic shows that the mirror has looked at the source again.
+        for topic in ("remaining-1", "remaining-2"):
+            kafka.create(topic)
+            mirror.until(f"{topic} is copied", lambda topic=topic: topic in ottla.topics())
     assert write in acls(ottla), mirror.output()
 
 
@@ -225,6 +232,7 @@ STEPS = [
     wrong_secrets_are_reported,
     wrong_settings_are_explained,
     a_dry_run_names_missing_permissions,
+    a_dry_run_names_hidden_groups,
     the_documented_permissions_suffice,
     acls_and_quotas_are_copied,
     revoking_write_in_kafka_keeps_it_in_ottla,
