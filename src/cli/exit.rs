@@ -34,8 +34,8 @@ impl Exit {
     pub const HELP: &str = "\
 Exit codes:
     0  done
-    1  failed; search: no record matched
-    2  invalid usage; search: also any failure that has no other code
+    1  failed; search: no record matched; mirror verify: a difference
+    2  invalid usage; search, mirror verify: also any other failure
     3  no such topic, partition, group, schema or file
     5  already exists, or a precondition failed; schema: the registry refuses it
     6  no broker or leader available, a timeout, or an unknown outcome

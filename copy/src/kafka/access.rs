@@ -26,12 +26,18 @@ impl KafkaCluster {
     ) -> Result<(ClusterWideState, Vec<String>), Error> {
         let mut state = ClusterWideState::default();
         let mut warnings = Vec::new();
+        // Each kind needs its own permission, and a dry run names all that are missing.
+        let mut failures = Vec::new();
         for kind in kinds {
             match kind {
-                ClusterStateKind::Acls => state.acls = self.acls(&mut warnings).await?,
-                ClusterStateKind::Quotas => {
-                    state.quotas = quotas_by_entity(self.quotas(&mut warnings).await?);
-                }
+                ClusterStateKind::Acls => match self.acls(&mut warnings).await {
+                    Ok(acls) => state.acls = acls,
+                    Err(failure) => failures.push(failure),
+                },
+                ClusterStateKind::Quotas => match self.quotas(&mut warnings).await {
+                    Ok(quotas) => state.quotas = quotas_by_entity(quotas),
+                    Err(failure) => failures.push(failure),
+                },
                 ClusterStateKind::Users | ClusterStateKind::Settings => {
                     let message = format!(
                         "--include {}: only acls and quotas can be copied from Kafka",
@@ -43,7 +49,7 @@ impl KafkaCluster {
                 }
             }
         }
-        Ok((state, warnings))
+        failures.into_iter().reduce(Error::and).map_or(Ok((state, warnings)), Err)
     }
 
     async fn acls(&self, warnings: &mut Vec<String>) -> Result<BTreeSet<AccessRule>, Error> {

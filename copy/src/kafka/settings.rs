@@ -106,6 +106,9 @@ pub(super) fn of_share_group(group: &str, entries: &[ResourceResult]) -> Transla
             Ok(setting) if is_valid(setting, value) => {
                 translated.values.insert(name.clone(), value.clone());
             }
+            Ok(setting) if setting.name == names::ISOLATION => translated.warnings.push(format!(
+                "! queue {group}: {name}={value} is not copied, so it delivers only committed records"
+            )),
             // Every group also lists the settings of the other kinds of group.
             Err(_) if !is_explicit => {}
             Ok(_) | Err(_) => translated.warnings.push(format!(

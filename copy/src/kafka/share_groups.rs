@@ -47,7 +47,7 @@ impl KafkaCluster {
             while let Some((group, read)) = reads.next().await {
                 match read {
                     Ok(Some((offsets, settings))) => {
-                        result.add(&group, offsets, settings, topics)?
+                        result.add(&group, offsets, settings, topics)?;
                     }
                     Ok(None) => {}
                     Err(error) if is_denied(&error) => result.denied.push(error),

@@ -70,8 +70,9 @@ impl Cutover<'_> {
         let mut idle = Snapshot::read(self.kafka, &self.names).await?;
         drop(wait);
         idle.check_idle(self.kafka, &first).await?;
-        let denied = std::mem::take(&mut idle.groups.denied);
-        self.check_selection(denied).await?;
+        // A group that cannot be read may have offsets in these topics.
+        combine_failures(std::mem::take(&mut idle.groups.denied))?;
+        self.warn_about_selection().await?;
         self.check_share_groups(&idle)?;
 
         let copies = Box::pin(self.await_copies(&idle.topics, stop)).await;
@@ -84,8 +85,8 @@ impl Cutover<'_> {
         copies.map(drop)
     }
 
-    /// Checks for what the promotion would leave behind.
-    async fn check_selection(&self, denied_groups: Vec<Error>) -> Result<(), Error> {
+    /// Tells what the promotion leaves behind.
+    async fn warn_about_selection(&self) -> Result<(), Error> {
         let views = status(self.target.client(), None).await?;
         let copies: BTreeSet<&str> = views.iter().map(|view| view.topic.as_str()).collect();
         let mut uncopied = self.kafka.topic_names();
@@ -106,14 +107,6 @@ impl Cutover<'_> {
                 "{} is promoted before other topics, whose records with a schema id are then copied only with --without-schemas",
                 registry::TOPIC
             ));
-        }
-        if self.pattern.is_none() {
-            let hint =
-                "if these groups do not read the mirrored topics, name the topics with --topics";
-            return combine_failures(denied_groups).map_err(|failure| failure.hint(hint));
-        }
-        for error in denied_groups {
-            self.reporter.warn(&format!("{error}; the group is not copied"));
         }
         Ok(())
     }

@@ -222,6 +222,12 @@ impl<'a> Mirror<'a> {
         let existing = target.topics.get(topic.name.as_str());
         let mut plan = planner.plan(topic, logs, existing).await?;
         if let Some(kafka) = self.source.kafka() {
+            // Some of these come from the brokers' defaults, so the user may not expect them.
+            let settings: Vec<_> =
+                plan.shape.config.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            if existing.is_none() && !settings.is_empty() {
+                plan.lines.push(format!("+ topic {}: {}", plan.source.name, settings.join(" ")));
+            }
             plan.lines.extend(kafka.setting_warnings(plan.source.id));
         }
         Ok(plan)

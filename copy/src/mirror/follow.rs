@@ -297,7 +297,15 @@ async fn follow_partition(
             return Error::new(ErrorKind::Interrupted, "");
         }
         let previous_end = copy.end();
-        match mirror.step(&mut copy, backoff.is_some()).await {
+        let topic = copy.source().topic_partition().0.as_str();
+        let is_failing =
+            || mirror.progress().topics.get(topic).is_some_and(|it| !it.errors.is_empty());
+        let was_failing = backoff.is_some() && is_failing();
+        let result = mirror.step(&mut copy, backoff.is_some()).await;
+        if was_failing && !is_failing() {
+            mirror.reporter.note(&format!("topic {topic}: recovered"));
+        }
+        match result {
             Ok(_) if copy.end() > previous_end => backoff = None,
             // No records were copied, so the last poll of the source may be stale. Avoid a busy loop.
             Ok(_) => sleep(source_interval(mirror, SOURCE_POLL_INTERVAL)).await,
@@ -305,12 +313,7 @@ async fn follow_partition(
                 // Report only repeated failures, because a leader election normally completes before the second
                 // attempt.
                 if backoff.is_some() {
-                    report_topic(
-                        mirror,
-                        copy.source().topic_partition().0.as_str(),
-                        Some(number),
-                        &failure,
-                    );
+                    report_topic(mirror, topic, Some(number), &failure);
                 }
                 sleep(backoff.get_or_insert_default().next(None)).await;
             }

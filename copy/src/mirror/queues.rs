@@ -52,11 +52,7 @@ async fn plan_from_kafka(
     let mut plan =
         plan_share_groups(QueueCopyMode::ShareGroup, &groups.queues, ends, target).await?;
     plan.notes.extend(groups.warnings);
-    if mirror.options.is_whole_cluster {
-        plan.conflicts.extend(groups.denied);
-    } else {
-        plan.notes.extend(groups.denied.iter().map(|error| format!("! {error}")));
-    }
+    plan.conflicts.extend(groups.denied);
     Ok(Some(plan))
 }
 

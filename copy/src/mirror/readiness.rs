@@ -45,7 +45,7 @@ pub(super) async fn check(
     let mut readiness = Readiness::default();
     readiness.check_topics(mirror, topics).await;
     readiness.check_registry(mirror, kafka);
-    readiness.check_groups(mirror, kafka).await?;
+    readiness.check_groups(kafka).await?;
     readiness.check_access(mirror, kafka).await;
     match kafka.sizes().await {
         Ok(sizes) => {
@@ -61,7 +61,12 @@ pub(super) async fn check(
             let consequence =
                 "so the disk space is unknown, and hidden topics and groups go unnoticed";
             let message = format!("{error}, {consequence}");
-            readiness.add_denied(mirror, Error { message, ..error });
+            // A tenant of a shared cluster moves only its own topics, and does not get this permission.
+            if mirror.options.is_whole_cluster {
+                readiness.blockers.push(Error { message, ..error });
+            } else {
+                readiness.lines.push(format!("! {message}"));
+            }
         }
         Err(error) => readiness.lines.push(format!("! the disk space is unknown: {error}")),
     }
@@ -69,15 +74,6 @@ pub(super) async fn check(
 }
 
 impl Readiness {
-    /// Adds a missing permission on something that a migration of only some topics may not need.
-    fn add_denied(&mut self, mirror: &Mirror<'_>, error: Error) {
-        if mirror.options.is_whole_cluster {
-            self.blockers.push(error);
-        } else {
-            self.lines.push(format!("! {error}"));
-        }
-    }
-
     async fn check_topics(&mut self, mirror: &Mirror<'_>, topics: &[InventoryTopic]) {
         let probes = stream::iter(topics).map(|topic| Box::pin(probe(mirror, topic)));
         let results: Vec<_> = probes.buffered(CONCURRENT_REQUESTS_MAX).collect().await;
@@ -104,14 +100,8 @@ impl Readiness {
         }
     }
 
-    async fn check_groups(
-        &mut self,
-        mirror: &Mirror<'_>,
-        kafka: &KafkaCluster,
-    ) -> Result<(), Error> {
-        for error in kafka.offsets(PendingCommits::Ignore).await?.denied {
-            self.add_denied(mirror, error);
-        }
+    async fn check_groups(&mut self, kafka: &KafkaCluster) -> Result<(), Error> {
+        self.blockers.extend(kafka.offsets(PendingCommits::Ignore).await?.denied);
         let groups = kafka.retry(|| kafka.groups()).await?;
         for group in groups.iter().filter(|group| group.kind == GroupKind::Unsupported) {
             self.lines.push(format!(

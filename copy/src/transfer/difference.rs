@@ -132,9 +132,9 @@ impl<S: Log, C: Log> LogPair<'_, S, C> {
 
     async fn compare_last_values(&self, suspects: &BTreeSet<u128>) -> Result<Option<Found>, Error> {
         let originals = last_records(self.source, self.offsets.start, suspects).await?;
-        let copies = last_records(self.copy, self.offsets.start, suspects).await?;
+        let mirrored = last_records(self.copy, self.offsets.start, suspects).await?;
         let differences = suspects.iter().filter_map(|key| {
-            let last = [originals.get(key), copies.get(key)];
+            let last = [originals.get(key), mirrored.get(key)];
             // A record after the compared offsets lets compaction remove all earlier ones.
             if last.iter().flatten().any(|it| it.offset >= self.offsets.end) {
                 return None;

@@ -29,12 +29,21 @@ pub(super) struct VerifyArgs {
     throttle: Option<NonZeroU64>,
 }
 
-/// Compares the topics, and prints the differences.
+/// Compares the topics, and prints the differences. Only a difference has the exit code 1.
 pub(super) async fn run(
     args: &VerifyArgs,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
+    compare(args, client, output).await.map_err(|mut failure| {
+        if failure.exit == Exit::Failed {
+            failure.exit = Exit::Usage;
+        }
+        failure
+    })
+}
+
+async fn compare(args: &VerifyArgs, client: &Client, output: &mut Output) -> Result<Exit, Failure> {
     let target = RemoteCluster::connect(client).await?;
     let reporter = OutputReporter::new(output);
     let source =
