@@ -10,6 +10,7 @@ use crate::cluster::NewTopic;
 use crate::replicas::AppendBatch;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::PartitionId;
+use protocol::api::{CopyKind, CopyState};
 use protocol::batch::{BatchBuilder, Compression};
 use raft::{Acks, Offset};
 use serde::{Deserialize, Serialize};
@@ -86,9 +87,23 @@ impl Schemas {
                  conflict with those of the built-in one; register the schema there"
                     .to_owned()
             }
+            Some(SchemaTopicOwner::BuiltIn) if self.is_mirrored() => format!(
+                "topic {TOPIC} is a mirror of a registry that would assign the same ids; make the change there, or fail over \
+                 with `ottla mirror promote`"
+            ),
             Some(SchemaTopicOwner::BuiltIn) | None => return Ok(()),
         };
         Err(Error::new(ErrorKind::PolicyViolation, message))
+    }
+
+    /// Returns whether the registry is a copy that waits for its promotion. Its mirror need not be running.
+    fn is_mirrored(&self) -> bool {
+        let image = self.router.image();
+        let origin = image.topic(&topic_name()).ok().and_then(|it| image.origins().get(it.id));
+        origin.is_some_and(|origin| {
+            origin.kind == CopyKind::Mirror
+                && matches!(origin.state, CopyState::Claimed | CopyState::Released)
+        })
     }
 
     async fn decide(
