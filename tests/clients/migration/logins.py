@@ -14,7 +14,7 @@ from harness.tokens import CLIENT_ID, CLIENT_SECRET, SCOPE
 SECRET_MARK = "hunter2"
 PASSWORD = "a=b;hunter2 #c,d"
 WRONG = "wrong-hunter2"
-USERS = ["mirror", "limited", "exact"]
+USERS = ["mirror", "limited", "groupless", "exact"]
 PASSWORD_MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
 LISTENERS = {"TLS": "SSL", "MISNAMED": "SSL", "MUTUAL": "SSL", "SASL": "SASL_SSL", "CLEAR": "SASL_PLAINTEXT"}
 SESSION_SECONDS = 5
@@ -118,7 +118,7 @@ def mistaken():
     """Yields logins that must fail, each with a word that the error must contain."""
     _, plain = of_user("mirror")
     yield ("TLS", JAVA_TLS | {"ssl.truststore.location": file("other-ca.crt")}), "certificate"
-    yield ("TLS", JAVA_TLS | {"ssl.truststore.location": file("missing.crt")}), "missing.crt"
+    yield ("TLS", JAVA_TLS | {"ssl.truststore.location": file("missing.crt")}), "ssl.truststore.location on line 3"
     yield ("MISNAMED", JAVA_TLS), "certificate"
     yield ("MUTUAL", JAVA_TLS), "certificate"
     yield next(with_certificates("stranger")), "certificate"

@@ -1,16 +1,18 @@
 """Mirrors a secured Kafka broker into a secured Ottla. Run: security.py SUITE OTTLA JARS"""
 
+import re
 import sys
+import tempfile
 import time
 
 import logins
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AclBinding, AclBindingFilter
-from harness.certificates import create_stores, file
+from harness.certificates import convert, create_stores, file
 from harness.cluster import results
 from harness.judge import assert_copied, await_copied
 from harness.ottla import Ottla
-from harness.processes import DEADLINE, properties, until
+from harness.processes import DEADLINE, WORK, properties, until
 from harness.programs import Programs
 from harness.steps import assert_equal, assert_mentions, run_steps
 from harness.tokens import TOKEN_HEADER, TokenEndpoint
@@ -92,9 +94,14 @@ def a_mirror_outlives_its_token(kafka, ottla, _):
 def key_stores_work_or_name_a_conversion(kafka, ottla, _):
     create_stores()
     kafka.create("stores")
-    for login in logins.with_stores():
-        code, output = ottla.attempt("mirror", *source(kafka, login, "stores"), "--once")
-        assert code == 0 or "openssl " in output or "keytool " in output, output
+    for listener, settings in logins.with_stores():
+        code, output = ottla.attempt("mirror", *source(kafka, (listener, settings), "stores"), "--once")
+        if code != 0:
+            hint = re.search(r"run `(.+)`, then set ([\w.]+)=([\w.-]+)", output)
+            assert hint, output
+            directory = tempfile.mkdtemp(dir=WORK)
+            convert(hint[1], directory)
+            ottla.run("mirror", *source(kafka, (listener, settings | {hint[2]: f"{directory}/{hint[3]}"}), "stores"), "--once")
 
 
 def wrong_secrets_are_reported(kafka, ottla, _):
@@ -125,10 +132,15 @@ def a_dry_run_names_missing_permissions(kafka, ottla, _):
     report = ottla.fail("mirror", *flags, "--dry-run", "--include", "acls,quotas")
     for words in (("Read", "partial-a"), ("DescribeConfigs", "partial-b"), ("Describe ", "cluster"), ("DescribeConfigs", "cluster")):
         assert any(all(word in line for word in words) for line in report.splitlines()), f"no line has {words}:\n{report}"
-    # With Describe on the cluster, Kafka lists a group whose offsets it withholds.
-    kafka.commit("private", [TopicPartition("partial-a", 0, 2)])
-    add_acls(kafka, acl("limited", "describe", "broker", "kafka-cluster"), acl("limited", "read", "topic", "partial-a"))
-    _, report = ottla.attempt("mirror", *source(kafka, logins.of_user("limited"), "partial-a"), "--dry-run")
+
+
+def a_dry_run_names_hidden_groups(kafka, ottla, _):
+    """With Describe on the cluster, Kafka lists a group whose offsets it withholds."""
+    kafka.create("shared")
+    kafka.commit("private", [TopicPartition("shared", 0, 0)])
+    on_topic = [acl("groupless", operation, "topic", "shared") for operation in ("read", "describe_configs")]
+    add_acls(kafka, acl("groupless", "describe", "broker", "kafka-cluster"), *on_topic)
+    report = ottla.fail("mirror", *source(kafka, logins.of_user("groupless"), "shared"), "--dry-run")
     assert_mentions(report, "Describe", "private")
 
 
@@ -150,7 +162,7 @@ def the_documented_permissions_suffice(kafka, ottla, programs):
     ottla.run("mirror", *flags, "--dry-run", "--include", "acls")
     ottla.run("mirror", *flags, "--once")
     writer.write("ledger", range(10, 20))
-    ottla.run("mirror", "promote", *flags)
+    ottla.run("mirror", "promote", *flags, "--repeat-jobs")
     ottla.run("mirror", "verify", *flags)
     assert_copied(kafka, ottla, ["ledger"])
     assert_equal(ottla.committed("auditors"), {("ledger", 0): (6, "")})
@@ -192,6 +204,24 @@ def acls_and_quotas_are_copied(kafka, ottla, programs):
     assert_equal(quotas, expected)
 
 
+def revoking_write_in_kafka_keeps_it_in_ottla(kafka, ottla, _):
+    """Follows the runbook's cutover, which locks the producers out of Kafka."""
+    for topic in ("fenced", "remaining"):
+        kafka.create(topic)
+    write, login = acl("carol", "write", "topic", "fenced"), logins.of_user("mirror")
+    add_acls(kafka, write)
+    with ottla.mirror(*source(kafka, login, "fenced|remaining.*"), "--include", "acls") as mirror:
+        mirror.until("the ACL is copied", lambda: write in acls(ottla))
+        mirror.until("the topic is mirrored", lambda: ottla.status("fenced")["state"] == "mirroring")
+        ottla.run("mirror", "promote", *source(kafka, login, "fenced"))
+        results(kafka.admin.delete_acls([AclBindingFilter("any", None, "any", "User:carol", None, "any", "any")]))
+        # Each new topic shows that the mirror has looked at the source again.
+        for topic in ("remaining-1", "remaining-2"):
+            kafka.create(topic)
+            mirror.until(f"{topic} is copied", lambda topic=topic: topic in ottla.topics())
+    assert write in acls(ottla), mirror.output()
+
+
 STEPS = [
     tls_works,
     client_certificates_work,
@@ -202,8 +232,10 @@ STEPS = [
     wrong_secrets_are_reported,
     wrong_settings_are_explained,
     a_dry_run_names_missing_permissions,
+    a_dry_run_names_hidden_groups,
     the_documented_permissions_suffice,
     acls_and_quotas_are_copied,
+    revoking_write_in_kafka_keeps_it_in_ottla,
 ]
 
 if __name__ == "__main__":
