@@ -47,9 +47,10 @@ enum Feature {
     Mirrors,
     Schemas,
     Migrations,
+    Tiering,
 }
 
-const FEATURES: [Feature; 18] = [
+const FEATURES: [Feature; 19] = [
     Feature::Transactions,
     Feature::Idempotence,
     Feature::Groups,
@@ -68,6 +69,7 @@ const FEATURES: [Feature; 18] = [
     Feature::Mirrors,
     Feature::Schemas,
     Feature::Migrations,
+    Feature::Tiering,
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -195,6 +197,9 @@ impl World {
     /// Ends all transactions and lets every consumer catch up, so that nothing can have been skipped.
     async fn finish(&mut self) {
         self.end_all_transactions().await;
+        if self.has(Feature::Tiering) {
+            self.await_eviction().await;
+        }
         self.check().await;
         if self.has(Feature::Groups) && self.has(Feature::Transactions) {
             self.drain_copier().await;

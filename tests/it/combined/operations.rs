@@ -37,6 +37,11 @@ impl World {
         if self.has(Feature::Schemas) {
             config["confluent.value.schema.validation"] = "true".into();
         }
+        if self.has(Feature::Tiering) && !is_compacted {
+            config["remote.storage.enable"] = "true".into();
+            config["local.retention.ms"] = "1".into();
+            config["segment.ms"] = "200".into();
+        }
         self.note(format!("create {topic} with {config}"));
         let partitions = if topic == OUTPUT.0 { 1 } else { 2 };
         let body = json!({ "partitions": partitions, "replication_factor": 3, "config": config });
@@ -49,6 +54,21 @@ impl World {
             // A key that is never replaced holds the log start back.
             let batch = vec![self.writers.draft("static", 0)];
             self.produce_batch((topic, 0), batch).await;
+        }
+    }
+
+    /// Waits until the sealed segments of all tiered partitions are evicted, so that the next checks read the tier.
+    pub async fn await_eviction(&self) {
+        for ((topic, partition), _) in
+            self.model.logs.iter().filter(|(_, log)| !log.cleanup.is_compacted)
+        {
+            eventually("the sealed segments are evicted", async || {
+                let status = self.source.tier_status(topic, *partition).await?;
+                (status["upload_lag_bytes"] == 0
+                    && status["local_start_offset"] == status["remote_end_offset"])
+                    .then_some(())
+            })
+            .await;
         }
     }
 

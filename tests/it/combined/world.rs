@@ -33,6 +33,8 @@ pub struct World {
     pub mirrored: Option<Site>,
     /// The target of a mirror that reads the Kafka protocol.
     pub migrated: Option<Site>,
+    /// The location of the source and of the mirror. The other targets have none.
+    _tier: TempDir,
     pub model: Model,
     pub writers: Writers,
     pub copier: Copier,
@@ -51,12 +53,15 @@ impl World {
     pub(super) async fn start(seed: u64, mut rng: StdRng, features: BTreeSet<Feature>) -> Self {
         let nodes = if features.contains(&Feature::Moves) { 4 } else { 3 };
         let segment_bytes = format!("--segment-bytes={SEGMENT_BYTES}");
-        let source = Site::start(nodes, &[&segment_bytes]).await;
+        let tier = tempfile::tempdir().unwrap();
+        let location = format!("--tier-location={}", tier.path().display());
+        let source = Site::start(nodes, &[&segment_bytes, &location]).await;
         let mut world = Self {
             source,
             restored: None,
             mirrored: None,
             migrated: None,
+            _tier: tier,
             model: Model::default(),
             writers: Writers::new(),
             copier: Copier::new(rng.random()),
@@ -67,7 +72,7 @@ impl World {
             world.restored = Some((Site::start(1, &[]).await, tempfile::tempdir().unwrap()));
         }
         if world.has(Feature::Mirrors) {
-            world.mirrored = Some(Site::start(1, &[]).await);
+            world.mirrored = Some(Site::start(1, &[&location]).await);
         }
         if world.has(Feature::Migrations) {
             world.migrated = Some(Site::start(1, &[]).await);

@@ -249,6 +249,16 @@ fn the_migration_examples_work() {
     assert_eq!(output.matches("promoted 1 topic").count(), 2, "{output}");
 }
 
+#[test]
+fn the_tiering_examples_work() {
+    let location = tempfile::tempdir().unwrap();
+    let flags = ["-n", "1", "--tier-location", location.path().to_str().unwrap()];
+    let demo = Demo::start_with(tempfile::tempdir().unwrap(), &flags);
+    let commands = script(&["docs/operate/tiering.md"]);
+    let output = run_script(&commands, "", &[], &[("OTTLA_SERVER", &demo.servers)]);
+    assert!(output.contains("\n1\n2\n3\n"), "{output}");
+}
+
 /// These pages need a cluster of their own, because they make `orders` reject records without a schema.
 #[test]
 fn the_schema_examples_work() {

@@ -18,6 +18,7 @@ async fn a_mirrored_registry_is_read_only_until_it_is_promoted() {
     for topic in ["_schemas", "t"] {
         target.run_ok(&source.mirror_command(&format!("--once --topics {topic}"))).await;
     }
+    refusal(&target, "POST /subjects/t-value/versions", json!({"schema": variant(6)}), 42205).await;
     let mut mirror = target.spawn(&source.mirror_command(""));
     for number in 2..6 {
         register(&source, "t-value", &variant(number)).await;

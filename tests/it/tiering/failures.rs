@@ -1,0 +1,118 @@
+//! A location that is down, and objects that are missing or damaged.
+
+use super::{EVICTING, Tiered};
+use crate::harness::eventually;
+use serde_json::{Value, json};
+use std::fs;
+
+/// With this limit, each segment becomes an object of its own.
+const SMALL_OBJECTS: &str = "-c retention.bytes=1000000";
+
+impl Tiered {
+    /// Returns the message of a read that must fail with an error that clients retry.
+    async fn failed_read(&self, offset: u64) -> String {
+        let cluster = &self.site.cluster;
+        let url = cluster.url(0, &format!("/v1/topics/t/partitions/0/records?offset={offset}"));
+        let error: Value = cluster.client.get(url).send().await.unwrap().json().await.unwrap();
+        assert_eq!(error["retriable"], true, "{error}");
+        error["message"].as_str().unwrap().to_owned()
+    }
+
+    async fn try_discard(&self, offset: u64) -> u16 {
+        let cluster = &self.site.cluster;
+        let request = cluster.client.post(cluster.url(0, "/v1/topics/t/partitions/0/discard"));
+        request.json(&json!({"offset": offset})).send().await.unwrap().status().as_u16()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn while_the_location_is_down_writes_continue_and_nothing_is_evicted() {
+    let tiered = Tiered::start(1, "segment").await;
+    let site = &tiered.site;
+    site.run_ok(&format!("topic create t -p 1 {EVICTING}")).await;
+    site.fill_segments(2).await;
+    tiered.wait_for_eviction(1).await;
+    site.run_ok("topic alter t -c local.retention.ms=-2").await;
+    site.fill_segments(3).await;
+    let before = tiered.wait_for(|status| status["remote_end_offset"].as_u64() >= Some(4)).await;
+
+    let away = tiered.location.with_extension("away");
+    fs::rename(&tiered.location, &away).unwrap();
+    site.run_ok("topic alter t -c local.retention.ms=1").await;
+    site.fill_segments(2).await;
+    assert!(tiered.failed_read(0).await.contains("tiered storage"));
+    assert_eq!(tiered.try_discard(0).await, 503);
+    let during = tiered.wait_for(|status| status["upload_lag_ms"].as_u64() > Some(500)).await;
+    assert_eq!(during["local_start_offset"], before["local_start_offset"]);
+
+    fs::rename(&away, &tiered.location).unwrap();
+    tiered.wait_for_eviction(6).await;
+    assert!(site.offsets_of_t().await.into_iter().eq(0..7));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_records_are_reported_until_they_are_put_back_or_discarded() {
+    let mut tiered = Tiered::start(1, "segment").await;
+    tiered.site.run_ok(&format!("topic create t -p 1 {EVICTING} {SMALL_OBJECTS}")).await;
+    tiered.site.fill_segments(6).await;
+    tiered.wait_for_eviction(5).await;
+    let objects = tiered.objects();
+    let saved = fs::read(&objects[1]).unwrap();
+    fs::remove_file(&objects[1]).unwrap();
+    // No checksum of a batch covers its base offset.
+    let mut damaged = fs::read(&objects[3]).unwrap();
+    damaged[7] ^= 1;
+    fs::write(&objects[3], damaged).unwrap();
+
+    // The sweep finds the missing object without any reader.
+    tiered.wait_for(|status| status["unreadable"][0]["first_offset"] == 1).await;
+    assert!(tiered.failed_read(1).await.contains("offsets 1 to 1: the object is missing"));
+    assert!(tiered.failed_read(3).await.contains("offsets 3 to 3: the object is damaged"));
+    fs::write(&objects[1], saved).unwrap();
+    assert_eq!([tiered.try_discard(1).await, tiered.try_discard(5).await], [409, 409]);
+    assert_eq!([tiered.try_discard(3).await, tiered.try_discard(3).await], [200, 200]);
+    tiered.wait_for(|status| status["unreadable"] == json!([])).await;
+    tiered.restart().await;
+    assert_eq!(tiered.site.offsets_of_t().await, [0, 1, 2, 4, 5]);
+    assert_eq!(tiered.site.get("/v1/topics/t/counts").await["partitions"][0]["records"], 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_that_is_lost_before_its_eviction_is_uploaded_again() {
+    let tiered = Tiered::start(1, "segment").await;
+    let site = &tiered.site;
+    site.run_ok(&format!("topic create t -p 1 -c remote.storage.enable=true {SMALL_OBJECTS}"))
+        .await;
+    site.fill_segments(4).await;
+    tiered.wait_for(|status| status["remote_end_offset"].as_u64() >= Some(3)).await;
+    fs::remove_file(&tiered.objects()[1]).unwrap();
+    site.run_ok("topic alter t -c local.retention.ms=1").await;
+    tiered.wait_for_eviction(3).await;
+    assert_eq!(site.offsets_of_t().await, [0, 1, 2, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_keeps_the_objects_that_its_survivor_does_not_know() {
+    let mut tiered = Tiered::start(3, "segment").await;
+    tiered.site.run_ok(&format!("topic create t -p 1 {EVICTING} {SMALL_OBJECTS}")).await;
+    tiered.site.fill_segments(3).await;
+    tiered.wait_for_eviction(2).await;
+    tiered.site.cluster.wait_until_in_sync("t").await;
+    tiered.site.cluster.kill(0);
+    tiered.site.fill_segments(3).await;
+    tiered.wait_for_eviction(5).await;
+    let only_copy = tiered
+        .objects()
+        .into_iter()
+        .find(|it| it.to_str().unwrap().contains("/00000000000000000004."))
+        .unwrap();
+    tiered.site.recover().await;
+    tiered.site.fill_segments(8).await;
+    tiered.wait_for_eviction(8).await;
+    let first = tiered.objects().remove(0);
+    tiered.site.call("POST /v1/topics/t/partitions/0/trim", json!({"offset": 1})).await;
+    eventually("a sweep has removed the trimmed object", async || (!first.exists()).then_some(()))
+        .await;
+    assert!(only_copy.exists());
+    assert!(tiered.site.offsets_of_t().await.into_iter().take(8).eq(1..9));
+}
