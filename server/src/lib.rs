@@ -16,6 +16,8 @@ mod api;
 mod compat;
 mod server;
 
+#[doc(hidden)]
+pub use api::tier;
 pub use api::{
     broker, compaction, config, coordinator, error, http, kafka, metadata, partition, process,
     producers, queue, retention, security, tasks, transaction,

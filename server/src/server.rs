@@ -27,6 +27,7 @@ use server_core::metadata::Listeners;
 use server_core::metadata::identity::{self, Identity};
 use server_core::security::{Tls, tls};
 use server_core::tasks::{Tasks, blocking};
+use server_core::tier::ObjectStore;
 use server_http::{self as http, Console, HostPolicy, HttpOptions, Limits, OtherMetrics};
 use server_kafka::{self as kafka, KafkaMetrics, KafkaOptions};
 use std::io;
@@ -87,10 +88,19 @@ impl Server {
     /// Starts a node. It accepts requests immediately, and `/readyz` reports it as ready once it has joined its
     /// cluster.
     pub async fn start(config: Config) -> io::Result<Self> {
+        Self::start_with_tier(config, None).await
+    }
+
+    /// Like [`Server::start`], with a store for tiered topics.
+    #[doc(hidden)]
+    pub async fn start_with_tier(
+        config: Config,
+        tier: Option<Arc<dyn ObjectStore>>,
+    ) -> io::Result<Self> {
         config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error.0))?;
         let endpoints = Endpoints::bind(&config).await?;
         let store = open_store(config.clone());
-        Box::pin(Self::start_on(config, endpoints, store)).await
+        Box::pin(Self::start_on_with_tier(config, endpoints, store, tier)).await
     }
 
     /// Starts a node on the given endpoints and store, such as those of a simulation, instead of real ports and disks.
@@ -99,6 +109,17 @@ impl Server {
         config: Config,
         endpoints: Endpoints,
         store: impl Future<Output = io::Result<Store>>,
+    ) -> io::Result<Self> {
+        Box::pin(Self::start_on_with_tier(config, endpoints, store, None)).await
+    }
+
+    /// Like [`Server::start_on`], with a store for tiered topics.
+    #[doc(hidden)]
+    pub async fn start_on_with_tier(
+        config: Config,
+        endpoints: Endpoints,
+        store: impl Future<Output = io::Result<Store>>,
+        tier: Option<Arc<dyn ObjectStore>>,
     ) -> io::Result<Self> {
         let Endpoints { http, peer, kafka } = endpoints;
         let http_address = http.local_addr()?;
@@ -150,6 +171,9 @@ impl Server {
         let live = LiveConfig::new(config.clone());
         let options = broker_options(&live, store.clone(), advertised, secret, &security);
         let broker = Box::pin(Broker::start(options, peer)).await?;
+        if let Some(tier) = tier {
+            broker.tiering().set_store(tier);
+        }
         let listeners = kafka_listeners.into_iter().map(|it| (it.name, it.listener)).collect();
         let tasks =
             serve_clients(&config, &broker, http, listeners, security.tls.as_ref(), registry);

@@ -5,6 +5,7 @@
 //! cannot make it join a cluster or open that server's data.
 
 use super::server::{init_logging, stdin_closed};
+use super::tier_location;
 use super::topic::parse_name;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -54,6 +55,9 @@ pub(crate) struct DevArgs {
     /// Keep the data in this directory [default: a temporary directory that is deleted on exit]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
+    /// Location for the old records of tiered topics: `s3://BUCKET/PREFIX`, or a directory
+    #[arg(long, value_name = "LOCATION")]
+    tier_location: Option<String>,
     /// Use free ports instead of the default ones
     #[arg(long)]
     any_port: bool,
@@ -150,7 +154,9 @@ async fn start(args: &DevArgs, data: &Path) -> Result<Server, Failure> {
     config.check().map_err(|error| Failure::new(Exit::Usage, error.0))?;
     init_logging(&config).map_err(|reason| Failure::new(Exit::Usage, reason))?;
     raise_open_file_limit();
-    Box::pin(Server::start(config)).await.map_err(|error| start_failure(&error))
+    let tier = tier_location::open(args.tier_location.as_deref(), &config.data).await;
+    let tier = tier.map_err(|reason| Failure::new(Exit::Usage, reason))?;
+    Box::pin(Server::start_with_tier(config, tier)).await.map_err(|error| start_failure(&error))
 }
 
 fn start_failure(error: &io::Error) -> Failure {

@@ -34,6 +34,7 @@ pub(crate) mod search;
 pub(crate) mod security;
 pub(crate) mod server;
 pub(crate) mod systemd;
+pub(crate) mod tier_location;
 pub(crate) mod token;
 pub(crate) mod top;
 pub mod topic;

@@ -2,7 +2,7 @@
 
 mod alias;
 
-use super::{kernel, systemd};
+use super::{kernel, systemd, tier_location};
 use crate::cli::args;
 use crate::cli::exit::Exit;
 use crate::cli::output::log::{JsonStderr, escaped_fields};
@@ -11,11 +11,13 @@ use crate::is_stderr_coloured;
 use clap::FromArgMatches;
 use clap::parser::ValueSource;
 use server::config::{Config, KafkaListener, LIVE, LiveConfig, LogFormat, SettingsFile};
+use server::tier::{ObjectStore, TierConfig};
 use server::{Cause, Failure, Server};
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use storage::{Fault, fault};
 use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -29,13 +31,15 @@ use tracing_subscriber::{Registry, fmt, reload};
 /// openraft warns about every request that a starting peer cannot serve yet, and logs an error for every request that
 /// arrives during shutdown. Ottla itself logs what operators need: leader changes, stopped groups and unreachable
 /// peers.
-const LIBRARY_LOG_FILTER: &str = "openraft=off,sled=warn,hyper=warn";
+const LIBRARY_LOG_FILTER: &str = "openraft=off,sled=warn,hyper=warn,object_store=warn";
 
 /// Flags of `ottla server`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ServerArgs {
     #[command(flatten)]
     config: Config,
+    #[command(flatten)]
+    tier: TierConfig,
     /// Read settings from this TOML file; flags and environment variables take precedence
     #[arg(long = "config", env = "OTTLA_CONFIG", value_name = "PATH")]
     file: Option<PathBuf>,
@@ -52,12 +56,16 @@ pub(crate) struct ServerArgs {
 
 /// Runs `ottla server`.
 pub(crate) async fn run(args: ServerArgs) -> ExitCode {
-    let config = match configure(args.config, args.file.as_deref()) {
-        Ok(config) => config,
+    let (config, tier) = match configure(args.config, args.tier, args.file.as_deref()) {
+        Ok(settings) => settings,
         Err(reason) => return report_fatal(&reason, Exit::Usage),
     };
+    let location = tier.tier_location.as_deref();
     if args.check {
-        return report_valid();
+        return match tier_location::check(location, &config.data).await {
+            Ok(_) => report_valid(),
+            Err(reason) => report_fatal(&reason, Exit::Usage),
+        };
     }
     let filter = match init_logging(&config) {
         Ok(filter) => filter,
@@ -76,8 +84,12 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
         Ok(signals) => signals,
         Err(error) => return report_fatal(&format!("signals: {error}"), Exit::Failed),
     };
+    let tier = match tier_location::open(location, &config.data).await {
+        Ok(tier) => tier,
+        Err(reason) => return report_fatal(&reason, Exit::Usage),
+    };
     let level = config.log_level.clone();
-    let server = match Box::pin(start(config, args.file.as_deref())).await {
+    let server = match Box::pin(start(config, tier, args.file.as_deref())).await {
         Ok(server) => server,
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
             return report_fatal(&error.to_string(), Exit::Configuration);
@@ -125,12 +137,17 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
 
 /// Starts the node. If no Kafka address is configured and the default port is in use, the node listens on a free port
 /// instead. Clients that bootstrap from another broker still discover it.
-async fn start(config: Config, file: Option<&Path>) -> io::Result<Server> {
-    match Box::pin(Server::start(config.clone())).await {
+async fn start(
+    config: Config,
+    tier: Option<Arc<dyn ObjectStore>>,
+    file: Option<&Path>,
+) -> io::Result<Server> {
+    match Box::pin(Server::start_with_tier(config.clone(), tier.clone())).await {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_kafka_unset(&config, file) => {
             // Ports are bound first, so the failed attempt changed nothing. If another port was in use, this fails too.
             let kafka = vec![KafkaListener::new("127.0.0.1:0")];
-            let server = Box::pin(Server::start(Config { kafka, ..config })).await?;
+            let server =
+                Box::pin(Server::start_with_tier(Config { kafka, ..config }, tier)).await?;
             tracing::warn!(
                 kafka = ?server.kafka_addresses(),
                 "the default Kafka port 9092 is in use, so this node listens on a free port, which changes at each \
@@ -197,8 +214,12 @@ fn limit_core_dumps(config: &Config) {
 
 /// Returns the validated settings. If there is a config file, parses the command line again with the file's values as
 /// defaults.
-fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
-    let config = match file {
+fn configure(
+    config: Config,
+    tier: TierConfig,
+    file: Option<&Path>,
+) -> Result<(Config, TierConfig), String> {
+    let (config, tier) = match file {
         Some(path) => {
             let text = textfile::read(path)
                 .map_err(|error| format!("config {}: {error}", path.display()))?;
@@ -209,12 +230,13 @@ fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
             let server = matches
                 .subcommand_matches("server")
                 .expect("the first parse found this subcommand");
-            Config::from_arg_matches(server).map_err(|error| error.to_string())?
+            let config = Config::from_arg_matches(server).map_err(|error| error.to_string())?;
+            (config, TierConfig::from_arg_matches(server).map_err(|error| error.to_string())?)
         }
-        None => config,
+        None => (config, tier),
     };
     config.check().map_err(|error| error.0)?;
-    Ok(config)
+    Ok((config, tier))
 }
 
 /// Prints the result of a successful `--check`.
@@ -286,8 +308,8 @@ fn reload_config(live: &LiveConfig, file: Option<&Path>) {
         tracing::info!("SIGHUP: there is no config file to reload (--config)");
         return;
     };
-    match configure(Config::default(), Some(path)) {
-        Ok(config) => {
+    match configure(Config::default(), TierConfig::default(), Some(path)) {
+        Ok((config, _)) => {
             live.set_local(&config);
             let file = path.display();
             let live = LIVE.join(", ");

@@ -198,3 +198,25 @@ tests:
       - expr: ALERTS
         eval_time: 85m
         exp_samples: []
+  - name: lasting problems of tiered storage fire across a leader change, and brief ones do not
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x40 }
+      - { series: 'ottla_tier_location_unusable{job="ottla",instance="n1"}', values: 1 1 1 0+0x6 1+0x19 0+0x10 }
+      - { series: 'ottla_topic_tier_upload_lag_seconds{job="ottla",instance="n1",topic="busy"}', values: 90000 9000 1000 10+0x37 }
+      - { series: 'ottla_topic_tier_upload_lag_seconds{job="ottla",instance="n1",topic="stuck"}', values: 0+60x22 stale }
+      - { series: 'ottla_topic_tier_upload_lag_seconds{job="ottla",instance="n2",topic="stuck"}', values: _x23 1380+60x6 0+0x10 }
+      - { series: 'ottla_topic_tier_unreadable_offsets{job="ottla",instance="n1",topic="lost"}', values: 0+0x19 500+0x9 0+0x10 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 2m
+        exp_samples: []
+      - expr: count by (alertname, topic) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="OttlaTierLocationUnusable"}', value: 1 }
+          - { labels: '{alertname="OttlaTierUploadsBehind",topic="stuck"}', value: 1 }
+          - { labels: '{alertname="OttlaTierUnreadable",topic="lost"}', value: 1 }
+      - expr: ALERTS
+        eval_time: 35m
+        exp_samples: []

@@ -36,3 +36,5 @@ mod queues;
 mod repo;
 mod schemas;
 mod security;
+mod tier_location;
+mod tiering;

@@ -40,6 +40,14 @@ impl Error {
         self
     }
 
+    /// Returns the message and the hint on one line.
+    pub fn message_and_hint(&self) -> String {
+        match &self.hint {
+            Some(hint) => format!("{}; {hint}", self.message),
+            None => self.message.clone(),
+        }
+    }
+
     /// Returns the error for a failed operation on a local path.
     pub(crate) fn file(path: &Path, error: &io::Error) -> Self {
         let is_missing = error.kind() == io::ErrorKind::NotFound;

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   storage  opens a location, and reads, writes and lists its files
+//!   objects  the same for a server: ranged reads, prompt failures, and credentials that are renewed
 //!   s3       configures the S3 client from the environment
 //!   profile  AWS profiles
 //!   wait     reports why S3 keeps a request waiting
@@ -10,11 +11,14 @@
 //! This crate is private to the workspace, and depends on no part of the server.
 
 mod error;
+mod objects;
 mod profile;
 mod s3;
 mod storage;
 mod wait;
 
 pub use error::{Error, ErrorKind};
+pub use objects::Objects;
+pub use profile::{Environment, environment};
 pub use storage::{ListedFile, Listing, Storage};
 pub use wait::{BeginWait, Wait};

@@ -19,7 +19,15 @@ use tokio::sync::Mutex;
 const RENEWAL_MARGIN: SignedDuration = SignedDuration::from_mins(2);
 
 /// Environment variables by name, excluding those with an empty value.
-pub(super) type Environment = BTreeMap<String, String>;
+pub type Environment = BTreeMap<String, String>;
+
+/// Returns the environment of this process.
+pub fn environment() -> Environment {
+    let variables = std::env::vars_os();
+    let variables =
+        variables.filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
+    variables.filter(|(_, value)| !value.is_empty()).collect()
+}
 
 /// The settings of one profile.
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! Configures the S3 client from the `AWS_…` environment variables and the AWS profile.
 
 use super::error::{Error, ErrorKind};
-use super::profile::{CredentialProcess, Environment, Profile};
+use super::profile::{CredentialProcess, Environment, Profile, environment};
 use super::wait::{BeginWait, ReportingConnector};
 use object_store::ClientConfigKey;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
@@ -17,12 +17,12 @@ pub(super) const CREDENTIALS_HINT: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_
 
 /// Returns a client for the bucket, without sending a request.
 pub(super) fn open(bucket: &str, begin_wait: BeginWait) -> Result<AmazonS3, Error> {
-    let variables = std::env::vars_os();
-    let variables =
-        variables.filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
-    let builder = configure(&variables.filter(|(_, value)| !value.is_empty()).collect())?;
-    let builder =
-        builder.with_bucket_name(bucket).with_http_connector(ReportingConnector { begin_wait });
+    let builder = configure(&environment())?.with_bucket_name(bucket);
+    build(builder.with_http_connector(ReportingConnector { begin_wait }))
+}
+
+/// Builds a client. An unencrypted endpoint also works on a machine without root certificates.
+pub(super) fn build(builder: AmazonS3Builder) -> Result<AmazonS3, Error> {
     client::prepare_tls();
     let mut store = builder.clone().build();
     if store.is_err()
@@ -37,7 +37,8 @@ pub(super) fn open(bucket: &str, begin_wait: BeginWait) -> Result<AmazonS3, Erro
     store.map_err(|error| Error::new(ErrorKind::Other, error.to_string()))
 }
 
-fn configure(env: &Environment) -> Result<AmazonS3Builder, Error> {
+/// Reads the endpoint, the region and the credentials.
+pub(super) fn configure(env: &Environment) -> Result<AmazonS3Builder, Error> {
     // Some S3-compatible services do not support bulk deletes.
     let mut builder = AmazonS3Builder::new()
         .with_disable_bulk_delete(true)

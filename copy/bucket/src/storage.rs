@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// The address of the EC2 instance metadata service, which provides the credentials of an instance's IAM role.
-const IMDS_ADDRESS: &str = "169.254.169.254";
+pub(super) const IMDS_ADDRESS: &str = "169.254.169.254";
 /// The timeout for a delete request, and for each result of a listing.
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(4);
 /// The duration after which `object_store` no longer retries a request, and the number of additional attempts for a
@@ -24,7 +24,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_mins(4);
 const SLOW_TRANSFER: (Duration, usize) = (Duration::from_mins(3), 2);
 
 /// The next step for each symptom in the error of an S3 request.
-const HINTS: &[(&str, &str)] = &[
+pub(super) const HINTS: &[(&str, &str)] = &[
     (
         "InvalidContentType",
         "the endpoint does not use TLS: use http:// in AWS_ENDPOINT_URL, and set AWS_ALLOW_HTTP=true",
@@ -194,7 +194,7 @@ impl Storage {
 }
 
 /// Returns whether a name begins with a URL scheme, perhaps mistyped as in `s3:/bucket` or `s3//bucket`.
-fn looks_like_url(name: &str) -> bool {
+pub(super) fn looks_like_url(name: &str) -> bool {
     let scheme = name.split_once(":/").map(|(scheme, _)| scheme);
     let name = name.trim_start().to_ascii_lowercase();
     scheme.is_some_and(|scheme| scheme.trim_start().chars().all(|c| c.is_ascii_alphanumeric()))
@@ -230,7 +230,7 @@ fn store_failure(location: &str, error: &object_store::Error) -> Error {
 }
 
 /// Extracts an element from the XML error response that `object_store` includes in its error message.
-fn xml_element<'a>(text: &'a str, element: &str) -> Option<&'a str> {
+pub(super) fn xml_element<'a>(text: &'a str, element: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{element}>"))?;
     Some(rest.split_once(&format!("</{element}>"))?.0)
 }

@@ -10,6 +10,7 @@
 //!   difference     compares whole logs
 //!   identity       decides whether an existing topic is a copy of a source
 //!   plan           computes the changes that a topic needs, without applying them
+//!   tiering        chooses the tier settings of a copy
 //!   session        claims topics and applies their plans
 //!   partition      copies the records of one partition
 //!   cut            checks what the ends of a copy mean for transactions
@@ -41,3 +42,4 @@ pub mod remote;
 pub(crate) mod schemas;
 pub(crate) mod session;
 pub mod source;
+mod tiering;

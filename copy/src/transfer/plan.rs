@@ -5,7 +5,7 @@ use super::identity::{self, PartitionCheckResult, PartitionPair, TopicMatchRequi
 use super::log::{Log, RemoteLog};
 use super::remote::RemoteCluster;
 use super::source::{SourceTopic, visible_config};
-use super::{compare, lineage};
+use super::{compare, lineage, tiering};
 use crate::error::{Error, ErrorKind};
 use crate::text::pluralize;
 use client::TopicName;
@@ -85,7 +85,10 @@ impl Planner<'_> {
         existing: Option<&InventoryTopic>,
     ) -> Result<TopicPlan, Error> {
         let name = source.name.clone();
-        let (shape, mut lines) = self.fit_to_target(&source, existing);
+        let (mut shape, mut lines) = self.fit_to_target(&source, existing);
+        lines.extend(
+            tiering::fit_to_target(self.target, &source, existing, &mut shape.config).await?,
+        );
         let values = shape.config.iter().map(|(name, value)| (name, Some(value)));
         settings::check(values)
             .map_err(|it| Error::new(ErrorKind::Other, format!("{name}: {it}")))?;

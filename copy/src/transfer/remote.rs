@@ -16,7 +16,7 @@ use protocol::api::{
 use protocol::batch::RecordBatch;
 use reqwest::Method;
 use serde::Deserialize;
-use server_core::config::REGISTRY_LEVEL;
+use server_core::config::{REGISTRY_LEVEL, TIERING_LEVEL};
 use server_core::queue::{QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -138,6 +138,19 @@ impl RemoteCluster {
     /// Returns whether the cluster's feature level includes the built-in schema registry.
     pub(crate) fn supports_registry(&self) -> bool {
         self.feature_level.load(Ordering::Relaxed) >= REGISTRY_LEVEL
+    }
+
+    /// Returns whether the cluster has the feature level and the location to tier a topic.
+    pub(super) async fn can_tier(&self, topic: &TopicName) -> Result<bool, Error> {
+        #[derive(Deserialize)]
+        struct Tiering {
+            has_location: bool,
+        }
+        if self.feature_level.load(Ordering::Relaxed) < TIERING_LEVEL {
+            return Ok(false);
+        }
+        let call = Call::get(format!("/v1/tiering?topic={topic}"));
+        Ok(self.retry(|| self.client.call(&call)).await?.json::<Tiering>()?.has_location)
     }
 
     /// Retries an idempotent request after transient errors, until the retry timeout expires.

@@ -62,6 +62,7 @@ mod rest2;
 mod rest3;
 mod state;
 mod streaming;
+mod tier_health;
 
 use axum::Router;
 use axum::middleware::from_fn_with_state;
@@ -79,6 +80,7 @@ pub use console::Console;
 pub use host::HostPolicy;
 pub use limits::Limits;
 pub use options::{HttpOptions, OtherMetrics};
+pub use tier_health::TIER_HEALTH_PREFIX;
 
 /// How long shutdown waits for background tasks to finish.
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -16,4 +16,6 @@ pub mod queue;
 pub mod retention;
 pub mod security;
 pub mod tasks;
+#[doc(hidden)]
+pub mod tier;
 pub mod transaction;

@@ -49,6 +49,7 @@ impl Child {
         plan: &Plan,
         data: &Path,
         engine: Option<&str>,
+        tier_location: Option<&str>,
     ) -> Result<Self, Failure> {
         let to_failure = |error: std::io::Error| {
             Failure::new(Exit::Failed, format!("node {} cannot be started: {error}", node.id))
@@ -69,10 +70,12 @@ impl Child {
             .arg("--data")
             .arg(plan::node_dir(data, node.id))
             .args(engine.map(|engine| format!("--engine={engine}")))
+            .args(tier_location.map(|location| format!("--tier-location={location}")))
             .args(security_dir.exists().then(|| format!("--secure={}", security_dir.display())))
             .env_remove("OTTLA_SECURE")
             .env_remove("OTTLA_ALLOW_PLAINTEXT")
             .env_remove("OTTLA_CONFIG")
+            .env_remove("OTTLA_TIER_LOCATION")
             .env_remove("OTTLA_JOIN")
             .env_remove("OTTLA_ADVERTISE_HTTP")
             .env_remove("OTTLA_ADVERTISE_PEER")

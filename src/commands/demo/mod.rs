@@ -20,6 +20,7 @@ pub(crate) use plan::{NodePlan, Plan, Ports};
 pub(crate) use temporary::{ClusterAuthMode, TemporaryCluster, TemporaryClusterOptions};
 
 use super::security::export_line;
+use super::tier_location;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
@@ -33,6 +34,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use raft::NodeId;
 use serde::Serialize;
 use server::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
+use server::tier::{HEALTH_PREFIX, TierConfig};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -82,6 +84,8 @@ pub(crate) struct DemoArgs {
     /// Storage engine of the nodes: segment or sled [default: segment]
     #[arg(long, env = "OTTLA_ENGINE", value_name = "ENGINE", value_parser = ["segment", "sled"])]
     engine: Option<String>,
+    #[command(flatten)]
+    tier: TierConfig,
     /// How long the cluster may take to become healthy
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration::parse)]
     ready_within: Duration,
@@ -95,6 +99,11 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let ports = if args.any_port { Ports::Any } else { Ports::Default };
     let plan = Plan::load_or_create(&args.data, args.nodes, ports)?;
+    for node in &plan.nodes {
+        let data = plan::node_dir(&args.data, node.id);
+        let checked = tier_location::check(args.tier.tier_location.as_deref(), &data).await;
+        checked.map_err(|reason| Failure::new(Exit::Usage, reason))?;
+    }
     if args.secure {
         init_security(&plan, &args.data)?;
     }
@@ -159,7 +168,8 @@ pub(crate) async fn shutdown_signal() {
 
 fn start_nodes(plan: &Plan, args: &DemoArgs) -> Result<Vec<Child>, Failure> {
     let engine = args.engine.as_deref();
-    plan.nodes.iter().map(|node| Child::start(node, plan, &args.data, engine)).collect()
+    let location = args.tier.tier_location.as_deref();
+    plan.nodes.iter().map(|node| Child::start(node, plan, &args.data, engine, location)).collect()
 }
 
 /// Waits until the cluster is healthy and prints its addresses, then reports each node that exits until none is left.
@@ -253,7 +263,8 @@ pub(crate) async fn wait_until_healthy(
 /// node that knows only itself may report a healthy cluster.
 async fn not_ready_reason(node: &Client, node_count: usize) -> Result<Option<String>, Failure> {
     let health = node.health().await?;
-    if !health.healthy {
+    // The cluster serves requests while its tier location is down, and unreadable offsets are repaired in a running one.
+    if health.reasons.iter().any(|reason| !reason.starts_with(HEALTH_PREFIX)) {
         return Ok(Some(health.reasons.join("; ")));
     }
     let brokers = node.cluster().await?.brokers;

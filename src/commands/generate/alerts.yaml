@@ -186,6 +186,24 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The source of {{ $labels.topic }} removed {{ $value }} records before the mirror could copy them.
+      - alert: OttlaTierLocationUnusable
+        expr: ottla_tier_location_unusable > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The tier location is unusable on {{ $labels.instance }}. `ottla cluster health` gives the reason.
+      - alert: OttlaTierUploadsBehind
+        expr: max by (job, cluster, namespace, topic) (ottla_topic_tier_upload_lag_seconds) > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The uploads of {{ $labels.topic }} are behind by {{ $value | humanizeDuration }}, so its disk usage grows.
+      - alert: OttlaTierUnreadable
+        expr: sum by (job, cluster, namespace, topic) (ottla_topic_tier_unreadable_offsets) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: Objects of {{ $labels.topic }} are missing or damaged. `ottla topic describe` lists their offsets.
       - alert: OttlaCertificateExpires
         expr: ottla_certificate_expires_seconds - time() < 14 * 86400
         labels: { severity: warning }

@@ -1,5 +1,6 @@
 //! `ottla topic describe`.
 
+use super::tiering::TopicTiering;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -9,6 +10,8 @@ use crate::commands::held_back;
 use client::Client;
 use protocol::TopicName;
 use protocol::api::{PartitionView, TopicView};
+use serde::Serialize;
+use server::tier::PartitionTierStatus;
 
 /// Flags of `ottla topic describe`.
 #[derive(Debug, clap::Args)]
@@ -16,6 +19,14 @@ pub(crate) struct DescribeArgs {
     /// The topic to describe
     #[arg(value_parser = super::parse_name)]
     name: TopicName,
+}
+
+#[derive(Serialize)]
+struct Description<'a> {
+    #[serde(flatten)]
+    topic: &'a TopicView,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    tiering: &'a [PartitionTierStatus],
 }
 
 /// Prints the summary, partitions and settings of a topic.
@@ -32,15 +43,25 @@ pub(super) async fn run(
         None => Some(partition.high_watermark?.saturating_sub(partition.log_start_offset?)),
     };
     let records: Vec<Option<u64>> = topic.partitions.iter().map(records_of).collect();
-    output.result(&topic, |topic| format_topic(topic, &records))?;
+    let tiering = TopicTiering::read(client, &topic).await;
+    let description = Description { topic: &topic, tiering: &tiering.partitions };
+    output.result(&description, |_| format_topic(&topic, &records, &tiering))?;
     output.flush()?;
+    for warning in &tiering.warnings {
+        output.warn(warning);
+    }
     held_back::warn(&held_back::in_topics(client, [args.name.as_str()]).await, output);
     Ok(Exit::Done)
 }
 
 /// Formats a topic whose partitions have the given numbers of records.
-fn format_topic(topic: &TopicView, records: &[Option<u64>]) -> String {
+fn format_topic(topic: &TopicView, records: &[Option<u64>], tiering: &TopicTiering) -> String {
     let size: u64 = topic.partitions.iter().filter_map(|partition| partition.size_bytes).sum();
+    let size = match tiering.remote_size() {
+        Some(remote) => format!("{} local, {remote} remote", Size(size)),
+        None => Size(size).to_string(),
+    };
+    let tables = [Some(partitions_table(topic)), tiering.table(), Some(settings_table(topic))];
     let unknown = records.iter().filter(|records| records.is_none()).count();
     let records = Count(records.iter().flatten().sum()).to_string();
     let records = match unknown {
@@ -52,15 +73,14 @@ fn format_topic(topic: &TopicView, records: &[Option<u64>]) -> String {
     };
     format!(
         "topic       {}\nid          {}\npartitions  {}\nreplicas    {}\nrecords     {}\n\
-         size        {}\n\n{}\n\n{}",
+         size        {}\n\n{}",
         topic.name,
         topic.id,
         topic.partitions.len(),
         topic.replication_factor,
         records,
-        Size(size),
-        partitions_table(topic),
-        settings_table(topic),
+        size,
+        tables.into_iter().flatten().collect::<Vec<_>>().join("\n\n"),
     )
 }
 

@@ -5,10 +5,12 @@ mod alter;
 mod create;
 mod delete;
 mod describe;
+mod discard;
 mod leaders;
 mod list;
 pub(crate) mod queues;
 mod setting;
+mod tiering;
 mod trim;
 
 pub use protocol::{PARTITIONS_MAX, PartitionId, TOPIC_NAME_BYTES_MAX, TopicName};
@@ -44,6 +46,8 @@ pub(crate) enum TopicCommand {
     /// Remove the records of a partition before an offset
     #[command(alias = "trim-prefix")]
     Trim(trim::TrimArgs),
+    /// Give up tiered records that are missing or damaged, so that readers skip them
+    Discard(discard::DiscardArgs),
 }
 
 /// Runs an `ottla topic` subcommand.
@@ -60,6 +64,7 @@ pub(crate) async fn run(
         TopicCommand::Delete(args) => delete::run(args, client, output).await,
         TopicCommand::AddPartitions(args) => add_partitions::run(args, client, output).await,
         TopicCommand::Trim(args) => trim::run(args, client, output).await,
+        TopicCommand::Discard(args) => discard::run(args, client, output).await,
     }
 }
 
@@ -111,6 +116,23 @@ async fn removal_failure(client: &Client, name: &TopicName, error: Error) -> Fai
         Some(suggestion) => failure.hint(format!("did you mean {suggestion}?")),
         None => failure.hint("`ottla topic list` shows the existing topics"),
     }
+}
+
+/// Checks the partition from which a command is about to remove records.
+async fn check_partition_exists(
+    client: &Client,
+    name: &TopicName,
+    partition: u32,
+) -> Result<(), Failure> {
+    let count = match client.describe(name).await {
+        Ok(topic) => topic.partitions.len(),
+        Err(error) => return Err(removal_failure(client, name, error).await),
+    };
+    if usize::try_from(partition).map_or(true, |partition| partition >= count) {
+        let message = format!("topic {name} has no partition {partition}: it has {count}");
+        return Err(Failure::new(Exit::NotFound, message));
+    }
+    Ok(())
 }
 
 /// Returns the existing topic whose name is most similar, if the topics can be listed and one is similar enough.

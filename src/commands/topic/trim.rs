@@ -40,14 +40,7 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let TrimArgs { name, partition, before, yes } = args;
-    let count = match client.describe(&name).await {
-        Ok(topic) => topic.partitions.len(),
-        Err(error) => return Err(super::removal_failure(client, &name, error).await),
-    };
-    if usize::try_from(partition).map_or(true, |partition| partition >= count) {
-        let message = format!("topic {name} has no partition {partition}: it has {count}");
-        return Err(Failure::new(Exit::NotFound, message));
-    }
+    super::check_partition_exists(client, &name, partition).await?;
     let partition = PartitionId(partition);
     let ends = client.offset_range(&name, partition).await?;
     let is_lookup = matches!(before, Position::Since(_) | Position::Ago(_));

@@ -12,4 +12,5 @@ mod model;
 mod queues;
 mod restores;
 pub mod site;
+mod tiering;
 mod transactions;

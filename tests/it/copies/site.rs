@@ -339,8 +339,10 @@ pub fn record_files(dir: &std::path::Path) -> Vec<std::path::PathBuf> {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let expand =
         |path: std::path::PathBuf| if path.is_dir() { record_files(&path) } else { vec![path] };
-    let mut files: Vec<_> =
-        entries.flat_map(expand).filter(|it| it.extension().unwrap() == "log").collect();
+    let mut files: Vec<_> = entries
+        .flat_map(expand)
+        .filter(|it| it.extension().is_some_and(|it| it == "log"))
+        .collect();
     files.sort();
     files
 }

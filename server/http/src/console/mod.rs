@@ -64,7 +64,8 @@ const SOURCES: &[(&str, &[u8])] = files! {
     "pages/api.js" "pages/brokers.js" "pages/dead-records.js" "pages/gaps.js" "pages/group.js" "pages/groups.js"
     "pages/held-back.js" "pages/moves.js" "pages/overview.js" "pages/schema-text.js" "pages/schemas.js" "pages/subject.js"
     "pages/produce.js" "pages/queues.js" "pages/record-list.js" "pages/records.js" "pages/search.js" "pages/security.js" "pages/settings.js"
-    "pages/tail.js" "pages/timeline.js" "pages/topic.js" "pages/topic-queues.js" "pages/topics.js" "pages/transactions.js" "pages/window.js"
+    "pages/tail.js" "pages/timeline.js" "pages/topic.js" "pages/topic-queues.js" "pages/topic-tiering.js" "pages/topics.js"
+    "pages/transactions.js" "pages/window.js"
     "renderer/dom.js" "renderer/hooks.js" "renderer/template.js" "renderer/tree.js"
 };
 

@@ -3,8 +3,10 @@
 use super::topic::TimeParams;
 use crate::extract::QueryParams;
 use crate::state::HttpState;
+use crate::tier_health;
 use axum::Json;
 use axum::extract::State;
+use futures::future::join;
 use protocol::api::{BrokerView, ClusterView, HealthView};
 use serde::{Deserialize, Serialize};
 use server_broker::BLOCKING_AGE_MS;
@@ -76,5 +78,9 @@ pub(super) async fn health(
     State(state): State<HttpState>,
     QueryParams(query): QueryParams<HealthParams>,
 ) -> Json<HealthView> {
-    Json(state.broker.cluster().health_with(query.blocking_age_ms()).await)
+    let health = state.broker.cluster().health_with(query.blocking_age_ms());
+    let (mut health, tiers) = join(health, state.broker.tiering().cluster_status()).await;
+    health.reasons.extend(tier_health::reasons(&tiers));
+    health.healthy = health.reasons.is_empty();
+    Json(health)
 }

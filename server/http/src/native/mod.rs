@@ -30,6 +30,7 @@ mod search;
 mod stream_position;
 mod stream_retry;
 mod tail;
+mod tiering;
 mod topic;
 mod topic_health;
 mod topics;
@@ -72,6 +73,8 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(config::show, config::alter))
         .routes(routes!(counts::counts))
         .routes(routes!(trim::trim))
+        .routes(routes!(tiering::status))
+        .routes(routes!(tiering::discard))
         .routes(routes!(copy::copy))
         .routes(routes!(copy::end_transactions))
         .routes(routes!(inventory::inventory))

@@ -9,6 +9,7 @@
 //!   transactions commits, aborts, and the transactions that hold consumers back
 //!   queues       the records of work queues in each state
 //!   schemas      the size of the schema registry
+//!   tiering      the local and remote bytes of tiered topics, and their upload lag
 //!   memory       the usage and limit of each cache and queue
 //!   process      CPU time, memory, threads and file descriptors
 //! ```
@@ -20,6 +21,7 @@ mod partitions;
 mod process;
 mod queues;
 mod schemas;
+mod tiering;
 mod topics;
 mod transactions;
 
@@ -34,6 +36,7 @@ use schemas::SchemaMetrics;
 use server_broker::Broker;
 use server_core::security::Tls;
 use std::sync::Arc;
+use tiering::TierMetrics;
 use topics::TopicMetrics;
 use transactions::TransactionMetrics;
 
@@ -57,6 +60,7 @@ pub(crate) fn registry(
     registry.register_collector(Box::new(TransactionMetrics(broker.clone())));
     registry.register_collector(Box::new(QueueMetrics(broker.clone())));
     registry.register_collector(Box::new(SchemaMetrics(broker.clone())));
+    registry.register_collector(Box::new(TierMetrics(broker.clone())));
     registry.register_collector(Box::new(NodeMemory { broker: broker.clone(), reporters }));
     register(registry);
     root

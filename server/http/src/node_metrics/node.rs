@@ -86,7 +86,7 @@ fn cluster(
 /// is no controller, every remaining node reports it.
 fn health(out: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt::Error> {
     let Some(health) = monitor.health() else { return Ok(()) };
-    let help = "Whether the cluster is healthy";
+    let help = "Whether the cluster is healthy, apart from tiered storage";
     gauge(out, "cluster_healthy", help, u64::from(health.healthy))?;
     for (problem, description, names) in [
         ("leaderless", "without a leader", &health.leaderless),

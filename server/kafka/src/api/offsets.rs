@@ -97,14 +97,23 @@ async fn resolve_offset(
     let since = match requested.timestamp {
         EARLIEST_LOCAL if version < 8 => return Err(ErrorCode::UNSUPPORTED_VERSION),
         MAX_TIMESTAMP if version < 7 => return Err(ErrorCode::UNSUPPORTED_VERSION),
-        LATEST | EARLIEST | EARLIEST_LOCAL => {
+        LATEST_TIERED if version < 9 => return Err(ErrorCode::UNSUPPORTED_VERSION),
+        LATEST | EARLIEST | EARLIEST_LOCAL | LATEST_TIERED => {
             let bounds = replicas.local_stable_ends(&handle).await.map_err(to_code)?;
-            let is_latest = requested.timestamp == LATEST;
-            let offset = if is_latest { bounds.end(isolation) } else { bounds.ends.log_start };
+            let log_start = bounds.ends.log_start;
+            let tier = || client.broker().tiering().bounds(&handle);
+            let offset = match requested.timestamp {
+                LATEST => bounds.end(isolation),
+                EARLIEST_LOCAL => tier().map_or(log_start, |tier| tier.local_start),
+                LATEST_TIERED => match tier() {
+                    Some(tier) if tier.remote_end > log_start => tier.remote_end - 1,
+                    _ => return Ok(NO_OFFSET),
+                },
+                _ => log_start,
+            };
             let epoch = lookup::epoch(bounds.ends.leader_epoch);
             return Ok(ResolvedOffset { offset: lookup::offset(offset), timestamp: -1, epoch });
         }
-        LATEST_TIERED if version >= 9 => return Ok(NO_OFFSET),
         MAX_TIMESTAMP => {
             let latest = replicas.local_max_timestamp(&handle).await.map_err(to_code)?;
             let Some(latest) = latest else { return Ok(NO_OFFSET) };

@@ -15,11 +15,12 @@ const INTRODUCTION: &str = "# Metrics\n\n\
     [Monitoring](../operate/monitoring.md) for the alerts and the dashboard.";
 
 /// The labels of the metrics that may have no series in this test, by name prefix.
-const LABELS_WITHOUT_SERIES: [(&str, &str); 5] = [
+const LABELS_WITHOUT_SERIES: [(&str, &str); 6] = [
     ("ottla_mirror_", "topic"),
     ("ottla_queue_", "queue"),
     ("ottla_slow_requests", "stage"),
     ("ottla_topic_open_transaction_", "topic"),
+    ("ottla_topic_tier_", "topic"),
     ("ottla_topic_unstable_", "topic"),
 ];
 

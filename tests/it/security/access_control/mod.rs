@@ -12,4 +12,5 @@ mod root_certificates;
 mod sasl;
 mod single_sign_on;
 mod terminal;
+mod tiering;
 mod transactions;

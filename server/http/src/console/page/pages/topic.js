@@ -15,6 +15,7 @@ import { Produce } from './produce.js';
 import Records from './records.js';
 import Settings from './settings.js';
 import { DeletionEffects, QueuesUnknown, QueueTable } from './topic-queues.js';
+import { TierLabel, Tiering, useTiering } from './topic-tiering.js';
 
 const TABS = { records: 'Records', partitions: 'Partitions', consumers: 'Consumers', settings: 'Settings' };
 
@@ -130,6 +131,7 @@ export default function Topic({ name, route, cluster }) {
     const counts = useLive(may.topic('describe') ? `v1/topics/${path(name)}/counts` : null, 5000).data?.partitions;
     const unhealthy = useLive(may.topic('describe') ? 'v1/cluster/health/topics' : null, 5000);
     const blocked = unhealthy.data?.topics.find((/** @type {any} */ it) => it.topic === name)?.blocked ?? [];
+    const tiering = useTiering(topic.data);
     const [shown, show] = useState(/** @type {'produce' | 'delete' | null} */ (null));
     const [round, setRound] = useState(0);
     const close = () => {
@@ -156,7 +158,7 @@ export default function Topic({ name, route, cluster }) {
             ${
                 topic.data &&
                 html`${!topic.error && html`<${TopicHealthLabel} health=${healthOf(topic.data, blocked)} />`}<${Pill}>${plural(topic.data.partitions.length, 'partition')}</${Pill}>
-                <${Pill}>${isCounted ? plural(records, 'record') : 'record count unknown'}</${Pill}>`
+                <${Pill}>${isCounted ? plural(records, 'record') : 'record count unknown'}</${Pill}><${TierLabel} name=${name} tiering=${tiering} />`
             }
             ${
                 topic.data &&
@@ -175,6 +177,7 @@ export default function Topic({ name, route, cluster }) {
         ${topic.data && at === 'records' && html`<${Records} topic=${topic.data} route=${route} round=${round} mayProduce=${mayWrite && may.anyTopic('write')} />`}
         ${at === 'partitions' && blocked.length > 0 && html`<${BlockedPartitions} blocked=${blocked} />`}
         ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} counts=${counts} mayRead=${may.topic('read')} />`}
+        ${at === 'partitions' && html`<${Tiering} tiering=${tiering} />`}
         ${topic.data && at === 'consumers' && html`<${Consumers} name=${name} cluster=${cluster} mayListGroups=${may.cluster('describe')} />`}
         ${topic.data && at === 'settings' && html`<${Settings} topic=${topic.data} may=${may} changed=${topic.reload} />`}
         ${shown === 'produce' && html`<${Produce} topic=${name} partitions=${topic.data.partitions.length} close=${close} />`}

@@ -1,0 +1,137 @@
+//! `GET /v1/tiering` and `POST /v1/topics/{topic}/partitions/{partition}/discard`.
+
+use super::topic::TimeParams;
+use crate::auth::RequestPrincipal;
+use crate::extract::document::JsonBody;
+use crate::extract::{PartitionPath, QueryParams, TopicPath};
+use crate::state::HttpState;
+use axum::Json;
+use axum::extract::State;
+use protocol::{TopicName, TopicPartition};
+use serde::{Deserialize, Serialize};
+use server_broker::PartitionTierStatus;
+use server_core::error::Error;
+use server_core::security::{Operation, ResourceKind};
+use utoipa::{IntoParams, ToSchema};
+
+/// The topic to look at.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct TieringParams {
+    /// The topic. Defaults to all.
+    #[param(example = "orders")]
+    topic: Option<String>,
+}
+
+/// The state of tiered storage.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct TieringView {
+    /// Whether the responding node has a tier location.
+    has_location: bool,
+    /// The brokers that responded. Empty if none of the selected topics is tiered.
+    nodes: Vec<NodeTiering>,
+}
+
+/// The state of tiered storage on one broker. The counters start with the broker, and require Describe on the cluster.
+#[derive(Debug, Serialize, ToSchema)]
+struct NodeTiering {
+    /// The id of the broker.
+    node: u64,
+    /// Why the broker cannot use the location, or null.
+    error: Option<String>,
+    /// The bytes written to the location.
+    uploaded_bytes: Option<u64>,
+    /// The bytes read from the location.
+    downloaded_bytes: Option<u64>,
+    /// The number of failed requests to the location.
+    failed_requests: Option<u64>,
+    /// The tiered partitions that the broker leads.
+    partitions: Vec<PartitionTierStatus>,
+}
+
+/// A request to give up unreadable records.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Discard {
+    /// An offset that cannot be read.
+    offset: u64,
+}
+
+/// The offsets that readers skip from now on.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct Discarded {
+    /// The first discarded offset.
+    first_offset: u64,
+    /// The last discarded offset.
+    last_offset: u64,
+}
+
+/// Returns the state of tiered storage.
+///
+/// Queries every broker, and lists the partitions of the topics that the caller may describe. Without Describe on the
+/// cluster, only the leaders of those partitions are listed.
+#[utoipa::path(
+    get, path = "/v1/tiering", tag = "cluster", params(TieringParams),
+    responses((status = 200, description = "The tiered partitions, by leader", body = TieringView))
+)]
+pub(super) async fn status(
+    State(state): State<HttpState>,
+    principal: RequestPrincipal,
+    QueryParams(query): QueryParams<TieringParams>,
+) -> Result<Json<TieringView>, Error> {
+    let tiering = state.broker.tiering();
+    let mut view = TieringView { has_location: tiering.has_store(), nodes: Vec::new() };
+    let is_selected = |topic: &str| {
+        query.topic.as_deref().is_none_or(|it| it == topic)
+            && principal.sees(ResourceKind::Topic, topic)
+    };
+    if let Some(name) = query.topic.as_deref() {
+        let image = state.broker.cluster().metadata();
+        let is_tiered = image.topic(&TopicName::new(name)?).is_ok_and(|it| it.settings.is_tiered());
+        if !is_tiered || !is_selected(name) {
+            return Ok(Json(view));
+        }
+    }
+    let sees_cluster = principal.may_cluster(Operation::Describe);
+    for mut status in tiering.cluster_status().await {
+        status.partitions.retain(|it| is_selected(&it.topic));
+        if sees_cluster || !status.partitions.is_empty() {
+            view.nodes.push(NodeTiering {
+                node: status.node,
+                error: status.error,
+                uploaded_bytes: sees_cluster.then_some(status.uploaded_bytes),
+                downloaded_bytes: sees_cluster.then_some(status.downloaded_bytes),
+                failed_requests: sees_cluster.then_some(status.failed_requests),
+                partitions: status.partitions,
+            });
+        }
+    }
+    Ok(Json(view))
+}
+
+/// Gives up tiered records that are missing or damaged, so that readers skip them.
+///
+/// Discards the whole block, object or gap that has the offset. This cannot be undone. Fails with 409 if the offset is
+/// readable.
+#[utoipa::path(
+    post, path = "/v1/topics/{topic}/partitions/{partition}/discard", tag = "records",
+    params(
+        TopicPath,
+        ("partition" = u32, Path, description = "The partition"),
+        TimeParams
+    ),
+    request_body = Discard,
+    responses((status = 200, description = "The discarded offsets", body = Discarded))
+)]
+pub(super) async fn discard(
+    State(state): State<HttpState>,
+    PartitionPath(topic, partition): PartitionPath,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(Discard { offset }): JsonBody<Discard>,
+) -> Result<Json<Discarded>, Error> {
+    let deadline = state.deadline(query.timeout_ms)?;
+    let at = TopicPartition::new(topic, partition);
+    let offsets = state.broker.tiering().discard(&at, offset, deadline).await?;
+    Ok(Json(Discarded { first_offset: offsets.start, last_offset: offsets.end.saturating_sub(1) }))
+}

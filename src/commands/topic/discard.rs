@@ -1,0 +1,62 @@
+//! `ottla topic discard`.
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::position;
+use client::{Call, Client};
+use protocol::TopicName;
+use reqwest::Method;
+use serde::{Deserialize, Serialize};
+
+/// Flags of `ottla topic discard`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+`ottla topic describe` lists the unreadable offsets. The whole block or object with the offset is discarded, and
+this cannot be undone, so first try to restore the object. An offset that can be read is refused.
+
+Examples:
+  ottla topic discard orders -p 0 --offset 1000")]
+pub(crate) struct DiscardArgs {
+    /// The tiered topic
+    #[arg(value_parser = super::parse_name)]
+    name: TopicName,
+    /// The partition with the unreadable records
+    #[arg(long, short, value_name = "P")]
+    #[arg(value_parser = position::parse_partition, allow_negative_numbers = true)]
+    partition: u32,
+    /// An offset that cannot be read
+    #[arg(long, short, value_name = "N", allow_negative_numbers = true)]
+    offset: u64,
+    /// Skip the confirmation prompt, which appears only on a terminal
+    #[arg(long, short)]
+    yes: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Discarded {
+    first_offset: u64,
+    last_offset: u64,
+}
+
+/// Gives up the unreadable records around an offset.
+pub(super) async fn run(
+    args: DiscardArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let DiscardArgs { name, partition, offset, yes } = args;
+    super::check_partition_exists(client, &name, partition).await?;
+    let question = format!(
+        "Permanently give up the unreadable records of {name} partition {partition} around offset {offset}?"
+    );
+    output.confirm(yes, &question).await?;
+    let path = format!("/v1/topics/{name}/partitions/{partition}/discard");
+    let call = Call::new(Method::POST, path).json(&serde_json::json!({ "offset": offset }));
+    let discarded: Discarded =
+        output.with_spinner("discarding", client.call(&call)).await?.json()?;
+    output.done(&discarded, |Discarded { first_offset, last_offset }| {
+        format!("{name} partition {partition}: discarded offsets {first_offset} to {last_offset}")
+    })?;
+    Ok(Exit::Done)
+}
