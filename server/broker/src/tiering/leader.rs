@@ -5,15 +5,19 @@
 
 use super::{Tiering, check_interval};
 use crate::cluster::has_tiered_topic;
-use futures::{StreamExt, stream};
-use raft::{Offset, Outcome};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use raft::{GroupId, Offset, Outcome};
 use server_core::partition::{Partition, PartitionReadError};
 use server_core::retention::Extent;
 use server_core::tasks::blocking;
 use server_core::tier::{OBJECTS_MAX, ObjectError, Tier, TierChange, TierPolicy, Upload};
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{SealedEnd, planted};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// The maximum number of partitions that are maintained at a time.
@@ -40,26 +44,47 @@ impl Tiering {
         );
     }
 
-    /// Each round uploads at most one object per partition, so that a long backlog does not delay the others.
+    /// Starts the maintenance of every partition at each check, unless it is still running. So a slow upload delays no other
+    /// partition.
     async fn maintain_all(&self) {
-        let mut has_progressed = false;
+        let turns = Semaphore::new(CONCURRENT_PARTITIONS_MAX);
+        let mut running = FuturesUnordered::new();
+        let mut busy = BTreeSet::new();
         loop {
-            if !has_progressed {
-                self.live.pause(check_interval).await;
+            let mut pause = pin!(self.live.pause(check_interval));
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(group) = running.next() => busy.remove(&group),
+                    () = &mut pause => break,
+                };
             }
-            let rounds = stream::iter(self.led_partitions()).map(|it| Box::pin(self.maintain(it)));
-            let progress: Vec<bool> =
-                rounds.buffer_unordered(CONCURRENT_PARTITIONS_MAX).collect().await;
-            has_progressed = progress.contains(&true);
+            for partition in self.led_partitions() {
+                if busy.insert(partition.raft_group().id()) {
+                    running.push(self.catch_up(partition, &turns));
+                }
+            }
         }
     }
 
-    async fn maintain(&self, partition: Partition) -> bool {
+    /// Takes steps until nothing is due. Each uploads at most one object, so partitions with a backlog take turns.
+    async fn catch_up(&self, partition: Partition, turns: &Semaphore) -> GroupId {
+        loop {
+            let _turn = turns.acquire().await;
+            if !partition.is_leader() || !Box::pin(self.maintain(&partition)).await {
+                return partition.raft_group().id();
+            }
+        }
+    }
+
+    async fn maintain(&self, partition: &Partition) -> bool {
         let is_active = partition.tier().evicted().is_some();
-        let result = match self.policy_of(&partition) {
-            Some(policy) if is_active => self.advance(&partition, policy).await,
-            Some(_) => Ok(self.begin(&partition).await),
-            None if is_active => Ok(self.end(&partition).await),
+        let result = match self.policy_of(partition) {
+            Some(policy) if is_active => self.advance(partition, policy).await,
+            Some(policy) => {
+                Ok(self.is_current(partition, Some(policy)).await && self.begin(partition).await)
+            }
+            None if is_active => Ok(self.end(partition).await),
             None => Ok(false),
         };
         let error = result.clone().err();
@@ -74,6 +99,14 @@ impl Tiering {
         let image = self.router.image();
         let (_, _, topic, _) = image.group(partition.raft_group().id())?;
         topic.settings.tier_policy()
+    }
+
+    /// Confirms a policy with the controller. With older metadata, a leader could end a tier that is wanted, or evict records
+    /// that the end of the tier then deletes.
+    async fn is_current(&self, partition: &Partition, policy: Option<TierPolicy>) -> bool {
+        let has_caught_up =
+            Box::pin(self.replicas.await_current_metadata(deadline())).await.is_ok();
+        has_caught_up && self.policy_of(partition) == policy
     }
 
     async fn begin(&self, partition: &Partition) -> bool {
@@ -95,9 +128,7 @@ impl Tiering {
     /// Deletes the records that only the tier has, and then ends it.
     async fn end(&self, partition: &Partition) -> bool {
         let tier = partition.tier().snapshot();
-        // This node's metadata may be older than the decision to tier the topic.
-        let is_current = self.replicas.await_current_metadata(deadline()).await.is_ok();
-        if !is_current || self.policy_of(partition).is_some() {
+        if !self.is_current(partition, None).await {
             return false;
         }
         let below = tier.evicted.max(partition.raft_group().log().first_offset().get());
@@ -215,7 +246,8 @@ impl Tiering {
                 }
             }
         }
-        Ok(below > start && propose(partition, &tier, TierChange::Evict { below }).await)
+        let is_due = below > start && self.is_current(partition, Some(policy)).await;
+        Ok(is_due && propose(partition, &tier, TierChange::Evict { below }).await)
     }
 }
 

@@ -107,14 +107,18 @@ impl Partition {
             let from = next;
             for batch in block.batches_from(from) {
                 bytes += batch.bytes().len();
-                if bytes > bytes_max && !stored.batches.is_empty() {
+                let is_full = bytes > bytes_max && !stored.batches.is_empty();
+                if is_full || end_offset(batch).get() > offsets.end {
                     break;
                 }
                 next = end_offset(batch).get();
                 stored.batches.push(detach(batch));
             }
             stored.aborted.extend(block.index.aborted_in(&(from..next)));
-            if bytes >= bytes_max || next >= end {
+            // Discarded offsets may have had an abort marker. A Kafka client that gets the abort without its marker skips
+            // that producer's later batches in the same response, so the response ends here.
+            let meets_discarded = !tier.is_intact(&(from..next + 1));
+            if next < block.end || bytes >= bytes_max || next >= end || meets_discarded {
                 break;
             }
             let Some(Ok(following)) = self.load(&tier, next).now_or_never() else { break };
