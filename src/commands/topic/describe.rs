@@ -66,9 +66,13 @@ fn format_topic(topic: &TopicView, records: &[Option<u64>], tiering: &TopicTieri
     let records = Count(records.iter().flatten().sum()).to_string();
     let records = match unknown {
         0 => records,
-        count if count == topic.partitions.len() => "unknown: no partition has a leader".to_owned(),
-        leaderless => {
-            format!("{records}, plus an unknown number in {}", pluralize(leaderless, "partition"))
+        _ if unknown == topic.partitions.len() && tiering.partitions.is_empty() => {
+            "unknown: no partition has a leader".to_owned()
+        }
+        // A count can also fail because it needs an object from the tier location.
+        _ if unknown == topic.partitions.len() => "unknown".to_owned(),
+        _ => {
+            format!("{records}, plus an unknown number in {}", pluralize(unknown, "partition"))
         }
     };
     format!(

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 `ottla topic describe` lists the unreadable offsets. The whole block or object with the offset is discarded, and
-this cannot be undone, so first try to restore the object. An offset that can be read is refused.
+this cannot be undone, so first try to restore the object. An offset whose block is intact is refused.
 
 Examples:
   ottla topic discard orders -p 0 --offset 1000")]
@@ -52,7 +52,8 @@ pub(super) async fn run(
     );
     output.confirm(yes, &question).await?;
     let path = format!("/v1/topics/{name}/partitions/{partition}/discard");
-    let call = Call::new(Method::POST, path).json(&serde_json::json!({ "offset": offset }));
+    let call =
+        Call::new(Method::POST, path).json(&serde_json::json!({ "offset": offset })).repeatable();
     let discarded: Discarded =
         output.with_spinner("discarding", client.call(&call)).await?.json()?;
     output.done(&discarded, |Discarded { first_offset, last_offset }| {

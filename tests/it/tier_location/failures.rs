@@ -77,11 +77,8 @@ async fn an_outage_and_a_lost_object_are_reported_until_they_are_resolved() {
     wait_for_reason(&site, "node 1 cannot use the location").await;
     assert_eq!(metric(&site, "ottla_tier_location_unusable").await, 1);
     assert_kafka_clients_retry(&site).await;
-    assert_ne!(
-        site.run(&format!("{discard} --timeout 500ms")).await.code,
-        0,
-        "an outage is not a loss"
-    );
+    let refused = site.run(&format!("{discard} --timeout 500ms")).await;
+    assert!(refused.code != 0 && !refused.stderr.contains("ottla recover"), "{refused:?}");
 
     let is_first = |name: &str| name.split('.').next().unwrap().parse() == Ok(0_u64);
     let mut objects = record_files(&away).into_iter();
