@@ -12,7 +12,7 @@
 //!   security               authentication and authorization
 //!   client_limits          client connections and their memory limits
 //!   stages                 the latency breakdown of a request
-//!   config error process tasks
+//!   config error process records tasks
 //! ```
 //!
 //! This crate is private to the workspace; the `server` crate describes which of its items are public.
@@ -31,6 +31,7 @@ pub mod partition;
 pub mod process;
 pub mod producers;
 pub mod queue;
+mod records;
 pub mod registry;
 pub mod retention;
 pub mod security;

@@ -33,11 +33,9 @@ mod tiering;
 mod transactional_append;
 mod transactions;
 
-pub(crate) use aborts::AbortedSet;
-pub use aborts::AbortedTransaction;
+pub use crate::transaction::AbortedTransaction;
 pub use append::{BatchAppend, Receipt};
 pub use copied::COPIED_SEQUENCE;
-pub(crate) use counts::records_within;
 pub use follower::{FollowerLease, FollowerState};
 pub use isolation::ReadView;
 pub use isolation::{PartitionRead, StableEnds};

@@ -3,8 +3,11 @@
 //! A transaction is identified by its producer id and its *serial*: the index of the entry that began it in its
 //! coordinator's log. Serials grow, so a delayed message about one transaction never affects the next.
 
+mod aborted;
 mod gate;
 
+pub(crate) use aborted::AbortedSet;
+pub use aborted::AbortedTransaction;
 pub(crate) use gate::{Admitted, GateChange, Turn};
 pub use gate::{Gate, Ticket};
 

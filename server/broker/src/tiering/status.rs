@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 
 /// How long a report of the whole cluster waits for a broker.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where the two tiers of a partition overlap. Both offsets are at least the log start offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -130,7 +130,11 @@ impl Tiering {
             return Vec::new();
         }
         let deadline = Instant::now() + STATUS_TIMEOUT;
-        let brokers: Vec<_> = image.brokers().map(|broker| broker.id).collect();
+        let brokers: Vec<_> = image
+            .brokers()
+            .map(|broker| broker.id)
+            .filter(|id| *id == self.router.id() || self.cluster.is_alive(*id))
+            .collect();
         let queries = brokers.into_iter().map(|broker| async move {
             if broker == self.router.id() {
                 return Some(self.local_status());

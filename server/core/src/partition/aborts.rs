@@ -4,27 +4,15 @@
 //! log and would not fit into a checkpoint. Storing a checkpoint flushes the rows before it, and the replay after a
 //! restart writes the later ones again.
 
-use protocol::batch::RecordBatch;
+use crate::transaction::{AbortedSet, AbortedTransaction};
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io;
 use std::ops::{ControlFlow, Range};
 use storage::{State, Table, codec, planted};
 
 /// The number of offsets whose aborts an [`AbortCursor`] holds in memory.
 const WINDOW_OFFSETS: u64 = 1 << 16;
-
-/// An aborted transaction in one partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AbortedTransaction {
-    /// The id of the transaction's producer.
-    pub producer_id: i64,
-    /// The offset of the transaction's first record.
-    pub first_offset: u64,
-    /// The offset of the abort marker.
-    pub marker_offset: u64,
-}
 
 /// A row of the index.
 #[derive(Serialize, Deserialize)]
@@ -80,33 +68,6 @@ impl AbortIndex {
 
     fn key(&self, marker_offset: u64) -> Vec<u8> {
         [self.group.get().to_be_bytes(), marker_offset.to_be_bytes()].concat()
-    }
-}
-
-/// A set of aborted transactions that can be searched by batch.
-#[derive(Default)]
-pub(crate) struct AbortedSet(BTreeMap<(i64, u64), u64>);
-
-impl AbortedSet {
-    pub(crate) fn new(aborted: &[AbortedTransaction]) -> Self {
-        Self(
-            aborted
-                .iter()
-                .map(|it| ((it.producer_id, it.marker_offset), it.first_offset))
-                .collect(),
-        )
-    }
-
-    /// Returns whether a batch belongs to one of the transactions.
-    pub(crate) fn has_batch(&self, batch: &RecordBatch) -> bool {
-        batch.is_transactional()
-            && self.contains(batch.producer_id(), batch.base_offset().cast_unsigned())
-    }
-
-    /// Returns whether the producer's transactional batch at `offset` is aborted.
-    pub(super) fn contains(&self, producer_id: i64, offset: u64) -> bool {
-        let mut later_markers = self.0.range((producer_id, offset)..=(producer_id, u64::MAX));
-        later_markers.next().is_some_and(|(_, first_offset)| *first_offset <= offset)
     }
 }
 

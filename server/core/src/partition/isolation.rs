@@ -4,9 +4,9 @@
 //! readers get markers and aborted batches as holes, which they also meet in a compacted log. Backups and mirrors
 //! also get the commit markers.
 
-use super::aborts::{AbortedSet, AbortedTransaction};
 use super::{LogEnds, Partition, PartitionFetchResult, PartitionReadError, end_offset};
 use crate::tasks::blocking;
+use crate::transaction::{AbortedSet, AbortedTransaction};
 use protocol::api::Isolation;
 use protocol::batch::{Decision, RecordBatch};
 use serde::{Deserialize, Serialize};

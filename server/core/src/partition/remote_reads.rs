@@ -3,10 +3,11 @@
 //! Offsets below [`Partition::local_start`] are read from the tier, and all others from the log. An eviction can overtake a
 //! read of the log and remove its records or their aborts, so the reader checks the local start again afterwards.
 
-use super::aborts::{AbortedSet, AbortedTransaction};
-use super::{Partition, PartitionReadError, end_offset, records_within};
+use super::{Partition, PartitionReadError, end_offset};
+use crate::records::records_within;
 use crate::tasks::blocking;
 use crate::tier::{Block, Object, ObjectError, ObjectIndex, Piece, RemoteTier, Summary, Tier};
+use crate::transaction::{AbortedSet, AbortedTransaction};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;

@@ -5,12 +5,13 @@
 //! The state machine runs ahead of the published watermark. A reader therefore takes the watermark first, then the last
 //! stable offset, and then the aborts. An abort enters the index before its transaction stops being open.
 
-use super::aborts::{AbortCursor, AbortIndex, AbortedTransaction};
+use super::aborts::{AbortCursor, AbortIndex};
 use super::copied::CopiedTransactions;
 use super::counts::RecordCounts;
 use crate::compaction::AbortLookup;
 use crate::invariants::{CheckResult, ensure};
 use crate::tier::ReplicaTier;
+use crate::transaction::AbortedTransaction;
 use crate::transaction::{Admitted, Gate, GateChange, ProducerEpoch, Ticket, TransactionalId};
 use parking_lot::Mutex;
 use protocol::api::TransactionHistory;

@@ -3,7 +3,7 @@
 //! Concurrent readers share a download, and it outlives their requests. A result stays until it is read or [`PIN_TIME`] has
 //! passed. Otherwise many readers would evict each other's results forever, and none would advance.
 
-use super::remote::ObjectError;
+use super::store::ObjectError;
 use crate::tasks::Tasks;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -4,9 +4,11 @@
 //! also lists the aborted transactions, so a reader needs no other object. The replicated list has the index's checksum.
 
 use super::state::{Object, ObjectName};
-use crate::partition::{AbortedSet, AbortedTransaction};
+use super::summary::Summary;
+use crate::records::records_within;
+use crate::transaction::{AbortedSet, AbortedTransaction};
 use bytes::Bytes;
-use protocol::api::{EpochStart, Isolation};
+use protocol::api::EpochStart;
 use protocol::batch::RecordBatch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -18,14 +20,6 @@ pub const OBJECT_BYTES_MAX: u64 = 64 << 20;
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 /// The number of aborted transactions at which an object takes no further block.
 const ABORTS_MAX: usize = 20_000;
-
-/// What counts and lookups by time need to know of some batches, so that they can skip them without a download.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Summary {
-    committed_records: u64,
-    aborted_records: u64,
-    pub(crate) max_timestamp: Option<i64>,
-}
 
 /// The index of an object. Its encoding starts with the format byte of [`storage::codec`].
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,24 +56,6 @@ pub(crate) struct ObjectBuilder {
     chunks: Vec<Bytes>,
     blocks: Vec<Block>,
     aborted: BTreeMap<u64, AbortedTransaction>,
-}
-
-impl Summary {
-    pub(crate) fn records(&self, isolation: Isolation) -> u64 {
-        match isolation {
-            Isolation::Committed => self.committed_records,
-            Isolation::Uncommitted => self.committed_records + self.aborted_records,
-        }
-    }
-
-    fn add(&mut self, batch: &RecordBatch, records: u64, is_aborted: bool) {
-        if is_aborted {
-            self.aborted_records += records;
-        } else {
-            self.committed_records += records;
-        }
-        self.max_timestamp = self.max_timestamp.max(Some(batch.max_timestamp()));
-    }
 }
 
 impl ObjectIndex {
@@ -119,7 +95,7 @@ impl ObjectBuilder {
         let mut summary = Summary::default();
         for batch in batches {
             // After a trim, the first batch may begin before the object.
-            let records = crate::partition::records_within(batch, &offsets);
+            let records = records_within(batch, &offsets);
             summary.add(batch, records, aborted_set.has_batch(batch));
             self.object.summary.add(batch, records, aborted_set.has_batch(batch));
         }

@@ -4,6 +4,7 @@
 //!   state      the replicated list of a partition's objects
 //!   replica    what one replica knows of its tier
 //!   format     the contents of an object
+//!   summary    its totals
 //!   policy     what to upload, and what retention counts
 //!   store      the interface to the bucket
 //!   remote     a node's requests to it, and its verified reads
@@ -17,12 +18,14 @@ mod remote;
 mod replica;
 mod state;
 mod store;
+mod summary;
 
-pub(crate) use format::{BLOCK_BYTES, Block, ObjectBuilder, ObjectIndex, Summary};
+pub(crate) use format::{BLOCK_BYTES, Block, ObjectBuilder, ObjectIndex};
 pub use format::{OBJECT_BYTES_MAX, Upload};
 pub use policy::{PlannedObject, TierPolicy};
-pub use remote::{ObjectError, RemoteTier};
+pub use remote::RemoteTier;
 pub use replica::ReplicaTier;
 pub(crate) use state::Piece;
 pub use state::{DISCARDS_MAX, OBJECTS_MAX, Object, ObjectName, Tier, TierChange, TierCommand};
-pub use store::{ObjectStore, StoreError, StoreResult};
+pub use store::{ObjectError, ObjectStore, StoreError, StoreResult};
+pub(crate) use summary::Summary;

@@ -3,7 +3,7 @@
 use super::downloads::{Downloads, WAIT_MAX};
 use super::format::{Block, ObjectIndex, length};
 use super::state::{Object, Tier};
-use super::store::{ObjectStore, StoreError, StoreResult};
+use super::store::{ObjectError, ObjectStore, StoreError, StoreResult};
 use crate::tasks::{Tasks, blocking};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -28,28 +28,6 @@ const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 const LIST_TIMEOUT: Duration = Duration::from_mins(2);
 /// The number of blocks that are downloaded ahead of a reader.
 const READ_AHEAD_BLOCKS: usize = 8;
-
-/// The reason why a part of an object cannot be read.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ObjectError {
-    #[error("the object is missing")]
-    Missing,
-    #[error("the object is damaged: {0}")]
-    Damaged(String),
-    /// The location has failed, which says nothing about the object.
-    #[error("{0}")]
-    Unavailable(String),
-}
-
-impl ObjectError {
-    pub(crate) fn slow() -> Self {
-        Self::Unavailable("the download has not finished yet".to_owned())
-    }
-
-    pub(crate) fn no_location() -> Self {
-        Self::Unavailable("this node has no --tier-location".to_owned())
-    }
-}
 
 /// The location, with the caches that all partitions of a node share.
 #[derive(Debug)]

@@ -15,7 +15,7 @@
 //! [`EPOCHS_MAX`] decides how a command is applied, so **a change needs a new feature level**. Only the leader enforces
 //! [`OBJECTS_MAX`] and [`DISCARDS_MAX`].
 
-use super::format::Summary;
+use super::summary::Summary;
 use crate::invariants::{CheckResult, ensure};
 use protocol::api::{EpochStart, RECOVERY_EPOCH_STEP};
 use serde::{Deserialize, Serialize};

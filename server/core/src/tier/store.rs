@@ -43,3 +43,25 @@ pub enum StoreError {
     #[error("{0}")]
     Unavailable(String),
 }
+
+/// The reason why a part of an object cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ObjectError {
+    #[error("the object is missing")]
+    Missing,
+    #[error("the object is damaged: {0}")]
+    Damaged(String),
+    /// The location has failed, which says nothing about the object.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl ObjectError {
+    pub(crate) fn slow() -> Self {
+        Self::Unavailable("the download has not finished yet".to_owned())
+    }
+
+    pub(crate) fn no_location() -> Self {
+        Self::Unavailable("this node has no --tier-location".to_owned())
+    }
+}

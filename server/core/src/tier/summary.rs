@@ -1,0 +1,31 @@
+//! The totals of an object or a block.
+
+use protocol::api::Isolation;
+use protocol::batch::RecordBatch;
+use serde::{Deserialize, Serialize};
+
+/// What counts and lookups by time need to know of some batches, so that they can skip them without a download.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Summary {
+    committed_records: u64,
+    aborted_records: u64,
+    pub(crate) max_timestamp: Option<i64>,
+}
+
+impl Summary {
+    pub(crate) fn records(&self, isolation: Isolation) -> u64 {
+        match isolation {
+            Isolation::Committed => self.committed_records,
+            Isolation::Uncommitted => self.committed_records + self.aborted_records,
+        }
+    }
+
+    pub(super) fn add(&mut self, batch: &RecordBatch, records: u64, is_aborted: bool) {
+        if is_aborted {
+            self.aborted_records += records;
+        } else {
+            self.committed_records += records;
+        }
+        self.max_timestamp = self.max_timestamp.max(Some(batch.max_timestamp()));
+    }
+}
