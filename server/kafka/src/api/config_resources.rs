@@ -148,6 +148,7 @@ pub(crate) fn setting_type(name: &str, value: &str) -> i8 {
         "cleanup.policy" => LIST,
         "min.cleanable.dirty.ratio" => DOUBLE,
         "segment.bytes" | "max.message.bytes" | "min.insync.replicas" => INTEGER,
+        _ if matches!(value, "true" | "false") && name != "leader.rack" => BOOLEAN,
         _ if name != "leader.rack" && value.parse::<i64>().is_ok() => LONG,
         _ => STRING,
     }
