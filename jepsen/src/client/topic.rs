@@ -46,9 +46,18 @@ impl Client {
 
     /// Changes a setting of the topic under test.
     pub async fn set(&self, node: u8, name: &str, value: &str) -> Result<(), Failure> {
-        let path = self.with_timeout(&format!("topics/{}/config", self.topic));
-        let change: Value = [(name, value)].into_iter().collect();
-        send_admin(self.request_to(Method::PATCH, node, &path).json(&change), StatusCode::OK, &[])
+        self.configure(node, &self.topic, &[(name, value)].into_iter().collect()).await
+    }
+
+    /// Changes several settings of a topic at once.
+    pub(crate) async fn configure(
+        &self,
+        node: u8,
+        topic: &str,
+        change: &Value,
+    ) -> Result<(), Failure> {
+        let path = self.with_timeout(&format!("topics/{topic}/config"));
+        send_admin(self.request_to(Method::PATCH, node, &path).json(change), StatusCode::OK, &[])
             .await
             .map(drop)
     }

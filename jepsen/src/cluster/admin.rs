@@ -82,6 +82,29 @@ struct HealthView {
     broken: Vec<String>,
 }
 
+#[derive(Deserialize)]
+struct TieringView {
+    nodes: Vec<NodeTiering>,
+}
+
+/// A node's use of tiered storage since its start, and the tiered partitions that it leads.
+#[derive(Debug, Deserialize)]
+pub(crate) struct NodeTiering {
+    pub(crate) node: u64,
+    pub(crate) downloaded_bytes: u64,
+    pub(crate) failed_requests: u64,
+    pub(crate) partitions: Vec<PartitionTiering>,
+}
+
+/// The part of a partition that is in tiered storage.
+#[derive(Debug, Deserialize)]
+pub(crate) struct PartitionTiering {
+    pub(crate) local_start_offset: u64,
+    pub(crate) remote_end_offset: u64,
+    pub(crate) remote_bytes: u64,
+    pub(crate) objects: usize,
+}
+
 /// The harness's own HTTP client, which is never affected by network faults.
 #[derive(Clone, Debug)]
 pub struct Admin {
@@ -210,6 +233,12 @@ impl Admin {
             }
         }
         None
+    }
+
+    /// Returns the state of tiered storage, as reported by the first node that responds.
+    pub(crate) async fn tiering(&self) -> Result<Vec<NodeTiering>, String> {
+        let view = self.try_each_node(async |id| self.get::<TieringView>(id, "/v1/tiering").await);
+        Ok(view.await?.nodes)
     }
 
     /// Returns the values of counters without labels from a node's metrics. A counter that it lacks is 0.
@@ -355,14 +384,14 @@ impl Admin {
         Err((body.and_then(|body| body.get("error_code")?.as_u64()), text))
     }
 
-    async fn try_each_node(
+    async fn try_each_node<T>(
         &self,
-        attempt: impl AsyncFn(u8) -> Result<(), String>,
-    ) -> Result<(), String> {
+        attempt: impl AsyncFn(u8) -> Result<T, String>,
+    ) -> Result<T, String> {
         let mut last_error = "there are no nodes".to_owned();
         for (id, _) in &self.addresses {
             match attempt(*id).await {
-                Ok(()) => return Ok(()),
+                Ok(value) => return Ok(value),
                 Err(reason) => last_error = format!("n{id}: {reason}"),
             }
         }

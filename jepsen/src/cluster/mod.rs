@@ -1,6 +1,7 @@
 //! The cluster under test: the node processes that run in an [`Environment`], and an admin client to observe them.
 
 mod admin;
+mod bucket;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,10 +14,12 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 pub use admin::{Admin, PartitionView};
+pub use bucket::TIER_LOCATION;
 
 #[doc(hidden)]
 pub use crate::compat::cluster::*;
 pub(crate) use admin::{error_chain, scheme};
+pub(crate) use bucket::Bucket;
 
 use crate::environment::{
     Environment, GUEST_FIRST, Host, Janitor, Launch, Links, ProcessState, Server, Site,
@@ -83,11 +86,19 @@ pub struct Cluster {
     pub janitor: Arc<Janitor>,
     /// The client credentials and trusted CA. Empty for an unsecured cluster.
     pub security: Security,
+    /// The location of tiered storage, if the nodes have one.
+    pub(crate) bucket: Option<Arc<Bucket>>,
 }
 
 impl Cluster {
     /// Sets up a cluster in `environment` without starting its nodes.
-    pub fn prepare(environment: &mut Environment, product: ServerUnderTest) -> io::Result<Self> {
+    pub fn prepare(
+        environment: &mut Environment,
+        mut product: ServerUnderTest,
+    ) -> io::Result<Self> {
+        let location = product.variables.iter().find(|(name, _)| name == TIER_LOCATION);
+        let bucket = location.map(|(_, it)| Bucket::open(it, environment)).transpose()?;
+        product.variables.extend(bucket.iter().flat_map(|bucket| bucket.variables.clone()));
         let source = environment.source(Host::Admin);
         let sites = std::mem::take(&mut environment.sites);
         let guest = environment.guest.take().ok_or_else(|| {
@@ -117,6 +128,7 @@ impl Cluster {
             admin: Admin::new(addresses, source, &security)?,
             security,
             product,
+            bucket: bucket.map(Arc::new),
             janitor: Arc::clone(&environment.janitor),
         })
     }

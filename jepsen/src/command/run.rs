@@ -8,6 +8,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use jepsen::check::Verdict;
+use jepsen::cluster::TIER_LOCATION;
 use jepsen::doctor::{Findings, Prerequisite};
 use jepsen::environment::Kind as Ground;
 use jepsen::fault::Kind;
@@ -51,6 +52,9 @@ pub(crate) struct CommonArguments {
     /// Run a secured cluster, with TLS on all connections and client authentication
     #[arg(long)]
     secure: bool,
+    /// Tier the workload's topics to a directory, or to `s3://BUCKET/PREFIX` on the loopback server in `AWS_ENDPOINT_URL`
+    #[arg(long, value_name = "LOCATION")]
+    tier_location: Option<String>,
     /// The number of clients
     #[arg(long, default_value_t = 12)]
     clients: u32,
@@ -129,6 +133,7 @@ impl CommonArguments {
             dir: None,
             partitions: 4,
             secure: false,
+            tier_location: None,
             clients: 1,
             rate: 1,
         }
@@ -171,6 +176,7 @@ impl CommonArguments {
             Prerequisite::Groups => self.workload != Workload::Group,
             Prerequisite::Closed => !self.secure,
             Prerequisite::Open => self.secure,
+            Prerequisite::Tiering => self.tier_location.is_none(),
             Prerequisite::Packets | Prerequisite::Volumes if environment == Ground::Loopback => {
                 true
             }
@@ -206,6 +212,7 @@ impl CommonArguments {
         let default_dir = PathBuf::from(format!("target/jepsen/{seed}-{}", self.engine));
         let dir = self.dir.unwrap_or(default_dir);
         std::fs::create_dir_all(&dir)?;
+        let tiering = self.tier_location.map(|location| (TIER_LOCATION.to_owned(), location));
         Ok(Settings {
             seed,
             time,
@@ -215,7 +222,7 @@ impl CommonArguments {
             engine: self.engine,
             binary,
             flags: Vec::new(),
-            variables: Vec::new(),
+            variables: tiering.into_iter().collect(),
             janitor: std::env::current_exe()?,
             // The janitor looks up mount points by their canonical paths.
             dir: dir.canonicalize()?,

@@ -126,11 +126,12 @@ fn supported_faults() -> io::Result<(environment::Kind, Vec<Kind>)> {
     let best = findings.best();
     let is_missing = |need: Prerequisite| match need {
         Prerequisite::FiveNodes => true,
-        // Each trial selects the engine, workload and security mode that its faults need.
+        // Each trial selects the engine, workload, security mode and storage that its faults need.
         Prerequisite::Segments
         | Prerequisite::Groups
         | Prerequisite::Closed
-        | Prerequisite::Open => false,
+        | Prerequisite::Open
+        | Prerequisite::Tiering => false,
         Prerequisite::Packets | Prerequisite::Volumes if best == environment::Kind::Loopback => {
             true
         }

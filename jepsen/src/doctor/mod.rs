@@ -46,6 +46,8 @@ pub enum Prerequisite {
     Closed,
     /// An unsecured cluster, whose nodes use a shared secret instead of certificates.
     Open,
+    /// A cluster with tiered storage.
+    Tiering,
 }
 
 impl Prerequisite {
@@ -61,6 +63,7 @@ impl Prerequisite {
             Self::Groups => "the workload `group`",
             Self::Closed => "a cluster with --secure",
             Self::Open => "a cluster without --secure",
+            Self::Tiering => "a cluster with --tier-location",
         }
     }
 
@@ -68,7 +71,12 @@ impl Prerequisite {
     pub fn is_machine_capability(self) -> bool {
         match self {
             Self::Packets | Self::Volumes | Self::Tampering | Self::Clock => true,
-            Self::FiveNodes | Self::Segments | Self::Groups | Self::Closed | Self::Open => false,
+            Self::FiveNodes
+            | Self::Segments
+            | Self::Groups
+            | Self::Closed
+            | Self::Open
+            | Self::Tiering => false,
         }
     }
 }

@@ -5,6 +5,7 @@
 //! failed. A fault without a measured effect proves nothing.
 
 mod bit_flip;
+mod bucket;
 mod budget;
 mod clock;
 mod copies;
@@ -198,6 +199,8 @@ kinds! {
     SyncSlowMajority  = "fsync-slow-majority" "disk"      [Tampering] sync::slow_majority;
     /// `kill -9` of a leader whose followers have received only a part of its pipelined requests.
     FullWindow        = "full-window"         "link"      []          full_window::inject;
+    /// No node can reach the location of tiered storage.
+    BucketOutage      = "bucket-outage"       "bucket"    [Tiering]   bucket::outage;
 }
 
 impl Kind {

@@ -16,17 +16,18 @@ pub type DumpedReplica = (Replica, Vec<InvalidRecord>);
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Line {
-    Log { log_start: u64, high_watermark: u64, terms: Vec<TermStart> },
+    Log { log: String, log_start: u64, high_watermark: u64, terms: Vec<TermStart> },
     Record { offset: u64, value: Option<String> },
 }
 
 /// Reads all replicas of the main topic from a node's disk. Each partition is identified by its records, which name the
-/// partition that they were written for.
+/// partition that they were written for. A partition of `tiered_topic` may have no local records, so its name counts too.
 pub(super) fn dump(
     binary: &Path,
     node: &str,
     data: &Path,
     engine: &str,
+    tiered_topic: Option<&str>,
 ) -> io::Result<Vec<DumpedReplica>> {
     let mut child = Command::new(binary)
         .args(["log", "dump", "--records", "--format", "json", "--engine", engine, "--data"])
@@ -38,7 +39,7 @@ pub(super) fn dump(
     let mut copy = None;
     for line in lines.lines() {
         match serde_json::from_str(&line?)? {
-            Line::Log { log_start, high_watermark, terms } => {
+            Line::Log { log, log_start, high_watermark, terms } => {
                 copies.extend(copy.take().and_then(DumpedLog::finish));
                 let replica = Replica {
                     node: node.to_owned(),
@@ -48,7 +49,10 @@ pub(super) fn dump(
                     complete: true,
                     ..Replica::default()
                 };
-                copy = Some(DumpedLog { replica, records: Vec::new() });
+                let evicted_key = tiered_topic.filter(|_| log_start > 0).and_then(|topic| {
+                    log.strip_prefix(topic)?.strip_prefix('-')?.parse().ok().map(Key)
+                });
+                copy = Some(DumpedLog { replica, evicted_key, records: Vec::new() });
             }
             Line::Record { offset, value } => {
                 let copy = copy.as_mut().expect("a log comes before its records");
@@ -68,14 +72,16 @@ pub(super) fn dump(
 /// A log whose records are being read.
 struct DumpedLog {
     replica: Replica,
+    /// The partition, if it is tiered and has evicted records.
+    evicted_key: Option<Key>,
     records: Vec<(u64, String)>,
 }
 
 impl DumpedLog {
     /// Returns the replica's contents, or `None` if it has no workload record and thus belongs to another topic.
     fn finish(self) -> Option<DumpedReplica> {
-        let Self { mut replica, records } = self;
-        replica.key = records.iter().find_map(|(_, text)| key_of(text))?;
+        let Self { mut replica, evicted_key, records } = self;
+        replica.key = records.iter().find_map(|(_, text)| key_of(text)).or(evicted_key)?;
         let mut aliens = Vec::new();
         for (offset, text) in records {
             match payload::read(replica.key, offset, &text) {

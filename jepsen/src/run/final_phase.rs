@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::dump::{DumpedReplica, dump};
 use super::final_reader::FinalReader;
 use super::progress::print_progress;
+use super::tiering::{check_bucket, check_evicted};
 use crate::cluster::{Cluster, name_of};
 use crate::environment::ProcessState;
 use crate::fault::InjectionError;
@@ -36,6 +37,11 @@ impl FinalPhase {
         );
         self.heal().await?;
         self.reader.write_all().await?;
+        if self.cluster.bucket.is_some() {
+            let mut deadline = ScaledDeadline::after(self.timeout);
+            let evicted = deadline.until(async || check_evicted(&self.cluster).await);
+            evicted.await.map_err(InjectionError::Lasting)?;
+        }
         self.reader.read_all(0).await?;
         self.read_extra_topics().await?;
         print_progress(
@@ -49,7 +55,14 @@ impl FinalPhase {
         );
         self.heal().await?;
         self.reader.read_all(1).await?;
-        self.read_extra_topics().await
+        self.read_extra_topics().await?;
+        if let Some(bucket) = &self.cluster.bucket {
+            let mut deadline = ScaledDeadline::after(self.timeout);
+            let checked = deadline.until(async || check_bucket(&self.cluster, bucket).await);
+            let summary = checked.await.map_err(InjectionError::Lasting)?;
+            print_progress(&self.reader.recorder, format_args!("final phase: {summary}"));
+        }
+        Ok(())
     }
 
     async fn read_extra_topics(&self) -> Result<(), InjectionError> {
@@ -121,7 +134,9 @@ impl FinalPhase {
         let data = self.cluster.node(id).site.data.clone();
         let name = name_of(id);
         let product = self.cluster.product.clone();
-        let read_disk = move || dump(&product.binary, &name, &data, &product.engine);
+        let tiered = self.cluster.bucket.is_some().then_some(product.topic);
+        let read_disk =
+            move || dump(&product.binary, &name, &data, &product.engine, tiered.as_deref());
         let copies = tokio::task::spawn_blocking(read_disk).await;
         copies.map_err(io::Error::other)?.map_err(|error| {
             InjectionError::Lasting(format!("the disk of {} cannot be read: {error}", name_of(id)))

@@ -22,6 +22,7 @@ mod profile;
 mod progress;
 mod scenario;
 pub mod schedule;
+mod tiering;
 
 use std::fs;
 use std::io;
@@ -45,14 +46,16 @@ pub(crate) use executor::inject;
 pub(crate) use progress::print_progress;
 
 use crate::client::{Client, Failure};
-use crate::cluster::{Cluster, ServerUnderTest};
+use crate::cluster::{Cluster, ServerUnderTest, TIER_LOCATION};
 use crate::environment::{Environment, Host, Janitor, Kind, Plan};
 use crate::fault::{self, Budget, FaultContext, InjectionError};
 use crate::history::{Header, Key};
 use crate::index::OpKind;
 use crate::recorder::{Recorder, Tally};
 use crate::timeouts::ScaledDeadline;
-use crate::workload::{Load, LoadConfig, Workload, create_queue, create_transaction_topics};
+use crate::workload::{
+    Load, LoadConfig, Workload, create_queue, create_transaction_topics, enable_tiering,
+};
 use executor::FaultExecutor;
 use final_phase::{DEGRADED_HEAL_TIMEOUT, FinalPhase, HEAL_TIMEOUT};
 use progress::{STATUS_INTERVAL, print_status};
@@ -68,7 +71,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const VOLUME_BYTES: u64 = 1 << 30;
 /// The default server flags: small segments, to exercise segment rolls and file recycling.
 const DEFAULT_FLAGS: &[&str] = &["--segment-bytes", "1048576"];
-/// The server flags for compaction and checkpoints, which both need sealed segments: minimal segments and frequent checks.
+/// The server flags for compaction, checkpoints and tiering, which need sealed segments: minimal segments and frequent checks.
 const COMPACTION_FLAGS: &[&str] = &["--segment-bytes", "65536", "--retention-check-ms", "500"];
 
 /// The settings of a run.
@@ -167,6 +170,9 @@ async fn run_in(settings: &Settings, mut environment: Environment) -> io::Result
         .with_keys(settings.workload.record_keys());
     let kafka = cluster.nodes.iter().map(|node| (node.site.id, node.site.kafka)).collect();
     prepare_topics(settings.workload, &client).await?;
+    if cluster.bucket.is_some() {
+        enable_tiering(&client, settings.workload).await.map_err(io::Error::other)?;
+    }
     let keys: Vec<Key> = cluster.keys().collect();
     let config = LoadConfig {
         workload: settings.workload,
@@ -224,6 +230,7 @@ async fn run_in(settings: &Settings, mut environment: Environment) -> io::Result
 }
 
 pub(crate) fn server_under_test(settings: &Settings) -> ServerUnderTest {
+    let is_tiered = settings.variables.iter().any(|(name, _)| name == TIER_LOCATION);
     ServerUnderTest {
         binary: settings.binary.clone(),
         engine: settings.engine.clone(),
@@ -231,7 +238,8 @@ pub(crate) fn server_under_test(settings: &Settings) -> ServerUnderTest {
             let flags = if matches!(
                 settings.workload,
                 Workload::Compacted | Workload::Transactions | Workload::Queues | Workload::Schemas
-            ) {
+            ) || is_tiered
+            {
                 COMPACTION_FLAGS
             } else {
                 DEFAULT_FLAGS

@@ -37,6 +37,7 @@ impl Profile {
                 Kind::SlowLink,
                 Kind::RollingRestart,
                 Kind::Move,
+                Kind::BucketOutage,
             ],
             Self::Nightly => Kind::ALL,
         }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::trial::{LOAD_SECONDS, Symptom, Trial, VARIABLE};
 use crate::check::{Summary, Verdict, check};
+use crate::cluster::TIER_LOCATION;
 use crate::environment::Kind;
 use crate::fault;
 use crate::history::Reader;
@@ -148,7 +149,7 @@ impl BugSearch<'_> {
 
     fn run(&self, setup: &TrialSetup, seed: u64) -> io::Result<RunFindings> {
         let no_flags: &[&str] = &[];
-        let (workload, partitions, flags, variables, load) = match self {
+        let (workload, partitions, flags, mut variables, load) = match self {
             Self::Bug(trial) => {
                 let planted = (VARIABLE.to_owned(), trial.bug.to_owned());
                 (trial.workload, trial.partitions, trial.flags, vec![planted], trial.load)
@@ -156,6 +157,9 @@ impl BugSearch<'_> {
             Self::Control(workload, _) => (*workload, 4, no_flags, Vec::new(), LOAD_SECONDS),
         };
         let schedule = self.schedule(seed);
+        if schedule.kinds().contains(&fault::Kind::BucketOutage) {
+            variables.push((TIER_LOCATION.to_owned(), setup.dir.display().to_string()));
+        }
         let dir_name = format!("{}-{seed}", self.name().replace([' ', '(', ')'], ""));
         let outcome = run(&Settings {
             is_closed: schedule.kinds().contains(&fault::Kind::Trespass),

@@ -126,6 +126,12 @@ const fn schemas(
 const RESTARTS: &[(u64, Kind, u64)] =
     &[(8_000, Kind::RollingRestart, 300), (12_000, Kind::RollingRestart, 300)];
 
+/// An outage of the bucket. A trial with this fault runs with tiered storage.
+const OUTAGE: (u64, Kind, u64) = (3_000, Kind::BucketOutage, 3_000);
+
+/// The symptoms of evicted records that no listed object has.
+const EVICTED_AND_LOST: &[Symptom] = &[Symptom::Anomaly(Name::TrimmedTooFar), Symptom::DoesNotHeal];
+
 /// The symptoms of records that are visible although their transaction has not committed.
 const UNCOMMITTED: &[Symptom] =
     &[Symptom::Anomaly(Name::AbortedRead), Symptom::Anomaly(Name::OpenRead)];
@@ -466,6 +472,9 @@ pub const TRIALS: &[Trial] = &[
         &[(2_000, Kind::IsolateLeader, 4_000)],
         &[Symptom::Anomaly(Name::LostSchema)],
     ),
+    idempotent("evict-without-add", &[OUTAGE], EVICTED_AND_LOST),
+    idempotent("tier-not-checkpointed", &[OUTAGE], EVICTED_AND_LOST),
+    transactions("upload-past-lso", &[OUTAGE], UNCOMMITTED),
 ];
 
 impl fmt::Display for Trial {
@@ -494,6 +503,8 @@ impl Trial {
         let matching = trials.iter().filter(|trial| trial.workload == workload);
         let mut faults: Vec<(u64, Kind, u64)> =
             matching.flat_map(|trial| trial.acts).copied().collect();
+        // An outage would make the control run tiered, unlike most of its trials.
+        faults.retain(|(_, kind, _)| *kind != Kind::BucketOutage);
         faults.sort_by_key(|(at_ms, kind, _)| (*kind, *at_ms));
         faults.dedup_by_key(|(_, kind, _)| *kind);
         faults.sort_by_key(|(at_ms, _, _)| *at_ms);
@@ -518,7 +529,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`, they are detected
     /// by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 30] = [
+    const DETECTED_ELSEWHERE: [Bug; 32] = [
         Bug::RewindPastCommit,
         Bug::ReplacedUnfenced,
         Bug::MemberUnchecked,
@@ -549,6 +560,8 @@ mod tests {
         Bug::CutSplitsTransaction,
         Bug::OffsetsAheadOfOutput,
         Bug::RecordsBeforeSchemas,
+        Bug::SweepStateFirst,
+        Bug::MissingAsOutOfRange,
     ];
 
     #[test]

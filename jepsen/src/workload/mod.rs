@@ -8,6 +8,7 @@ mod pace;
 mod producer;
 mod queues;
 mod schemas;
+mod tiering;
 mod transactions;
 mod writer;
 
@@ -18,6 +19,7 @@ pub use load::Load;
 pub(crate) use pace::seeded_rng;
 pub use queues::{QueueClient, create_queue, drain_queue};
 pub use schemas::resolve_schemas;
+pub use tiering::enable_tiering;
 pub use transactions::{create_transaction_topics, read_transaction_topics};
 
 #[doc(hidden)]
