@@ -10,6 +10,9 @@
 //!     ├── drill ─── guarantees that histories cannot show
 //!     ├── transaction_drill ── rare interleavings of transactions
 //!     ├── queue_drill ── failures while a record of a queue is in a particular state
+//!     ├── tiering ─ faults of the bucket, evictions and sweeps
+//!     ├── tier_drill ── failures between the upload of a record and its download
+//!     ├── bucket ── the object store of tiered storage
 //!     ├── history ─ checks what the clients saw
 //!     ├── outside ─ how clients and attackers reach the nodes
 //!     ├── sasl ──── clients that authenticate with a password
@@ -30,6 +33,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod bucket;
 mod cluster;
 mod copies;
 mod faults;
@@ -40,7 +44,7 @@ mod outside;
 mod round;
 mod sasl;
 
-use cluster::{Cluster, QueueDrill, TransactionDrill};
+use cluster::{Cluster, QueueDrill, TierDrill, TransactionDrill, is_tiered};
 use faults::State;
 use futures::FutureExt;
 use raft::NodeId;
@@ -75,8 +79,9 @@ async fn simulate(run: Run) -> Summary {
     let mut totals = round::Totals::default();
     let drills = TransactionDrill::selected();
     let queue_drills = QueueDrill::selected();
+    let tier_drills = TierDrill::selected();
     while trace.seconds() < time.as_secs_f64() {
-        if drills.is_empty() && queue_drills.is_empty() {
+        if drills.is_empty() && queue_drills.is_empty() && tier_drills.is_empty() {
             Round::random(&mut rng, totals.rounds).run(&mut cluster, &mut totals).await;
         }
         for drill in &drills {
@@ -87,6 +92,14 @@ async fn simulate(run: Run) -> Summary {
             cluster.queue_drill(*drill, totals.rounds).await;
             totals.rounds += 1;
         }
+        for drill in &tier_drills {
+            cluster.tier_drill(*drill, totals.rounds).await;
+            totals.rounds += 1;
+        }
     }
-    Summary { nodes: cluster.nodes().len(), figures: totals.figures(), coverage: cluster.coverage }
+    let mut figures = totals.figures();
+    if is_tiered() {
+        figures.extend(cluster.finish_tiering().await);
+    }
+    Summary { nodes: cluster.nodes().len(), figures, coverage: cluster.coverage }
 }

@@ -1,5 +1,6 @@
 //! A node of the simulated cluster: a machine, and the server process that runs on it.
 
+use crate::bucket::Bucket;
 use futures::FutureExt;
 use raft::transport::Endpoint;
 use raft::{NodeId, Timing};
@@ -58,6 +59,8 @@ pub struct Topology {
     pub peer_port: u16,
     /// The CA that issues the node certificates, if the cluster is secured.
     pub security: Option<ClusterFolder>,
+    /// The location of tiered storage, in the tiered mode.
+    pub bucket: Option<Bucket>,
 }
 
 /// Returns a node's HTTP address.
@@ -73,7 +76,7 @@ pub fn kafka_of(node: NodeId) -> SocketAddr {
 /// Builds a node's configuration.
 fn config(member: &Member, topology: &Topology) -> Config {
     let machine = &member.machine;
-    let Topology { initial_members, nodes, peer_port, security } = topology;
+    let Topology { initial_members, nodes, peer_port, security, .. } = topology;
     let peer_of = |node: NodeId| address_of(node, *peer_port).to_string();
     let initial_member = |node: &NodeId| InitialMember { id: node.0, peer: peer_of(*node) };
     let (initial, join) = if initial_members.contains(&machine.id) {
@@ -144,7 +147,9 @@ impl Member {
             kafka: vec![endpoint(KAFKA_PORT)],
         };
         let store = life.store.clone();
-        let started = Box::pin(Server::start_on(config, endpoints, async { Ok(store) })).await;
+        let tier = topology.bucket.as_ref().map(|bucket| bucket.connect(&life.death));
+        let starting = Server::start_on_with_tier(config, endpoints, async { Ok(store) }, tier);
+        let started = Box::pin(starting).await;
         let server = match started {
             Ok(server) => server,
             Err(error) => {

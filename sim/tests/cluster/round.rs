@@ -1,6 +1,6 @@
 //! One round of the simulation: creates a topic, runs clients under faults, and checks their history.
 
-use crate::cluster::{Cluster, Operation};
+use crate::cluster::{Cluster, Operation, is_tiered};
 use crate::copies::read_replica;
 use crate::history::{HISTORY, check_history};
 use crate::member::{http_of, kafka_of};
@@ -13,7 +13,7 @@ use jepsen::recorder::Recorder;
 use jepsen::run::FinalReader;
 use jepsen::workload::{
     Load, LoadConfig, Workload, create_queue, create_transaction_topics, drain_queue,
-    read_transaction_topics, resolve_schemas,
+    enable_tiering, read_transaction_topics, resolve_schemas,
 };
 use protocol::TopicName;
 use raft::NodeId;
@@ -94,6 +94,9 @@ impl Totals {
 impl Round {
     pub fn random(rng: &mut StdRng, number: u64) -> Self {
         let drawn = WORKLOADS[rng.random_range(0..WORKLOADS.len())];
+        // A compacted topic cannot be tiered.
+        let is_excluded = drawn == Workload::Compacted && is_tiered();
+        let drawn = if is_excluded { Workload::Transactions } else { drawn };
         let workload = selected_workload().unwrap_or(drawn);
         // The clients of transactions, queues and schemas come on top of these.
         let has_extra_clients =
@@ -146,6 +149,9 @@ impl Round {
             create_queue(&http).await.unwrap();
             cluster.settle().await;
         }
+        if is_tiered() {
+            enable_tiering(&http, config.workload).await.unwrap();
+        }
 
         let nodes = cluster.plan(self.operation, *time / 4);
         let header = self.header(&topic, &nodes);
@@ -168,6 +174,9 @@ impl Round {
         let mut reader =
             FinalReader::new(seed, (http.clone(), None), targets, values, final_recorder);
         reader.write_all().await.unwrap();
+        if is_tiered() {
+            cluster.wait_evicted().await;
+        }
         reader.read_all(0).await.unwrap();
         self.read_extra_topics(&http, &recorder).await;
         self.compare_disks(&topic, cluster, &mut reader);
@@ -180,6 +189,9 @@ impl Round {
         }
         recorder.finish().unwrap();
         totals.add(&check_history(&cluster.trace));
+        if is_tiered() {
+            cluster.wait_swept().await;
+        }
         self.admit_members(&[&http, &kafka]).await;
         cluster.assert_removed_node_rejected().await;
         self.fail_over(&topic, cluster, &http).await;
@@ -199,6 +211,10 @@ impl Round {
         if has_transactions {
             let drill = cluster.draw_transaction_drill();
             cluster.transaction_drill(drill, self.number).await;
+        }
+        if is_tiered() {
+            let drill = cluster.draw_tier_drill();
+            cluster.tier_drill(drill, self.number).await;
         }
     }
 

@@ -3,12 +3,17 @@
 mod drill;
 mod operation;
 mod queue_drill;
+mod tier_drill;
+mod tiering;
 mod transaction_drill;
 
 pub use operation::Operation;
 pub use queue_drill::QueueDrill;
+pub use tier_drill::TierDrill;
+pub use tiering::is_tiered;
 pub use transaction_drill::TransactionDrill;
 
+use crate::bucket::Bucket;
 use crate::faults::{Fault, State};
 use crate::member::{Member, Process, Topology};
 use crate::membership::Memberships;
@@ -66,6 +71,8 @@ pub struct Cluster {
     skewed: Option<NodeId>,
     /// An upper bound of the largest shift of a wall clock in this round.
     pub clock_shift_ms: u64,
+    /// The first offset of each tiered partition that is still on some disk.
+    evicted: BTreeMap<(TopicName, u32), u64>,
     engine: EngineKind,
     outside: ClientNetworks,
     pub coverage: Coverage,
@@ -95,11 +102,13 @@ impl Cluster {
                 nodes,
                 peer_port: PEER_PORT,
                 security,
+                bucket: is_tiered().then(|| Bucket::new(seed)),
             },
             agenda: Agenda::default(),
             memberships: Memberships::default(),
             skewed: None,
             clock_shift_ms: 0,
+            evicted: BTreeMap::new(),
             engine,
             wires,
             tasks: TaskTracker::new(),
@@ -189,6 +198,7 @@ impl Cluster {
         let names: Vec<&str> = self.states().await.iter().map(|state| state.name()).collect();
         self.schedule.record_fault(fault.name(), &names);
         self.coverage.record(fault.name(), &names);
+        self.inject_bucket_fault(node, &names);
         match fault {
             Fault::Kill => self.kill_midway(node, Termination::Killed).await,
             Fault::PowerCut => self.kill_midway(node, Termination::PowerCut).await,
@@ -355,6 +365,9 @@ impl Cluster {
     /// Repairs all active faults.
     async fn repair_all(&mut self) {
         self.skewed = None;
+        if let Some(bucket) = &self.topology.bucket {
+            bucket.repair();
+        }
         self.processes().for_each(|(_, process)| process.life.store.clock().set_skew(0));
         for repair in self.schedule.drain_repairs() {
             self.repair(repair).await;
@@ -451,6 +464,12 @@ impl Cluster {
             let health = broker.cluster().health().await;
             if !health.healthy {
                 return Some(format!("node {id} reports: {:?}", health.reasons));
+            }
+            let tier = broker.tiering().local_status();
+            let has_failure =
+                tier.partitions.iter().any(|it| it.error.is_some() || !it.unreadable.is_empty());
+            if tier.error.is_some() || has_failure {
+                return Some(format!("node {id} reports a failure of tiered storage: {tier:?}"));
             }
             let moves = broker.cluster().moves().await;
             if !moves.is_empty() {
