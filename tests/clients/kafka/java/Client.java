@@ -501,7 +501,8 @@ public class Client extends Parts {
     }
 
     static void settings() throws Exception {
-        String name = topic("java-settings", 1, Map.of("retention.ms", "600000"));
+        // The cluster may tier new topics by default, which excludes compaction.
+        String name = topic("java-settings", 1, Map.of("retention.ms", "600000", "remote.storage.enable", "false"));
         ConfigResource topic = new ConfigResource(ConfigResource.Type.TOPIC, name);
         require(get(admin.listConfigResources().all()).contains(topic), "the topic is not listed");
         ConfigEntry retention = config(topic).get("retention.ms");

@@ -30,13 +30,12 @@ var someFields = []string{
 	"FinalizedFeaturesEpoch", "StartTimestamp",
 }
 
-// onlyOne are settings that only one of them has. Those of Kafka are about files, tiers and followers.
+// onlyOne are settings that only one of them has. Those of Kafka are about files and followers.
 var onlyOne = []string{
 	"compression.gzip.level", "compression.lz4.level", "compression.zstd.level", "file.delete.delay.ms",
 	"follower.replication.throttled.replicas", "leader.replication.throttled.replicas", "index.interval.bytes",
-	"local.retention.bytes", "local.retention.ms", "preallocate",
-	"remote.log.copy.disable", "remote.log.delete.on.disable", "remote.storage.enable", "segment.index.bytes",
-	"segment.jitter.ms", "unclean.leader.election.enable", "flush.policy", "leader.rack",
+	"preallocate", "segment.index.bytes", "segment.jitter.ms", "unclean.leader.election.enable", "flush.policy", "leader.rack",
+	"confluent.key.schema.validation", "confluent.value.schema.validation", "schema.registry.builtin",
 }
 
 // keys are the fields that say what an element of a list is about; lists are compared in any order.

@@ -140,6 +140,10 @@ func configs(ctx context.Context) {
 	parts.Equal("after a trial", value("retention.ms"), before)
 	check(admin.AlterTopicConfigs(ctx, alter(kadm.SetConfig, "retention.ms", "700000"), name))
 	parts.Equal("after a change", value("retention.ms"), "700000 DYNAMIC_TOPIC_CONFIG")
+	// The cluster may tier new topics by default, which excludes compaction.
+	untier := append(alter(kadm.SetConfig, "remote.storage.enable", "false"),
+		alter(kadm.SetConfig, "remote.log.delete.on.disable", "true")...)
+	check(admin.AlterTopicConfigs(ctx, untier, name))
 	check(admin.AlterTopicConfigs(ctx, alter(kadm.AppendConfig, "cleanup.policy", "compact"), name))
 	parts.Equal("after more", value("cleanup.policy"), "delete,compact DYNAMIC_TOPIC_CONFIG")
 	check(admin.AlterTopicConfigs(ctx, alter(kadm.SubtractConfig, "cleanup.policy", "delete"), name))
