@@ -76,8 +76,10 @@ pub(super) async fn prepare_location(
             Ok(Err(_)) | Err(_) => Err(no_response(&format!("broker {broker}"))),
         }
     };
-    let others =
-        image.brokers().map(|it| it.id).filter(|id| *id != router.id() && cluster.is_alive(*id));
+    // A broker that has just started does not count as alive yet, but it must be able to read the location too.
+    let others = image.brokers().map(|it| it.id).filter(|id| {
+        *id != router.id() && router.node().reachable(*id).is_ok() && !router.node().is_silent(*id)
+    });
     let others: Vec<_> = others.map(read_on).collect();
     let probe = async {
         write(path.clone()).await?;

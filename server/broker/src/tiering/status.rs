@@ -130,10 +130,13 @@ impl Tiering {
             return Vec::new();
         }
         let deadline = Instant::now() + STATUS_TIMEOUT;
+        let node = self.router.node();
         let brokers: Vec<_> = image
             .brokers()
             .map(|broker| broker.id)
-            .filter(|id| *id == self.router.id() || self.cluster.is_alive(*id))
+            .filter(|id| {
+                *id == self.router.id() || (node.reachable(*id).is_ok() && !node.is_silent(*id))
+            })
             .collect();
         let queries = brokers.into_iter().map(|broker| async move {
             if broker == self.router.id() {
