@@ -485,3 +485,12 @@ impl Cluster {
         None
     }
 }
+
+/// Returns the drills that an environment variable selects, by a name or with `all`.
+fn selected_drills<D: Copy>(variable: &str, all: &[D], name_of: fn(D) -> &'static str) -> Vec<D> {
+    let Ok(name) = std::env::var(variable) else { return Vec::new() };
+    let mut drills = all.to_vec();
+    drills.retain(|drill| name == "all" || name == name_of(*drill));
+    assert!(!drills.is_empty(), "{variable}: no drill {name:?}");
+    drills
+}

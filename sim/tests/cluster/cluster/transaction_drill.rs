@@ -84,11 +84,7 @@ impl TransactionDrill {
 
     /// Returns the drills that the environment selects, if any.
     pub fn selected() -> Vec<Self> {
-        let Ok(name) = std::env::var(DRILL_VARIABLE) else { return Vec::new() };
-        let mut drills = Self::ALL.to_vec();
-        drills.retain(|drill| name == "all" || name == drill.name());
-        assert!(!drills.is_empty(), "{DRILL_VARIABLE}: no drill {name:?}");
-        drills
+        super::selected_drills(DRILL_VARIABLE, &Self::ALL, Self::name)
     }
 }
 
