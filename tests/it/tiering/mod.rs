@@ -2,6 +2,7 @@
 
 mod failures;
 mod lifecycle;
+mod queues;
 mod reads;
 
 use crate::copies::site::{Site, backup_dir};

@@ -212,6 +212,8 @@ impl Queues {
         if !leader.has_records() {
             return Ok(());
         }
+        // A failed count blocks only the unread records, so it is reported after the others are locked.
+        let counted = timeout_at(deadline, self.count_expired(leader)).await.unwrap_or(Ok(()));
         let Ok(mut reader) = timeout_at(deadline, leader.reader.lock()).await else {
             return Ok(());
         };
@@ -238,7 +240,7 @@ impl Queues {
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+        counted
     }
 }
 

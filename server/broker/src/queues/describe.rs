@@ -89,6 +89,7 @@ impl Queues {
 
     async fn measure(&self, leaders: Vec<Arc<QueueLeader>>) {
         let measure = |leader: Arc<QueueLeader>| async move {
+            drop(self.count_expired(&leader).await);
             drop(timeout(SCHEDULE_TIMEOUT, Box::pin(self.update_schedule(&leader))).await);
             leader.count_backlog().await;
             Box::pin(self.read_first_ready(&leader)).await;

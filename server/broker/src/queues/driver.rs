@@ -26,7 +26,8 @@ impl Queues {
             tokio::join!(
                 replicate(&leader),
                 self.write_dead_letters(&leader),
-                self.keep_schedule(&leader)
+                self.keep_schedule(&leader),
+                self.keep_counting_expired(&leader)
             );
         };
         tokio::select! {
@@ -40,7 +41,6 @@ impl Queues {
 
 async fn replicate(leader: &QueueLeader) {
     loop {
-        leader.count_expired().await;
         let next_timer = leader.update(|dispatcher, _| dispatcher.next_timer_ms());
         if let Some((number, command)) = take_update(leader) {
             Box::pin(propose(leader, command)).await;
@@ -59,10 +59,6 @@ async fn replicate(leader: &QueueLeader) {
 fn take_update(leader: &QueueLeader) -> Option<(u64, QueueCommand)> {
     let mut state = leader.state.lock();
     if state.awaited <= state.taken && !state.dispatcher.has_changes() {
-        return None;
-    }
-    if state.dispatcher.uncounted().is_some() {
-        leader.changed.notify_one();
         return None;
     }
     if state.dispatcher.dying().next().is_some() {

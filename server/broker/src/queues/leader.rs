@@ -7,7 +7,9 @@ use parking_lot::Mutex;
 use protocol::TopicPartition;
 use raft::{Group, GroupId, NodeId, Offset, Term};
 use server_core::metadata::{Image, Queue, Topic};
-use server_core::partition::{Partition, PartitionTransactions, ReplicatedState};
+use server_core::partition::{
+    Partition, PartitionReadError, PartitionTransactions, ReplicatedState,
+};
 use server_core::queue::{
     Dispatcher, Disposition, Holder, PartitionQueues, QUEUE_EXTENSIONS_LEVEL,
 };
@@ -32,7 +34,7 @@ pub struct QueueLeader {
     pub(super) term: Term,
     transactions: Arc<PartitionTransactions>,
     queues: Arc<PartitionQueues>,
-    log: Partition,
+    pub(super) log: Partition,
     /// The clock of the locks. It is never set again, so a step of the wall clock ends no lock.
     lock_clock: SteadyClock,
     pub(super) state: Mutex<State>,
@@ -46,6 +48,8 @@ pub struct QueueLeader {
     pub(super) has_dying: Notify,
     /// Wakes the task that reads scheduled records.
     pub(super) should_scan: Notify,
+    /// Wakes the task that counts expired records.
+    pub(super) has_uncounted: Notify,
     /// The number of updates that are committed.
     pub(super) committed: watch::Sender<u64>,
     /// Cancelled when the term or the cursor ends.
@@ -154,6 +158,7 @@ impl QueueLeader {
             changed: Notify::new(),
             has_dying: Notify::new(),
             should_scan: Notify::new(),
+            has_uncounted: Notify::new(),
             committed: watch::Sender::new(0),
             closed: CancellationToken::new(),
         })
@@ -216,8 +221,11 @@ impl QueueLeader {
         }
     }
 
+    /// Returns whether a receiver may find a record, if necessary after counting the expired ones before it.
     pub(super) fn has_records(&self) -> bool {
-        self.update(|dispatcher, end| dispatcher.next(end).is_some())
+        self.update(|dispatcher, end| {
+            dispatcher.next(end).is_some() || dispatcher.uncounted().is_some_and(|it| it.end < end)
+        })
     }
 
     /// Adopts the current settings.
@@ -249,25 +257,20 @@ impl QueueLeader {
             *changes += 1;
             self.changed.notify_one();
         }
+        if dispatcher.uncounted().is_some() {
+            self.has_uncounted.notify_one();
+        }
         if dispatcher.waits_for_scan() {
             self.should_scan.notify_one();
         }
         result
     }
 
-    /// Counts the unread records that trims have removed. Every replica keeps them on disk until the update after this.
-    pub(super) async fn count_expired(&self) {
-        while let Some(offsets) = self.update(|dispatcher, _| dispatcher.uncounted()) {
-            let records = self.count_records(&offsets).await;
-            self.update(|dispatcher, _| dispatcher.count_expired(&offsets, records));
-        }
-    }
-
-    /// Counts the expired and the unread records, so that the dispatcher's totals are exact.
+    /// Counts the unread records, so that the dispatcher's backlog is exact. After a failure, the previous count remains.
     pub(super) async fn count_backlog(&self) {
-        self.count_expired().await;
         let mut unread = self.update(|dispatcher, end| dispatcher.unread(end));
-        unread.records = self.count_records(&unread.offsets).await;
+        let Ok(records) = self.count_records(&unread.offsets).await else { return };
+        unread.records = records;
         unread.too_recent = self.count_too_recent(&unread.offsets).await;
         let log_start = self.replica.watermark().log_start.get();
         // After a trim, the count includes records that have expired.
@@ -284,15 +287,20 @@ impl QueueLeader {
         }
         let since = self.wall_ms().saturating_sub_unsigned(delay_ms) + 1;
         match Box::pin(self.log.first_since(since, Offset::new(unread.start))).await {
-            Ok(Some(first)) => self.count_records(&(first.get().min(unread.end)..unread.end)).await,
+            Ok(Some(first)) => {
+                let recent = first.get().min(unread.end)..unread.end;
+                self.count_records(&recent).await.unwrap_or(recent.end - recent.start)
+            }
             Ok(None) | Err(_) => 0,
         }
     }
 
-    /// Returns the number of records in a range, or the number of its offsets if it cannot be read.
-    async fn count_records(&self, offsets: &Range<u64>) -> u64 {
-        let counted = Box::pin(self.log.count_records(vec![offsets.clone()])).await;
-        counted.map_or(offsets.end - offsets.start, |counts| counts.iter().sum())
+    pub(super) async fn count_records(
+        &self,
+        offsets: &Range<u64>,
+    ) -> Result<u64, PartitionReadError> {
+        let counts = Box::pin(self.log.count_records(vec![offsets.clone()])).await?;
+        Ok(counts.iter().sum())
     }
 
     /// Requests an update that covers all changes so far. Even without changes, its commit confirms the leadership.

@@ -10,6 +10,7 @@
 //!   leader       ── a queue in one partition that this node leads
 //!     ├── acquire, reader ── lock records and read them from the log
 //!     ├── driver          ── replicates changes, and ends locks and delays
+//!     ├── expiry          ── counts the unread records that were trimmed
 //!     ├── schedule        ── reads scheduled records in the background
 //!     └── dead_letters    ── writes a `letter` for each failed record
 //!   sweep        ── starts and stops leaders, and drops the progress of deleted queues
@@ -23,6 +24,7 @@ mod dead;
 mod dead_letters;
 mod describe;
 mod driver;
+mod expiry;
 mod leader;
 mod letter;
 mod reader;

@@ -54,7 +54,7 @@ impl Serve<ExportProgress> for Queues {
         _: Instant,
     ) -> Result<Exported, NotServed> {
         let leader = self.current_leader(&call.queue, target)?;
-        leader.count_expired().await;
+        self.count_expired(&leader).await?;
         Ok(Exported(leader.update(|dispatcher, _| dispatcher.snapshot()).export()))
     }
 }

@@ -135,8 +135,22 @@ impl Tiering {
         if below <= tier.start {
             return propose(partition, &tier, TierChange::End).await;
         }
-        trim(partition, below).await
-            && propose(partition, &tier, TierChange::Forget { below }).await
+        let is_trimmed = partition.raft_group().watermark().log_start.get() >= below;
+        if !is_trimmed && !trim(partition, below).await {
+            return false;
+        }
+        // Ending the tier is the only way to abandon a lost location, so it does not wait for queues in that case.
+        let can_forget =
+            self.first_needed(partition) >= below || self.location_error.lock().is_some();
+        can_forget && propose(partition, &tier, TierChange::Forget { below }).await
+    }
+
+    /// Returns the log start offset, or the first trimmed offset that a queue has yet to count as expired.
+    fn first_needed(&self, partition: &Partition) -> u64 {
+        let group = partition.raft_group();
+        let log_start = group.watermark().log_start.get();
+        let unread = self.replicas.replicated(group.id()).and_then(|it| it.queues.first_unread());
+        unread.map_or(log_start, |unread| unread.min(log_start))
     }
 
     async fn advance(&self, partition: &Partition, policy: TierPolicy) -> StepResult {
@@ -157,12 +171,8 @@ impl Tiering {
     }
 
     async fn forget_trimmed(&self, partition: &Partition) {
-        let group = partition.raft_group();
         let tier = partition.tier().snapshot();
-        let log_start = group.watermark().log_start.get();
-        // A queue counts the records that a trim has taken from it before it moves past them.
-        let unread = self.replicas.replicated(group.id()).and_then(|it| it.queues.first_unread());
-        let below = unread.map_or(log_start, |unread| unread.min(log_start));
+        let below = self.first_needed(partition);
         let frees_object = tier.objects.first().is_some_and(|first| first.name.next <= below);
         if frees_object || below > tier.evicted {
             propose(partition, &tier, TierChange::Forget { below }).await;

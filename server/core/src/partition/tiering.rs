@@ -1,4 +1,4 @@
-//! What the maintenance of a [tier](crate::tier) needs from its partition: objects to upload, commands, and checks.
+//! The partition operations that maintain a [tier](crate::tier): objects to upload, commands, and checks.
 
 use super::machine::Entry;
 use super::{Partition, PartitionReadError};
@@ -79,6 +79,17 @@ impl Partition {
         let reason = "the records are not on this replica, and no listed object has them";
         unreadable.extend(self.tier_gap().map(|gap| (gap, reason.to_owned())));
         unreadable
+    }
+
+    /// Returns whether any of these offsets, which may be trimmed, is known to have neither a local copy nor an intact object.
+    #[doc(hidden)]
+    pub fn has_lost(&self, offsets: &Range<u64>) -> bool {
+        let tier = self.tier().snapshot();
+        let unlisted = [0..tier.start, tier.end..self.local_start()];
+        let unreadable = self.tier().unreadable(offsets.start).into_iter().map(|(range, _)| range);
+        unreadable
+            .chain(unlisted)
+            .any(|lost| lost.start.max(offsets.start) < lost.end.min(offsets.end))
     }
 
     /// Downloads the block at an evicted offset anew, and updates what is known to be unreadable. Returns the offsets of the

@@ -66,7 +66,8 @@ impl Dispatcher {
     /// Returns the first unread offset, if it can be admitted now.
     pub fn next_unread(&self, end: u64) -> Option<u64> {
         let next = self.progress.next;
-        (next < end && self.room() > 0 && self.held_until_ms().is_none()).then_some(next)
+        let is_blocked = self.uncounted().is_some() || self.held_until_ms().is_some();
+        (next < end && self.room() > 0 && !is_blocked).then_some(next)
     }
 
     /// Returns how many more records can be admitted. Delayed records count only toward the limit of the partition.
@@ -169,12 +170,14 @@ impl Dispatcher {
             lost += total(&self.failed_in(&(0..log_start), Failed::Redriven));
             self.set_failed(0..log_start, None);
         }
-        if self.progress.next < log_start {
-            if is_loss {
-                self.uncounted.push(self.progress.next..log_start);
-            }
+        if self.first_unread() < log_start {
             self.unread = None;
-            self.skip(self.progress.next..log_start);
+            self.held = None;
+            if is_loss {
+                self.expired_below = log_start;
+            } else {
+                self.skip(self.progress.next..log_start);
+            }
         }
         self.progress.totals.expired += if is_loss { lost } else { 0 };
     }

@@ -17,22 +17,27 @@ pub struct UnreadCount {
 }
 
 impl Dispatcher {
-    /// Returns the next unread offsets that a trim has removed, and whose records are not counted yet.
+    /// Returns the unread offsets that a trim has removed, and whose records are not counted yet.
     pub fn uncounted(&self) -> Option<Range<u64>> {
-        self.uncounted.first().cloned()
+        Some(self.progress.next..self.expired_below).filter(|offsets| !offsets.is_empty())
     }
 
-    /// Counts the `records` in the offsets of [`Self::uncounted`] as expired, unless that has happened meanwhile.
+    /// Counts the `records` in the offsets of [`Self::uncounted`] as expired and passes them, unless that is done already.
     pub fn count_expired(&mut self, offsets: &Range<u64>, records: u64) {
-        if self.uncounted.first() == Some(offsets) {
-            self.uncounted.remove(0);
+        if self.progress.next == offsets.start {
+            self.skip(offsets.clone());
             self.progress.totals.expired += records;
         }
     }
 
+    /// Returns the first unread offset that no trim has removed.
+    pub(super) fn first_unread(&self) -> u64 {
+        self.progress.next.max(self.expired_below)
+    }
+
     /// Returns the unread part of a log that is stable below `end`, as if each of its offsets had a record.
     pub fn unread(&self, end: u64) -> UnreadCount {
-        let offsets = self.progress.next..end.max(self.progress.next);
+        let offsets = self.first_unread()..end.max(self.first_unread());
         UnreadCount {
             records: offsets.end - offsets.start,
             offsets,
@@ -53,13 +58,13 @@ impl Dispatcher {
         [unfinished, redriven, self.schedule.first_offset()]
             .into_iter()
             .flatten()
-            .fold(self.progress.next, u64::min)
+            .fold(self.first_unread(), u64::min)
     }
 
     /// Returns the first record of each kind that is ready, or would be once it is read. One of them has waited longest.
     pub fn first_ready(&self, end: u64) -> [Option<u64>; 4] {
         let unread =
-            Some(self.progress.next).filter(|next| *next < end && self.held_until_ms().is_none());
+            Some(self.first_unread()).filter(|next| *next < end && self.held_until_ms().is_none());
         [
             self.ready.first().copied(),
             self.redriven.first().map(|run| run.start),
@@ -105,7 +110,7 @@ impl Dispatcher {
 
     /// Returns the number of unread records below `end`. Offsets beyond the last count are taken for records.
     fn unread_records(&self, end: u64) -> u64 {
-        let next = self.progress.next;
+        let next = self.first_unread();
         let Some(counted) = self.unread.as_ref().filter(|it| next < it.offsets.end) else {
             return end.saturating_sub(next);
         };

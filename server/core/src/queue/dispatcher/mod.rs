@@ -72,8 +72,8 @@ pub struct Dispatcher {
     /// The first unread record, while it is too recent to deliver.
     held: Option<HeldRecord>,
     changes: Changes,
-    /// The unread offsets that a trim has removed. No update may pass them before their records are counted as expired.
-    uncounted: Vec<Range<u64>>,
+    /// The end of the unread offsets that a trim has removed. The progress passes them once they are counted as expired.
+    expired_below: u64,
     /// The number of unread records that this leader has admitted.
     admitted: u64,
     unread: Option<UnreadCount>,

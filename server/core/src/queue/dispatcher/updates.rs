@@ -36,7 +36,6 @@ impl Dispatcher {
 
     /// Returns the changes since the last call.
     pub fn take_update(&mut self, cursor: u64) -> QueueCommand {
-        debug_assert!(self.uncounted.is_empty(), "an update passes uncounted expired records");
         enforce(|| in_cursor(cursor, self.check_before_update()));
         let is_extended = self.has_extension_changes();
         let changes = std::mem::take(&mut self.changes);
