@@ -7,7 +7,7 @@ use std::fmt;
 pub struct Error {
     /// The category, which tells whether a retry can help.
     pub kind: ErrorKind,
-    /// What failed, with the address or the file.
+    /// The error message, with the address or the file.
     pub message: String,
     /// How the user can proceed.
     pub hint: Option<String>,

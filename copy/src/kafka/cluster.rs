@@ -24,7 +24,7 @@ pub struct KafkaCluster {
     bootstrap: Vec<String>,
     cluster_id: Uuid,
     layout: Mutex<Arc<Layout>>,
-    /// The broker that is asked for metadata first, so that successive responses do not go back in time. The lock also
+    /// The preferred broker for metadata requests. Using one broker keeps the responses monotonic. The lock also
     /// lets concurrent callers share one request.
     metadata_broker: tokio::sync::Mutex<String>,
     /// The settings of the topics, by topic id. Those of deleted topics are dropped.

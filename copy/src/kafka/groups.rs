@@ -34,7 +34,7 @@ pub(crate) struct Group {
     listed_by: String,
 }
 
-/// What a read does with a partition for which an open transaction has committed an offset.
+/// The policy for partitions that have a pending transactional offset commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PendingCommits {
     /// It returns the offset from before the transaction.

@@ -34,7 +34,7 @@ pub(super) const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// The interval between two checks of the copies.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What a cutover does with a group whose offsets in the target are later than those in Kafka.
+/// The cutover policy for a group whose offsets in the target are later than those in Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LaterOffsets {
     /// The cutover fails, because only the user knows which side is right.
@@ -61,7 +61,7 @@ pub(super) struct Cutover<'a> {
 }
 
 impl Cutover<'_> {
-    /// Succeeds if nobody uses the topics in the source, and the target has all their records and offsets.
+    /// Succeeds if the source topics have no active producer or group, and the target has all their records and offsets.
     pub(super) async fn run(&self, stop: impl Future<Output = Error>) -> Result<(), Error> {
         let wait = self.reporter.wait("the source");
         wait.set_cause(&format!("it must be idle for {} s", QUIET_PERIOD.as_secs()));

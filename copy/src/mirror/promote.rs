@@ -33,7 +33,7 @@ pub struct PromotionOptions {
     pub topics: Option<TopicPattern>,
     /// Whether the copies are promoted even if they lack records.
     pub force: bool,
-    /// What happens to groups that are further in the target than in a Kafka source.
+    /// The policy for groups whose offsets in the target are ahead of a Kafka source.
     pub later_offsets: LaterOffsets,
     /// Whether share groups are promoted even if their queues deliver finished jobs again.
     pub may_repeat_jobs: bool,

@@ -30,7 +30,7 @@ pub(super) struct DiskSpace {
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
     pub(super) lines: Vec<String>,
-    /// What must be fixed before the migration.
+    /// The problems that block the migration.
     pub(super) blockers: Vec<Error>,
     pub(super) disk: Option<DiskSpace>,
 }

@@ -77,7 +77,7 @@ pub(super) async fn first_offset(log: &impl Log, range: Range<u64>) -> Result<Op
     Ok(Cursor::new(log, range).next().await?.map(|(offset, _)| offset))
 }
 
-/// What a search for deleted keys does with a key whose tombstone the source still has, beyond the end of the copy.
+/// The deletion policy for a key whose tombstone the source still has, beyond the end of the copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UncopiedTombstones {
     /// The key is left out, because the source reports when it removes further tombstones.

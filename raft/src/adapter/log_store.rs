@@ -255,7 +255,7 @@ fn purge(replica: &Replica, upto: &LogId) -> io::Result<()> {
         None if is_in_log => replica.log.next_offset_after(position.index)?,
         None => state.next_offset,
     };
-    // The entries that say where offloaded records are must not be lost in a power failure that the purge survives.
+    // The entries that list the offloaded records must be durable before the purge deletes the local copies.
     if installed.is_none() && replica.offloaded.load(Ordering::Acquire) > 0 {
         replica.log.sync()?;
     }

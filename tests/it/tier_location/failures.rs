@@ -1,4 +1,4 @@
-//! What commands, metrics and Kafka clients show before, during and after a failure of the location.
+//! The output of commands, metrics and Kafka clients before, during and after a failure of the location.
 
 use crate::copies::site::{Site, record_files};
 use crate::harness::cli::stdout_at;

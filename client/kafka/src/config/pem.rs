@@ -9,7 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::Path;
 
-/// What a setting is read for.
+/// The purpose of a setting.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Purpose {
     Trust,

@@ -77,11 +77,11 @@ pub struct UnreadableOffsets {
     pub first_offset: u64,
     /// The last of them.
     pub last_offset: u64,
-    /// What is wrong, with the path of the object.
+    /// The error message, with the path of the object.
     pub reason: String,
 }
 
-/// Asks a broker for its status.
+/// Requests a broker's tiering status.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetTierStatus;
 

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 /// The beginning of a [`PartitionReadError::Broken`] that is a failure of the tier. That enum cannot gain a variant.
 const TIER_FAILURE: &str = "tiered storage: ";
-/// The size from which a read is taken for one of a series, so that the next blocks are downloaded in advance.
+/// The minimum size of a read that counts as sequential, and so prefetches the next blocks.
 const SEQUENTIAL_BYTES_MIN: usize = 16 << 10;
 
 /// Batches as the log has stored them.
@@ -40,7 +40,7 @@ struct Loaded {
 
 /// Consecutive offsets of the tier.
 enum Stretch {
-    /// The list or an index has told enough about them.
+    /// Their summary in the object list or in an index is sufficient.
     Summarized {
         end: u64,
         summary: Summary,

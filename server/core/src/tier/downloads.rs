@@ -50,7 +50,7 @@ struct State<T> {
     next_number: u64,
     /// The memory of the finished and the running downloads.
     bytes: usize,
-    /// The part of it that nobody has read yet.
+    /// The size of the cached results that have not been read yet.
     unread_bytes: usize,
     /// The number of downloads that are running or waiting.
     active: usize,
@@ -133,7 +133,7 @@ impl<T: Send + Sync + 'static> Downloads<T> {
         }
         let has_room = state.unread_bytes + bytes <= self.bytes_max / 4;
         if !has_room {
-            // Results that nobody came for must not prevent prefetching forever.
+            // Unused results must not prevent prefetching forever.
             state.release_abandoned(Instant::now());
         } else if state.active < RUNNING_MAX {
             self.start(&mut state, key, bytes, download);

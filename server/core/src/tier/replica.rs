@@ -1,4 +1,4 @@
-//! What one replica knows of its tier: the replicated list, and the failures that it has met.
+//! One replica's tier state: the replicated object list, and its local read and upload errors.
 
 use super::remote::RemoteTier;
 use super::state::{Tier, TierCommand};

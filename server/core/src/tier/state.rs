@@ -51,7 +51,7 @@ pub struct Tier {
     pub epochs: Vec<EpochStart>,
 }
 
-/// What the name of an object says. Two objects with the same name have the same contents, so an upload that is repeated
+/// The fields of an object's name. Two objects with the same name have the same contents, so an upload that is repeated
 /// after a lost response leaves no second copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectName {
