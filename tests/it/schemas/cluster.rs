@@ -67,3 +67,16 @@ async fn the_registry_begins_when_an_upgrade_is_finalized() {
     .await;
     assert_eq!(register(&site, "s", ORDER).await, 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_id_that_a_recovery_has_lost_is_not_assigned_again() {
+    let mut site = Site::start(3, &[]).await;
+    assert_eq!(register(&site, "kept", &variant(1)).await, 1);
+    site.cluster.wait_until_in_sync("_schemas").await;
+    site.cluster.kill(0);
+    assert_eq!(register(&site, "lost", &variant(2)).await, 2);
+    site.recover().await;
+    assert_eq!(register(&site, "new", &variant(3)).await, 2_000_002);
+    assert_eq!(register(&site, "newer", &variant(4)).await, 2_000_003);
+    assert_eq!(register(&site, "kept", &variant(1)).await, 1);
+}

@@ -7,6 +7,7 @@
 use super::{Fetch, Fetched, GetTail, Replicas};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::PartitionId;
+use protocol::api::RECOVERY_EPOCH_STEP;
 use protocol::batch::{BatchError, RecordBatch};
 use raft::Member;
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,8 @@ struct Replay {
     log: LogIdentity,
     end: u64,
     catalog: Catalog,
+    /// The number of recoveries for which the catalog has skipped ids.
+    recoveries: u64,
     /// Whether the replay has reached a high watermark.
     is_loaded: bool,
 }
@@ -142,7 +145,9 @@ impl Replicas {
         let call = GetTail { freshness: Freshness::Linearizable };
         let tail = self.router.route(self, &target, call, deadline).await;
         let tail = tail.map_err(|error| unavailable(&error.message))?;
-        self.await_replay(log, tail.high_watermark, deadline).await
+        let mut replay = self.await_replay(log, tail.high_watermark, deadline).await?;
+        replay.enter_epoch(tail.leader_epoch);
+        Ok((replay.catalog, replay.end))
     }
 
     async fn await_replay(
@@ -150,14 +155,14 @@ impl Replicas {
         log: LogIdentity,
         end: u64,
         deadline: Instant,
-    ) -> Result<(Catalog, u64), Error> {
+    ) -> Result<Replay, Error> {
         let mut published = self.schema_log.published.subscribe();
         loop {
             if let Some(replay) = &published.borrow_and_update().replay
                 && replay.log == log
                 && replay.end >= end
             {
-                return Ok((replay.catalog.clone(), replay.end));
+                return Ok(replay.clone());
             }
             if LogIdentity::of(&self.router.image()) != Some(log) {
                 return Err(unavailable("its topic was replaced"));
@@ -207,7 +212,8 @@ impl Replicas {
     /// Replays a log from its start. Returns if the replay must start again.
     async fn follow_log(&self, log: LogIdentity) {
         let published = &self.schema_log.published;
-        let mut replay = Replay { log, end: 0, catalog: Catalog::default(), is_loaded: false };
+        let mut replay =
+            Replay { log, end: 0, catalog: Catalog::default(), recoveries: 0, is_loaded: false };
         let mut is_at_end = false;
         loop {
             let advanced = match self.read_schemas(replay.end, is_at_end).await {
@@ -287,7 +293,16 @@ impl Replay {
         applying.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
     }
 
+    /// Accounts for the recoveries before a leader epoch. Records in other topics may carry the ids of lost schemas, and
+    /// would be decoded with the wrong schema if those ids were assigned again.
+    fn enter_epoch(&mut self, epoch: u64) {
+        let recoveries = self.recoveries.max(epoch / (2 * RECOVERY_EPOCH_STEP));
+        self.catalog.skip_lost_ids(recoveries - self.recoveries);
+        self.recoveries = recoveries;
+    }
+
     fn apply(&mut self, batch: &RecordBatch) -> Result<(), Error> {
+        self.enter_epoch(u64::try_from(batch.leader_epoch()).unwrap_or(0));
         let corrupt =
             |error: BatchError| Error::new(ErrorKind::CorruptBatch, format!("{TOPIC}: {error}"));
         let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(corrupt)?;

@@ -27,6 +27,8 @@ use uuid::Uuid;
 const VERSION_OVERHEAD_BYTES: usize = 1024;
 /// The memory that a setting or a retired id takes, in addition to its subject.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
+/// More ids than a full registry has, including retired ones.
+const LOST_IDS_MAX: i32 = 2_000_000;
 
 /// The state of the registry.
 #[derive(Debug, Clone, Default)]
@@ -77,6 +79,12 @@ impl Catalog {
             }
         }
         Ok(())
+    }
+
+    /// Skips the ids that the records which recoveries have lost may have assigned. They can still be imported.
+    pub fn skip_lost_ids(&mut self, recoveries: u64) {
+        let skipped = i32::try_from(recoveries).unwrap_or(i32::MAX).saturating_mul(LOST_IDS_MAX);
+        self.last_id = self.last_id.saturating_add(skipped);
     }
 
     pub(super) fn apply(&mut self, record: Record) {
