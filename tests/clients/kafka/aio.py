@@ -23,6 +23,8 @@ from aiokafka.errors import (
 from aiokafka.structs import OffsetAndMetadata
 
 DEADLINE = 15
+# AlterConfigs resets all other settings, which a tiered topic refuses without the second one.
+REPLACED_SETTINGS = {"retention.ms": "700000", "remote.log.delete.on.disable": "true"}
 run = uuid.uuid4().hex[:8]
 admin = None
 
@@ -216,7 +218,7 @@ async def administration():
 
     assert await configs("retention.ms") == {"retention.ms": "600000"}
     assert (await configs())["cleanup.policy"] == "delete"
-    change = ConfigResource(ConfigResourceType.TOPIC, name, {"retention.ms": "700000"})
+    change = ConfigResource(ConfigResourceType.TOPIC, name, REPLACED_SETTINGS)
     assert (await admin.alter_configs([change]))[0].resources[0][0] == 0
     assert await configs("retention.ms") == {"retention.ms": "700000"}
     await admin.create_partitions({name: NewPartitions(3)})

@@ -26,6 +26,8 @@ from kafka.errors import (
 from kafka.structs import OffsetAndMetadata
 
 DEADLINE = 15
+# AlterConfigs resets all other settings, which a tiered topic refuses without the second one.
+REPLACED_SETTINGS = {"retention.ms": "700000", "remote.log.delete.on.disable": "true"}
 
 
 def consumer(group=None, *topics, **config):
@@ -242,7 +244,7 @@ def administration():
 
     assert configs("retention.ms") == {"retention.ms": "600000"}
     assert configs()["cleanup.policy"] == "delete"
-    altered = admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, {"retention.ms": "700000"})])
+    altered = admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, REPLACED_SETTINGS)])
     assert altered.resources[0][0] == 0, altered
     assert configs("retention.ms") == {"retention.ms": "700000"}
     admin.create_partitions({name: NewPartitions(3)})

@@ -219,7 +219,8 @@ async function administration() {
     return [row.configValue, row.isDefault, row.configSynonyms.length]
   }
   assert.deepEqual(await retention(), ['600000', false, 2])
-  const configEntries = [{ name: 'retention.ms', value: '700000' }]
+  // AlterConfigs resets all other settings, which a tiered topic refuses without the second one.
+  const configEntries = [{ name: 'retention.ms', value: '700000' }, { name: 'remote.log.delete.on.disable', value: 'true' }]
   await admin.alterConfigs({ validateOnly: false, resources: [{ ...resource, configEntries }] })
   assert.deepEqual(await retention(), ['700000', false, 2])
   await admin.createPartitions({ topicPartitions: [{ topic: name, count: 3 }] })

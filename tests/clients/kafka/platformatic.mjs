@@ -216,7 +216,8 @@ async function administration() {
     return described.configs[0].value
   }
   assert.equal(await retention(), '600000')
-  const configs = [{ name: 'retention.ms', value: '700000' }]
+  // AlterConfigs resets all other settings, which a tiered topic refuses without the second one.
+  const configs = [{ name: 'retention.ms', value: '700000' }, { name: 'remote.log.delete.on.disable', value: 'true' }]
   await admin.alterConfigs({ resources: [{ ...resource, configs }] })
   assert.equal(await retention(), '700000')
   const change = { name: 'retention.ms', value: '800000', configOperation: SET }

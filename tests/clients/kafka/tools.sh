@@ -76,8 +76,9 @@ says metadata_quorum 'LeaderId: +[1-3]$' "$(tool $tools.MetadataQuorumCommand "$
 if [ -s "$KAFKA_PROPERTIES" ]; then
     # A new user, who may see this topic and no other.
     user=(--entity-type users --entity-name "$topic")
-    says configs_users 'SCRAM-SHA-256=iterations=' "$(tool kafka.admin.ConfigCommand "${at[@]}" "${user[@]}" \
-        --alter --add-config 'SCRAM-SHA-256=[password=secret]' &&
+    mechanism=${KAFKA_MECHANISM/PLAIN/SCRAM-SHA-256}
+    says configs_users "$mechanism=iterations=" "$(tool kafka.admin.ConfigCommand "${at[@]}" "${user[@]}" \
+        --alter --add-config "$mechanism=[password=secret]" &&
         tool kafka.admin.ConfigCommand "${at[@]}" "${user[@]}" --describe)"
     rule=(--allow-principal "User:$topic" --operation Describe --topic "$topic")
     says acls_add 'operation=DESCRIBE, permissionType=ALLOW' "$(tool $tools.AclCommand "${at[@]}" --add "${rule[@]}")"

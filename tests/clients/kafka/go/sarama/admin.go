@@ -92,7 +92,9 @@ func configs(ctx context.Context) {
 		"retention.ms": {Operation: sarama.IncrementalAlterConfigsOperationSet, Value: text("700000")},
 	}, false))
 	parts.Equal("after a change", value("retention.ms"), "700000 Topic")
-	parts.Check(admin.AlterConfig(sarama.TopicResource, name, map[string]*string{"max.message.bytes": text("5000")}, false))
+	// AlterConfigs resets all other settings, which a tiered topic refuses without the second one.
+	replaced := map[string]*string{"max.message.bytes": text("5000"), "remote.log.delete.on.disable": text("true")}
+	parts.Check(admin.AlterConfig(sarama.TopicResource, name, replaced, false))
 	parts.Equal("what was named", value("max.message.bytes"), "5000 Topic")
 	parts.Equal("what was not named", value("retention.ms"), before)
 	brokers, _, err := admin.DescribeCluster()

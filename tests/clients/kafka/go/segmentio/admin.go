@@ -102,7 +102,8 @@ func configs(ctx context.Context) {
 	replaced := parts.Must(client.AlterConfigs(ctx, &kafka.AlterConfigsRequest{
 		Resources: []kafka.AlterConfigRequestResource{{
 			ResourceType: kafka.ResourceTypeTopic, ResourceName: name,
-			Configs: []kafka.AlterConfigRequestConfig{{Name: "max.message.bytes", Value: "5000"}},
+			// AlterConfigs resets all other settings, which a tiered topic refuses without the second one.
+			Configs: []kafka.AlterConfigRequestConfig{{Name: "max.message.bytes", Value: "5000"}, {Name: "remote.log.delete.on.disable", Value: "true"}},
 		}},
 	}))
 	for _, err := range replaced.Errors {
