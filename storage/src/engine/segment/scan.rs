@@ -12,8 +12,9 @@ use crate::engine::KnownSegmentState;
 use crate::{Header, Index, planted};
 use std::io;
 
-/// The read buffer size of a scan.
-const SCAN_BYTES: usize = 1 << 20;
+/// The read buffer size of a scan. It is small because a node scans one segment per replica at startup. The allocator
+/// reuses each freed buffer for the mostly untouched queues of a Raft core, which keeps all of its pages resident.
+const SCAN_BYTES: usize = 32 << 10;
 
 /// The intact frames of a file, and a description of what follows them.
 pub(super) struct Scan {

@@ -38,13 +38,22 @@ use std::sync::Arc;
 const BYTES_MAX: u64 = 8 << 20;
 /// The minimum size of the journal.
 const BYTES_MIN: u64 = 64 << 10;
-/// The most bytes that one barrier copies to the journal. Above this, writing them twice costs more than syncing each
-/// file.
+/// The most bytes that a barrier of a few files copies to the journal. Above this, writing them twice costs more than
+/// syncing each file.
 const JOURNALED_BYTES_MAX: u64 = 256 << 10;
 /// The largest average number of bytes per file that one barrier copies to the journal.
 const BYTES_PER_FILE_MAX: u64 = 64 << 10;
+/// Up to this average number of bytes per file, a barrier uses the journal whatever its total size, because it saves
+/// one sync per file.
+const SMALL_BYTES_PER_FILE: u64 = 16 << 10;
 /// The space that barriers leave free, so that segments can still be settled when the journal is full.
 const RESERVED_BYTES: u64 = 4 * PAGE_BYTES;
+
+/// Returns whether copying `bytes` to the journal is cheaper than syncing `files` files.
+fn is_worth_journaling(files: u64, bytes: u64) -> bool {
+    bytes <= files.saturating_mul(SMALL_BYTES_PER_FILE)
+        || bytes <= JOURNALED_BYTES_MAX.min(files.saturating_mul(BYTES_PER_FILE_MAX))
+}
 
 /// The journal of an engine.
 pub(super) struct Journal {
@@ -140,7 +149,7 @@ impl Journal {
         let total: u64 = ranges.iter().map(|(_, range)| range.end - range.start).sum();
         let count = u64::try_from(files.len()).unwrap_or(u64::MAX);
         let needed = record_bytes(files.len(), total);
-        if total > JOURNALED_BYTES_MAX.min(count.saturating_mul(BYTES_PER_FILE_MAX)) {
+        if !is_worth_journaling(count, total) {
             return Ok(false);
         }
         files.iter().try_for_each(|file| file.check_health())?;
