@@ -25,6 +25,7 @@ mod machine;
 mod member;
 mod node;
 mod offline;
+mod pacer;
 mod prompt_commits;
 mod role;
 mod throttle;

@@ -19,6 +19,7 @@ use crate::liveness::quiescence::Quiescence;
 use crate::liveness::replica::ReplicaLiveness;
 use crate::liveness::{claims, failover, ticker};
 use crate::offline::{bootstrap, take_over};
+use crate::pacer::{PacedQueue, Pacer};
 use crate::throttle::CatchUpRateLimiters;
 use crate::transport::{
     ClusterSecret, ConnectionClass, Endpoint, HEARTBEAT_INTERVAL, Handler, HandlerResult, Hello,
@@ -99,6 +100,7 @@ struct Inner {
     leadership_logger: Arc<LeadershipChangeLogger>,
     rate_limiters: Arc<CatchUpRateLimiters>,
     links: Arc<Links>,
+    pacer: Arc<Pacer>,
     tasks: TaskTracker,
     closing: CancellationToken,
 }
@@ -246,6 +248,7 @@ impl Node {
                 registry,
                 counters: Arc::default(),
                 links: Arc::default(),
+                pacer: Arc::default(),
                 leadership_logger: Arc::default(),
                 tasks: TaskTracker::new(),
                 closing: CancellationToken::new(),
@@ -267,6 +270,8 @@ impl Node {
             node.inner.tasks.clone(),
             node.inner.closing.clone(),
         ));
+        let pacing = Arc::clone(&node.inner.pacer).run();
+        node.inner.tasks.spawn(node.inner.closing.clone().run_until_cancelled_owned(pacing));
         let logger = Arc::clone(&node.inner.leadership_logger);
         let id = node.id();
         let closing = node.inner.closing.clone();
@@ -423,6 +428,7 @@ impl Node {
             role,
             failure: Mutex::default(),
             proposal_budget: budget.clone(),
+            paced: PacedQueue::new(Arc::clone(&self.inner.pacer)),
             append_lock: Arc::default(),
             liveness,
             loss,

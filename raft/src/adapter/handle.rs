@@ -4,18 +4,28 @@
 //! finds the core stopped joins its task, and if that call is dropped while joining, every later call panics. Deadlines
 //! and `select!` can drop a call at any time.
 
-use crate::adapter::config::Types;
+use crate::adapter::config::{ProposedData, Types};
 use crate::adapter::machine::Raft;
+use crate::adapter::ticket::Completion;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
+use openraft::raft::ClientWriteResult;
 use openraft::type_config::alias::WatchReceiverOf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use storage::Term;
 use tokio::task::{JoinError, coop};
+
+/// A proposal as the core receives it. The core accepts it only while it leads in `term`.
+pub(crate) struct Submission {
+    pub(crate) data: ProposedData,
+    pub(crate) term: Term,
+    pub(crate) completion: Completion<ClientWriteResult<Types>>,
+}
 
 /// A handle to a running or stopped Raft core.
 #[derive(Clone)]
@@ -45,6 +55,14 @@ impl RaftHandle {
         F: Future<Output: Send> + Send + 'static,
     {
         Call { handle: self, future: Some(call(Arc::clone(&self.0)).boxed()), stops_core: false }
+    }
+
+    /// Adds a proposal to the core's queue.
+    pub(crate) fn submit(&self, submission: Submission) -> Call<'_, Result<(), Fatal<Types>>> {
+        let Submission { data, term, completion } = submission;
+        self.call(|raft| async move {
+            raft.write(data).with_leader(term.get()).responder(completion).await
+        })
     }
 
     /// Starts an election, optionally preceded by a pre-vote.

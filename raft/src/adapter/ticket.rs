@@ -14,6 +14,7 @@
 
 use crate::NodeId;
 use crate::followers::FollowerObserver;
+use crate::pacer::Round;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 use storage::{Offset, Position};
@@ -208,6 +209,8 @@ pub(crate) struct ProposalResources {
 pub(crate) struct Completion<T> {
     reply: oneshot::Sender<(T, ProposalResources)>,
     resources: ProposalResources,
+    /// The replication round that ends no earlier than this proposal.
+    pub(crate) round: Option<Arc<Round>>,
 }
 
 impl<T> Completion<T> {
@@ -215,7 +218,7 @@ impl<T> Completion<T> {
         resources: ProposalResources,
     ) -> (Self, oneshot::Receiver<(T, ProposalResources)>) {
         let (reply, receiver) = oneshot::channel();
-        (Self { reply, resources }, receiver)
+        (Self { reply, resources, round: None }, receiver)
     }
 
     /// Completes the proposal with `result`.

@@ -7,6 +7,7 @@
 //!   handle      `Group`: propose, read, watch
 //!   merge       combines concurrent small batches into one entry
 //!   proposal    admits a proposal, submits it to the core and determines its outcome
+//!   submit      holds small batches back while the node is busy
 //!   service     passes a peer's request to the core
 //!   guard       validates a peer's message
 //!   supervisor  publishes the role, bootstraps the group and purges its log
@@ -30,4 +31,5 @@ pub(crate) mod proposal;
 mod purge;
 pub(crate) mod service;
 pub(crate) mod state;
+mod submit;
 pub(crate) mod supervisor;

@@ -1,7 +1,9 @@
 //! The path of a proposal from its proposer to the log and back. See `outcome` for the meaning of each result.
 
 use super::state::{GroupHealth, Inner};
+use super::submit::submit;
 use crate::adapter::config::{ApplyResult, ProposedData, Types};
+use crate::adapter::handle::Submission;
 use crate::adapter::machine::trim_payload;
 use crate::adapter::ticket::{
     AppendLockGuard, AssignedPosition, Completion, EarlyAckStage, ProposalObserver,
@@ -149,7 +151,9 @@ pub(crate) async fn propose_alone(
 ) -> Outcome {
     let Proposal { payload, acks, expected_end, .. } = proposal;
     let (kind, payload) = payload.into_entry();
-    let write = PreparedProposal { kind, payload, acks, progress };
+    // Batches without an order share rounds through `merge` instead.
+    let may_be_paced = kind == EntryKind::Data && ordered.is_some();
+    let write = PreparedProposal { kind, payload, acks, may_be_paced, progress };
     let admitted = match admit(group, &write, expected_end, deadline).await {
         Ok(admitted) => admitted,
         Err(rejection) => return rejection.into(),
@@ -172,7 +176,13 @@ pub(crate) async fn propose_packed(
     deadline: Instant,
 ) -> Outcome {
     let progress = &ProposalProgress::default();
-    let write = PreparedProposal { kind: EntryKind::Trim, payload, acks: Acks::Quorum, progress };
+    let write = PreparedProposal {
+        kind: EntryKind::Trim,
+        payload,
+        acks: Acks::Quorum,
+        may_be_paced: false,
+        progress,
+    };
     let AdmittedProposal { bytes_permit, append_lock, .. } =
         match admit(group, &write, None, deadline).await {
             Ok(admitted) if admitted.term == term => admitted,
@@ -193,7 +203,8 @@ pub(crate) async fn propose_once(
     progress: &ProposalProgress,
 ) -> Outcome {
     let (kind, payload) = Payload::Batch(batch).into_entry();
-    let write = PreparedProposal { kind, payload, acks: Acks::Quorum, progress };
+    let write =
+        PreparedProposal { kind, payload, acks: Acks::Quorum, may_be_paced: false, progress };
     let AdmittedProposal { term, bytes_permit, append_lock } =
         match admit(group, &write, None, admit_by).await {
             Ok(admitted) => admitted,
@@ -219,6 +230,7 @@ struct PreparedProposal<'a> {
     kind: EntryKind,
     payload: Bytes,
     acks: Acks,
+    may_be_paced: bool,
     progress: &'a ProposalProgress,
 }
 
@@ -378,7 +390,8 @@ async fn append_next(
     let progress = &ProposalProgress::default();
     let kind = EntryKind::Data;
     let payload = batch.into_bytes();
-    let write = PreparedProposal { kind, payload, acks: Acks::Quorum, progress };
+    let write =
+        PreparedProposal { kind, payload, acks: Acks::Quorum, may_be_paced: false, progress };
     let bytes_permit = match group.proposal_budget.take(write.payload.len(), deadline).await {
         Ok(bytes_permit) => bytes_permit,
         Err(reason) => return reason.into_outcome(),
@@ -493,14 +506,9 @@ async fn attempt(
         placed: None,
         ticket: Some(Arc::clone(&ticket)),
     };
-    let submit = group.raft.call(|raft| async move {
-        raft.write(data).with_leader(term.get()).responder(completion).await
-    });
-    match timeout_at(deadline, submit).await {
-        Ok(Ok(())) => {}
-        Ok(Err(_fatal)) => return SubmitOutcome::Done(group.stop_reason().into_outcome()),
-        // The core's queue stayed full, so the core never saw the proposal.
-        Err(_elapsed) => return SubmitOutcome::Done(Outcome::NotAppended(NotAppended::Busy)),
+    let submission = Submission { data, term, completion };
+    if let Err(reason) = submit(group, submission, write.may_be_paced, deadline).await {
+        return SubmitOutcome::Done(reason.into_outcome());
     }
     let deadline_passed = sleep_until(deadline);
     tokio::select! {

@@ -3,10 +3,11 @@
 use super::announcer::LeadershipChangeLogger;
 use super::budget::ProposalBudget;
 use super::loss::LostEntries;
-use crate::adapter::handle::RaftHandle;
+use crate::adapter::handle::{RaftHandle, Submission};
 use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
 use crate::liveness::replica::ReplicaLiveness;
+use crate::pacer::PacedQueue;
 use crate::throttle::CatchUpRateLimiters;
 use crate::transport::Transport;
 use crate::{Member, NodeId, NotAppended, Role, Timing};
@@ -43,6 +44,7 @@ pub(crate) struct Inner {
     pub(crate) failure: Mutex<Option<String>>,
     /// The budget of in-flight proposal bytes, shared by all groups.
     pub(crate) proposal_budget: ProposalBudget,
+    pub(crate) paced: PacedQueue<Submission>,
     /// The append lock: shared for ordinary appends, exclusive for appends that expect a specific log end offset.
     pub(crate) append_lock: Arc<RwLock<()>>,
     pub(crate) liveness: Arc<ReplicaLiveness>,

@@ -151,7 +151,7 @@ fn apply_event(group: &Inner, event: RoleEvent) {
     }
     let current = *group.role.borrow();
     // Any claims referred to the previous leader.
-    group.liveness.quiescence.mark_active();
+    group.liveness.quiescence.interrupt();
     group.liveness.heartbeat.retract();
     if current.is_campaigning() && !(previous.is_campaigning() && previous.term() == current.term())
     {

@@ -3,7 +3,7 @@
 use super::replica::ReplicaLiveness;
 use crate::adapter::codec::{self, RpcKind};
 use crate::transport::{ConnectionClass, HandlerResult, ProtocolViolation, Transport};
-use crate::{NodeId, Role};
+use crate::{NodeId, Role, Timing};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +11,15 @@ use std::time::Duration;
 use storage::{GroupId, Position};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
+
+/// The time that each group of a node adds to the timeout of its claims. Confirmations are late on an overloaded node,
+/// and waking all its groups would multiply the load.
+const TIMEOUT_PER_GROUP: Duration = Duration::from_millis(1);
+
+/// Returns how long a node with `groups` replicas waits for the confirmation of a claim.
+pub(crate) fn claim_timeout(timing: Timing, groups: usize) -> Duration {
+    timing.election_max + TIMEOUT_PER_GROUP * u32::try_from(groups).unwrap_or(u32::MAX)
+}
 
 /// A leader's assertion that it still leads a group and that the follower is fully caught up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,11 +43,17 @@ impl QuiescenceClaims {
         Self { transport, tasks, by_peer: BTreeMap::new() }
     }
 
-    /// Queues claims instead of a due heartbeat if the group is quiescent. Returns whether it is.
-    pub(crate) fn stand_in_for(&mut self, group: &Arc<ReplicaLiveness>, now: Instant) -> bool {
+    /// Queues claims instead of a due heartbeat if the group is quiescent. Returns whether it is. The group wakes if
+    /// no quorum has confirmed a claim within `timeout`.
+    pub(crate) fn stand_in_for(
+        &mut self,
+        group: &Arc<ReplicaLiveness>,
+        now: Instant,
+        timeout: Duration,
+    ) -> bool {
         group.quiescence.advance(
             now,
-            group.timing.election_max,
+            timeout,
             || group.role(),
             || group.idle_state(),
             |follower, last| {
@@ -74,8 +89,8 @@ impl QuiescenceClaims {
                 for (index, group) in groups.iter().enumerate() {
                     if verdicts.get(index) == Some(&true) {
                         group.quiescence.confirm(peer, sent_at);
-                    } else {
-                        group.wake();
+                    } else if group.quiescence.interrupt() {
+                        group.send_heartbeat();
                     }
                 }
             });

@@ -31,6 +31,8 @@ struct ElectionTimerState {
     suspected_since: Option<Instant>,
     /// The term whose leader requested a leadership transfer to this replica.
     transfer_term: Option<Term>,
+    /// Whether a heartbeat was skipped, so that each round must decide about it again.
+    is_postponed: bool,
     /// Whether the core's election timer is running.
     timer_running: bool,
 }
@@ -117,7 +119,9 @@ impl Heartbeat {
     pub(super) fn action(&self, role: Role, is_due: bool, since: Instant) -> HeartbeatAction {
         let state = self.state();
         match role {
-            Role::Leading { .. } | Role::Taking { .. } if is_due => HeartbeatAction::Send,
+            Role::Leading { .. } | Role::Taking { .. } if is_due || state.is_postponed => {
+                HeartbeatAction::Send
+            }
             Role::Leading { .. } | Role::Taking { .. } => HeartbeatAction::Skip,
             Role::Following { .. } | Role::Electing { .. } => match state.last_contact {
                 Some(contact) if contact >= since => HeartbeatAction::Skip,
@@ -127,6 +131,10 @@ impl Heartbeat {
                 Some(_) | None => HeartbeatAction::RunElectionTimer,
             },
         }
+    }
+
+    pub(super) fn set_postponed(&self, is_postponed: bool) {
+        self.state().is_postponed = is_postponed;
     }
 
     /// Samples the applied index for [`Heartbeat::settled`].

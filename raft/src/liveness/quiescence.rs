@@ -42,8 +42,10 @@ enum Phase {
     /// The group was used since the last round.
     #[default]
     Active,
-    /// The group is awake and has been idle since `since`.
-    Idle { since: Instant },
+    /// The group needs heartbeats, but no client has used it.
+    Interrupted,
+    /// The group is idle, and stays awake at least until `until`.
+    Idle { until: Instant },
     /// The group has been quiescent since `since`, and its log ends at `last`.
     Quiescent { since: Instant, last: Position },
 }
@@ -60,6 +62,15 @@ impl Quiescence {
     /// Marks the group as active. Returns whether it was quiescent.
     pub(crate) fn mark_active(&self) -> bool {
         matches!(std::mem::take(&mut self.state().phase), Phase::Quiescent { .. })
+    }
+
+    /// Ends quiescence only until the replicas agree again. Returns whether the group was quiescent.
+    ///
+    /// A failover or a restart interrupts thousands of groups at once. If they all stayed awake for [`IDLE_AFTER`],
+    /// their heartbeats would delay the remaining elections.
+    pub(crate) fn interrupt(&self) -> bool {
+        let previous = std::mem::replace(&mut self.state().phase, Phase::Interrupted);
+        matches!(previous, Phase::Quiescent { .. })
     }
 
     /// Prevents quiescence in `term` because a leadership transfer has started. The leader accepts no more writes in
@@ -104,8 +115,9 @@ impl Quiescence {
     ) -> bool {
         let mut state = self.state();
         match state.phase {
-            Phase::Active => state.phase = Phase::Idle { since: now },
-            Phase::Idle { since } if now < since + IDLE_AFTER => {}
+            Phase::Active => state.phase = Phase::Idle { until: now + IDLE_AFTER },
+            Phase::Interrupted => state.phase = Phase::Idle { until: now },
+            Phase::Idle { until } if now < until => {}
             Phase::Idle { .. } => {
                 if let Some((last, followers)) = idle()
                     && state.transfer_term != Some(last.term)
@@ -119,7 +131,7 @@ impl Quiescence {
                     || state.followers.is_empty()
                     || state.is_confirmed_within(confirm_timeout);
                 if !has_quorum || role() != (Role::Leading { term: last.term }) {
-                    state.phase = Phase::Active;
+                    state.phase = Phase::Interrupted;
                 }
             }
         }
@@ -163,6 +175,23 @@ impl Follower {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_use_keeps_a_group_awake_for_the_idle_time() {
+        let last = Position::new(Term::new(1), storage::Index::ZERO);
+        let quiescence = Quiescence::default();
+        let round = || {
+            let role = || Role::Leading { term: last.term };
+            let idle = || Some((last, Vec::new()));
+            quiescence.advance(Instant::now(), IDLE_AFTER, role, idle, |_, _| ())
+        };
+        assert!(!quiescence.interrupt());
+        assert_eq!([round(), round()], [false, true]);
+        assert!(quiescence.mark_active());
+        assert_eq!([round(), round()], [false, false]);
+        tokio::time::advance(IDLE_AFTER).await;
+        assert!(round());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn quorum_counts_only_recently_confirmed_voters() {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use storage::{GroupId, Position};
 use tokio::sync::watch;
 use tokio::task::coop;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The liveness state of one replica, with the handles that are needed to act on it.
@@ -57,6 +58,16 @@ impl ReplicaLiveness {
         metrics.state == ServerState::Leader
             && (metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < window)
                 || is_sole_voter())
+    }
+
+    /// Returns the latest time at which this leader sent a request that every follower has acknowledged.
+    pub(super) fn all_acked_at(&self) -> Option<Instant> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let followers =
+            metrics.heartbeat.iter().flatten().filter(|(id, _)| **id != self.member.raft_id());
+        let oldest = followers.map(|(_, sent_at)| *sent_at).min()??;
+        Instant::now().checked_sub(oldest.elapsed())
     }
 
     /// Triggers a heartbeat round on the core without waiting. If the core's queue is full, the round is dropped and

@@ -6,6 +6,7 @@
 //! | replica | action in each round |
 //! |---|---|
 //! | leader | sends a heartbeat every n-th round, staggered across groups |
+//! | leader whose followers have just acknowledged entries | postpones the heartbeat |
 //! | idle leader | has a claim sent instead of the heartbeat (see `quiescence`) |
 //! | follower with recent leader contact (see `election_timeout`) | none: no election can be due |
 //! | follower without recent leader contact | runs openraft's election timer and campaigns when it fires; in batches if there are many |
@@ -14,7 +15,7 @@
 //! `election_max`, so one heartbeat may be lost or late without causing an election. Safety does not depend on any of
 //! this.
 
-use super::claims::QuiescenceClaims;
+use super::claims::{QuiescenceClaims, claim_timeout};
 use super::election_queue::{ElectionQueue, LeaderlessGroup};
 use super::election_timeout::AdaptiveElectionTimeout;
 use super::failover::LeaderFailureDetector;
@@ -54,6 +55,8 @@ pub(crate) async fn run(
     let mut ticker = interval(timing.heartbeat);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let period = rounds_per_heartbeat(timing);
+    // After a request this recent, a heartbeat in the next round still comes in time.
+    let slack = timing.heartbeat * u32::try_from(period - 1).unwrap_or(0);
     // Long enough to repeat an election after a split vote.
     let mut queue = ElectionQueue::new(timing.election_max * 2);
     let mut adaptive_timeout = AdaptiveElectionTimeout::new(timing.heartbeat, timing.election_min);
@@ -67,6 +70,7 @@ pub(crate) async fn run(
             adaptive_timeout.next_timeout(now, groups.len(), counters.snapshot().elections);
         // If the clock started less than `timeout` ago, the subtraction fails and no leader contact counts as recent.
         let since = now.checked_sub(timeout).unwrap_or(now);
+        let claim_timeout = claim_timeout(timing, groups.len());
         let mut leaderless = Vec::new();
         for (count, group) in groups.into_iter().enumerate() {
             if count % GROUPS_PER_POLL == GROUPS_PER_POLL - 1 {
@@ -87,18 +91,22 @@ pub(crate) async fn run(
             let action = heartbeat.action(group.role(), is_due, since);
             // openraft waits equally long after a heartbeat, but it does not see claims, so apply the delay here.
             if action == HeartbeatAction::RunElectionTimer
-                && !heartbeat.has_confirmed_within(timing.election_max + timing.election_min)
+                && !heartbeat.has_confirmed_within(claim_timeout + timing.election_min)
             {
                 leaderless.push(group);
                 continue;
             }
             run_clock(&group, false);
-            if action == HeartbeatAction::Send && !claims.stand_in_for(&group, now) {
+            if action == HeartbeatAction::Send && !claims.stand_in_for(&group, now, claim_timeout) {
                 heartbeat.sample_applied(replica.watermark.borrow().applied, now);
-                group.send_heartbeat();
+                let is_redundant = group.all_acked_at().is_some_and(|at| now < at + slack);
+                heartbeat.set_postponed(is_redundant);
+                if !is_redundant {
+                    group.send_heartbeat();
+                }
             }
         }
-        claims.send(timing.election_max);
+        claims.send(claim_timeout);
         run_clocks(&leaderless, &mut queue, now);
     }
 }
