@@ -92,7 +92,7 @@ impl MetadataCache {
 }
 
 fn partition_count(leaders: &[Option<String>]) -> u32 {
-    u32::try_from(leaders.len()).expect("a topic has at most 1000 partitions")
+    u32::try_from(leaders.len()).expect("a topic has at most PARTITIONS_MAX partitions")
 }
 
 #[cfg(test)]

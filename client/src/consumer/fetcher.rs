@@ -3,6 +3,7 @@
 
 use super::delay::TaskDelay;
 use super::position::{AutoOffsetReset, StartPosition};
+use super::request_slots::RequestSlots;
 use crate::leaders::MetadataCache;
 use crate::{Backoff, Client, Error, FetchRequest};
 use protocol::TopicPartition;
@@ -18,6 +19,8 @@ use tokio::time::{Instant, sleep};
 const FETCH_WAIT: Duration = Duration::from_secs(5);
 /// How long to wait for a response beyond `FETCH_WAIT` before trying another broker.
 const FETCH_GRACE: Duration = Duration::from_secs(5);
+/// The pause after an empty response to a fetch that was not allowed to wait.
+const SHORT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A message from a partition's fetcher to the consumer.
 #[derive(Debug)]
@@ -72,6 +75,7 @@ pub(super) struct Fetcher {
     pub(super) group: Option<String>,
     /// The number of bytes to request per fetch. It changes with the number of assigned partitions.
     pub(super) page_bytes: Arc<AtomicU64>,
+    pub(super) slots: Arc<RequestSlots>,
     /// The channel to the consumer. In practice it is bounded by one page permit per partition.
     pub(super) events: mpsc::UnboundedSender<FetcherEvent>,
     /// The handle that records why this task is delayed.
@@ -143,6 +147,7 @@ impl Fetcher {
     async fn resolve_offset(&self, position: StartPosition) -> Result<u64, Error> {
         let mut backoff = Backoff::default();
         loop {
+            let slot = self.slots.acquire().await;
             let started_at = Instant::now();
             let lookup = position.resolve(
                 &self.client,
@@ -150,7 +155,9 @@ impl Fetcher {
                 self.offset_reset,
                 &self.partition,
             );
-            match lookup.await {
+            let result = lookup.await;
+            drop(slot);
+            match result {
                 Ok(offset) => {
                     self.delay.clear();
                     return Ok(offset);
@@ -171,27 +178,31 @@ impl Fetcher {
         let mut deadline = None;
         loop {
             let TopicPartition { topic, partition } = &*self.partition;
+            let slot = self.slots.acquire().await;
+            let wait = if slot.may_wait { FETCH_WAIT } else { Duration::ZERO };
             let leader = self.metadata.leader(topic, *partition);
             let request = FetchRequest {
                 topic,
                 partition: *partition,
                 offset,
                 bytes_max: self.page_bytes.load(Ordering::Relaxed),
-                wait: FETCH_WAIT,
+                wait,
                 leader,
             };
             let started_at = Instant::now();
-            let error = match self
-                .client
-                .fetch_nearest(request, started_at + FETCH_WAIT + FETCH_GRACE)
-                .await
-            {
+            let result =
+                self.client.fetch_nearest(request, started_at + FETCH_WAIT + FETCH_GRACE).await;
+            drop(slot);
+            let error = match result {
                 Ok((fetched, nearest)) => {
                     self.delay.clear();
                     self.metadata.set_leader(topic, *partition, nearest.or(fetched.leader));
                     let batches = RecordBatch::split_stored(fetched.batches).map_err(|error| {
                         Error::Unreadable(format!("{} from {offset}: {error}", self.partition))
                     })?;
+                    if wait.is_zero() && fetched.next <= offset {
+                        sleep(SHORT_POLL_INTERVAL).await;
+                    }
                     return Ok((batches.into(), fetched.next.max(offset)));
                 }
                 Err(error) => error,

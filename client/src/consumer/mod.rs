@@ -23,6 +23,7 @@ mod membership;
 mod position;
 mod rebalance;
 mod record;
+mod request_slots;
 
 pub use batch::PartitionEvent;
 pub use builder::ConsumerBuilder;
@@ -47,6 +48,7 @@ use fetcher::{Fetcher, FetcherEvent};
 use futures::Stream;
 use membership::{Membership, MembershipEvent};
 use protocol::{PartitionId, TopicName, TopicPartition};
+use request_slots::RequestSlots;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
@@ -123,6 +125,7 @@ pub struct Consumer {
     delays: Delays,
     /// The page size in bytes, derived from the number of assigned partitions.
     page_bytes: Arc<AtomicU64>,
+    slots: Arc<RequestSlots>,
     /// The consumer's identity in its group.
     member: SharedCommitter,
     /// The member that the partitions in `fetch_buffer` were assigned to. It differs from `member` from the time that an
@@ -184,6 +187,7 @@ impl Consumer {
             delays,
             page_bytes: Arc::new(AtomicU64::new(options.fetch_bytes.unwrap_or(FETCH_BYTES_MAX))),
             member,
+            slots: Arc::new(RequestSlots::new()),
             owner: None,
             commits,
             next_commit_at: Instant::now(),
@@ -635,6 +639,7 @@ impl Consumer {
             offset_reset: self.options.offset_reset,
             group: self.group.clone(),
             page_bytes: Arc::clone(&self.page_bytes),
+            slots: Arc::clone(&self.slots),
             events: self.fetcher_events.0.clone(),
             delay: self.delays.for_task(self.last_fetcher_id),
         };
