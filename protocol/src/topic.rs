@@ -3,16 +3,17 @@
 use crate::{ErrorKind, InvalidValue};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::Arc;
 
-/// The maximum number of partitions in a topic.
-pub const PARTITIONS_MAX: u32 = 1000;
+/// The maximum number of partitions in a topic. Below feature level 5, a cluster allows 1,000.
+pub const PARTITIONS_MAX: u32 = 4000;
 /// The maximum length of a topic name in bytes (Kafka's limit).
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// A topic's name: `[a-zA-Z0-9._-]{1,249}`, neither `.` nor `..` (Kafka's rule).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct TopicName(String);
+pub struct TopicName(Arc<str>);
 
 impl TopicName {
     /// Validates `name` and creates a topic name from it.
@@ -28,7 +29,7 @@ impl TopicName {
         {
             format!("contains {invalid:?}; only a-z, A-Z, 0-9, '.', '_' and '-' are allowed")
         } else {
-            return Ok(Self(name.to_owned()));
+            return Ok(Self(name.into()));
         };
         let truncated: String = name.chars().take(60).collect();
         Err(InvalidValue::new(
@@ -58,7 +59,7 @@ impl TryFrom<String> for TopicName {
 
 impl From<TopicName> for String {
     fn from(name: TopicName) -> Self {
-        name.0
+        name.as_str().to_owned()
     }
 }
 

@@ -34,6 +34,7 @@ use super::cli::stop::ShutdownSignals;
 use clap::{Args, Subcommand};
 use client::Client;
 use nodes::{NodesArgs, TemporaryCluster, TemporaryClusterOptions};
+use options::keyed::KeyedArgs;
 use options::queue::QueueBenchArgs;
 use options::transactions::TransactionsArgs;
 use options::{
@@ -61,6 +62,7 @@ Examples:
   ottla bench e2e --demo --rate 1000 --path single --subscribers 200
   ottla bench produce --server a:8080 --duration 60s --format json
   ottla bench failover --demo --times 30 --fault kill
+  ottla bench keyed --demo --group                           keyed records on 6, 48 and 288 partitions
   ottla bench transactions --demo                            cost of transactions, and small transactions per second
   ottla bench queue --demo --per-receive 1                   records per second that 64 workers process
   ottla bench work --demo                                    system calls, flushes and bytes per request")]
@@ -85,6 +87,8 @@ enum BenchCommand {
     E2e(Box<EndToEndArgs>),
     /// Measure writes while consumers repeatedly read preloaded records
     Mixed(Box<ScanArgs>),
+    /// Measure producers whose keyed records spread over many partitions, with or without a consumer group
+    Keyed(KeyedArgs),
     /// Measure transactional against idempotent write throughput, and small transactions per second
     Transactions(TransactionsArgs),
     /// Measure how fast workers process the backlog of a queue, and how much memory the backlog needs
@@ -112,6 +116,7 @@ impl BenchCommand {
             Self::Consume(_) => "consume",
             Self::E2e(_) => "e2e",
             Self::Mixed(_) => "mixed",
+            Self::Keyed(_) => "keyed",
             Self::Transactions(_) => "transactions",
             Self::Queue(_) => "queue",
             Self::Work(_) => "work",
@@ -147,6 +152,7 @@ pub(super) async fn run(
         BenchCommand::Mixed(args) => {
             run_plan(Plan::scan(&args, WorkloadKind::Mixed)?, client, results, stop).await
         }
+        BenchCommand::Keyed(args) => keyed(&args, client, results, stop).await,
         BenchCommand::Transactions(args) => transactions(&args, client, results, stop).await,
         BenchCommand::Queue(args) => queue(&args, client, results, stop).await,
         BenchCommand::Work(args) => {
@@ -284,6 +290,23 @@ async fn run_on_temporary_topic(
             Err(Failure { hint: hint.or(combined.hint.clone()), ..combined })
         }
     }
+}
+
+async fn keyed(
+    args: &KeyedArgs,
+    client: &Client,
+    results: &mut ResultSink<'_>,
+    stop: &mut ShutdownSignals,
+) -> Result<(), Failure> {
+    let load = args.check()?;
+    let options = TemporaryClusterOptions {
+        round_trip: args.network.round_trip(),
+        ..TemporaryClusterOptions::unsecured(args.engine.clone())
+    };
+    let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
+        scenarios::keyed::run(args, &load, nodes, client, output).await
+    };
+    run_on_temporary_nodes(options, client, results, stop, measure).await.map(drop)
 }
 
 async fn transactions(

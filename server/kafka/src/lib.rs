@@ -7,6 +7,7 @@
 //!   login   authentication state                 authorization  permission checks
 //!   lookup  topics and broker addresses          errors         error codes
 //!   state   shared and per-connection state      metrics        Prometheus metrics
+//!   fetch_session   the partitions of a consumer, for incremental fetches
 //!   share_sessions  the partitions and record locks of share consumers
 //! ```
 //!
@@ -24,6 +25,7 @@ mod close_reason;
 mod connection;
 mod dispatch;
 mod errors;
+mod fetch_session;
 mod frames;
 #[cfg(fuzzing)]
 pub mod fuzzing;
@@ -35,7 +37,9 @@ mod metrics;
 mod operations;
 mod output;
 mod pending_retries;
+mod produce_order;
 mod share_sessions;
+mod shared_lookups;
 mod state;
 
 use raft::transport::Endpoint;

@@ -1,11 +1,14 @@
 //! The state shared by all connections, and the state of each connected client.
 
 use super::KafkaOptions;
+use super::fetch_session::FetchSession;
 use super::login::Login;
 use super::memory::{REQUESTS_BYTES_MAX, RESPONSES_BYTES_MAX};
 use super::metrics::{ConnectionGaugeGuard, KafkaMetrics};
 use super::pending_retries::PendingRetries;
+use super::produce_order::ProduceOrder;
 use super::share_sessions::{SessionTable, ShareSessions};
+use super::shared_lookups::SharedLookups;
 use parking_lot::Mutex;
 use protocol::kafka::ErrorCode;
 use server_broker::{Broker, Connection};
@@ -33,6 +36,7 @@ pub(super) struct Inner {
     /// The permits that limit the number of connections.
     pub(super) connection_permits: Arc<Semaphore>,
     pub(super) share_sessions: Arc<SessionTable>,
+    pub(super) lookups: SharedLookups,
     /// Cancelled once the node is shutting down.
     pub(super) stopping: CancellationToken,
 }
@@ -68,6 +72,7 @@ impl KafkaState {
             callers: Arc::new(Callers::new(caller_limits)),
             connection_permits: Arc::new(Semaphore::new(options.connections_max)),
             share_sessions: Arc::default(),
+            lookups: SharedLookups::default(),
             options,
             stopping,
         }))
@@ -95,6 +100,8 @@ pub(super) struct Client {
     pub(super) connection: Connection,
     /// The idempotent batches that failed on this connection and that the client will send again.
     pub(super) retries: PendingRetries,
+    pub(super) produce_order: ProduceOrder,
+    pub(super) fetch_session: Mutex<Option<FetchSession>>,
     pub(super) share_sessions: ShareSessions,
     /// The client id from the connection's first request.
     pub(super) first_client_id: OnceLock<String>,

@@ -2,6 +2,7 @@
 
 pub(super) mod auditor;
 pub(super) mod consumer;
+pub(super) mod keyed;
 pub(super) mod preload;
 pub(super) mod producer;
 pub(super) mod queue;

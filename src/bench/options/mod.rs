@@ -1,6 +1,7 @@
 //! The command-line options of the benchmarks, and their validation.
 
 pub(super) mod batch;
+pub(super) mod keyed;
 pub(super) mod queue;
 pub(super) mod rate;
 pub(super) mod transactions;
@@ -53,6 +54,11 @@ const SECONDS_MAX: u64 = 24 * 3600;
 /// The batch size above which the topic needs a higher `max.message.bytes`, whose default is slightly above 1 MiB.
 const LARGE_BATCH_BYTES: usize = 900 << 10;
 
+/// Returns the parser of a topic's partition count.
+fn partition_count() -> clap::builder::RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(1..=i64::from(protocol::PARTITIONS_MAX))
+}
+
 /// The options that define the write load.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Load")]
@@ -65,9 +71,9 @@ pub(super) struct LoadArgs {
     /// [default: 64KiB; with --path single: 1]
     #[arg(long, value_name = "RECORDS|SIZE")]
     batch: Option<RequestSize>,
-    /// Number of partitions (1 to 1000); with a list (1,16,256), each count is measured in a separate run
+    /// Number of partitions (1 to 4000); with a list (1,16,256), each count is measured in a separate run
     #[arg(long, short, value_name = "N", value_delimiter = ',', default_value = "16")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(value_parser = partition_count())]
     pub(super) partitions: Vec<u32>,
     /// Number of replicas per partition: 1, 3 or 5. The default is 3, or fewer on a smaller cluster
     #[arg(long, value_name = "N")]
@@ -247,7 +253,7 @@ pub(crate) struct IdleArgs {
     /// Storage engine of these nodes: segment or sled [default: segment]
     #[arg(long, value_name = "ENGINE", value_parser = ["segment", "sled"])]
     pub(super) engine: Option<String>,
-    /// Number of partitions, each with three replicas (1 to 10000; at most 1000 per topic)
+    /// Number of partitions, each with three replicas (1 to 10000; at most 4000 per topic)
     #[arg(long, short, value_name = "N", default_value_t = 300)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(super) partitions: u32,
@@ -283,9 +289,9 @@ pub(crate) struct DecommissionArgs {
     /// Amount of data on the node; the disk needs three times as much, and some more during the move
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = batch::size)]
     pub(super) size: u64,
-    /// Number of partitions that hold the data (1 to 1000)
+    /// Number of partitions that hold the data (1 to 4000)
     #[arg(long, short, value_name = "N", default_value_t = 32)]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(value_parser = partition_count())]
     pub(super) partitions: u32,
     /// Throttle for replica moves, in bytes per second (`move-bytes-per-second`)
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = batch::size)]

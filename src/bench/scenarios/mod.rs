@@ -5,6 +5,7 @@ pub(super) mod connections;
 pub(super) mod decommission;
 pub(super) mod failover;
 pub(super) mod idle;
+pub(super) mod keyed;
 pub(super) mod plan;
 pub(super) mod queue;
 pub(super) mod run;

@@ -8,7 +8,7 @@ use crate::bench::options::Load;
 use crate::bench::options::transactions::TransactionsArgs;
 use crate::bench::report::compare::Comparable;
 use crate::bench::round_trip;
-use crate::bench::verify::readback::{ReadbackItem, walk};
+use crate::bench::verify::readback::verify_tally;
 use crate::bench::wire::producer::KafkaProducer;
 use crate::bench::wire::record::{RecordWriter, Tally};
 use crate::bench::wire::target::{self, Target};
@@ -76,7 +76,8 @@ pub(in crate::bench) async fn run(
         let recorder = Arc::new(Recorder::default());
         let written = drive(workers, pattern, start..start + duration, &recorder, nodes).await?;
         output.note(format!("{name}: verifying"));
-        let verified = verify_records(&target, load, &written).await?;
+        let verified = written.iter().fold(Tally::default(), |sum, (_, it)| sum + it.tally);
+        verify_tally(&target, load.partitions, verified).await?;
         if pattern == Pattern::Small {
             verify_offsets(&target, &written).await?;
         }
@@ -161,32 +162,6 @@ async fn drive(
             _ = ticker.tick() => check_disk(nodes)?,
         }
     }
-}
-
-/// Reads the committed records of the topic, and returns their tally if it equals that of the written records.
-async fn verify_records(
-    target: &Target,
-    load: &Load,
-    written: &[(u32, Written)],
-) -> Result<Tally, Failure> {
-    let expected = written.iter().fold(Tally::default(), |sum, (_, it)| sum + it.tally);
-    let mut read = Tally::default();
-    for partition in 0..load.partitions {
-        let add = |item: ReadbackItem<'_>| {
-            if let ReadbackItem::Record(value) = item {
-                read += Tally::of(value);
-            }
-        };
-        walk(target, partition, add).await?;
-    }
-    if read != expected {
-        let message = format!(
-            "{}: read {} records with hash {:016x}, but wrote {} with hash {:016x}",
-            target.topic, read.records, read.hash, expected.records, expected.hash
-        );
-        return Err(Failure::new(Exit::Failed, message));
-    }
-    Ok(read)
 }
 
 /// Checks that each producer's group has the offset of its last transaction.

@@ -2,6 +2,7 @@
 
 use super::write_outcomes::{ConsumedTallies, IndeterminateRecords};
 use crate::bench::wire::fetcher::Fetcher;
+use crate::bench::wire::record::Tally;
 use crate::bench::wire::target::Target;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -74,7 +75,8 @@ pub(in crate::bench) async fn read(
     unknown: &IndeterminateRecords,
     output: &Output,
 ) -> Result<Readback, Failure> {
-    let partitions = u32::try_from(target.http.leaders.len()).expect("at most 1000 partitions");
+    let partitions =
+        u32::try_from(target.http.leaders.len()).expect("at most PARTITIONS_MAX partitions");
     let records = AtomicU64::new(0);
     let start = Instant::now();
     let reads =
@@ -116,6 +118,31 @@ async fn read_partition(
     })
     .await?;
     Ok((consumed, PartitionDigest { end, checksum }))
+}
+
+/// Checks that the committed records of the topic have the `expected` tally.
+pub(in crate::bench) async fn verify_tally(
+    target: &Target,
+    partitions: u32,
+    expected: Tally,
+) -> Result<(), Failure> {
+    let mut read = Tally::default();
+    for partition in 0..partitions {
+        let add = |item: ReadbackItem<'_>| {
+            if let ReadbackItem::Record(value) = item {
+                read += Tally::of(value);
+            }
+        };
+        walk(target, partition, add).await?;
+    }
+    if read != expected {
+        let message = format!(
+            "{}: read {} records with hash {:016x}, but wrote {} with hash {:016x}",
+            target.topic, read.records, read.hash, expected.records, expected.hash
+        );
+        return Err(Failure::new(Exit::Failed, message));
+    }
+    Ok(())
 }
 
 /// Visits every batch and record of a partition up to its current high watermark, which it returns.

@@ -121,6 +121,8 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
+    // Each concurrent request needs a connection, and the usual soft limit is 1,024 descriptors.
+    server::process::raise_open_file_limit();
     let rack = args.rack.as_deref().unwrap_or_default();
     let client = &client.with_isolation(args.isolation).with_rack(rack);
     let printer = RecordPrinter::new(&args.print, client, output)?;

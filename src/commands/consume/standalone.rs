@@ -26,13 +26,17 @@ use protocol::{TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
 use uuid::Uuid;
 
-/// The maximum number of partitions that one command reads. Each needs its own connection.
-const PARTITIONS_MAX: usize = 1000;
+/// The maximum number of partitions that one command reads.
+const PARTITIONS_MAX: usize = 4000;
+/// The maximum number of concurrent offset lookups. Each needs its own connection.
+const LOOKUPS_MAX: usize = 1000;
 /// The interval at which the command looks for new topics and partitions.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
 /// The fetch size in bytes that all partitions share, followed by the minimum and maximum for one partition. The
@@ -76,6 +80,7 @@ pub(super) async fn run(
         selection,
         topics: BTreeMap::new(),
         lookups: JoinSet::new(),
+        lookup_slots: Arc::new(Semaphore::new(LOOKUPS_MAX)),
         start: args.start(),
         follows: !args.no_follow,
         printer,
@@ -146,6 +151,7 @@ struct TopicReader {
     /// The topics and partitions that are being looked up or read, or have been read to their end.
     topics: BTreeMap<TopicName, SelectedTopic>,
     lookups: JoinSet<Lookup>,
+    lookup_slots: Arc<Semaphore>,
     start: Position,
     /// Whether the command waits for new records at the end of a partition.
     follows: bool,
@@ -230,7 +236,12 @@ impl TopicReader {
         let share = FETCH_BYTES_ALL / u64::try_from(count.max(1)).unwrap_or(u64::MAX);
         self.consumer.set_fetch_bytes(share.clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX));
         for (at, topic_id) in added {
-            self.lookups.spawn(look_up(self.consumer.client().clone(), at, topic_id, start));
+            let lookup = look_up(self.consumer.client().clone(), at, topic_id, start);
+            let slots = Arc::clone(&self.lookup_slots);
+            self.lookups.spawn(async move {
+                let _slot = slots.acquire().await;
+                lookup.await
+            });
         }
         Ok(())
     }

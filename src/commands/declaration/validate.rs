@@ -282,7 +282,7 @@ mod tests {
         let lags = "min.compaction.lag.ms = 9\nmax.compaction.lag.ms = 1";
         for name in ["new", "old"] {
             for (text, expected) in [
-                (topic(name, 5000, 1, ""), "5000 partitions; 1 to 1000"),
+                (topic(name, 5000, 1, ""), "5000 partitions; 1 to 4000"),
                 (topic(name, 2, 2, ""), "replication factor 2: 1, 3 and 5"),
                 (topic(name, 2, 5, ""), "the cluster has 3 brokers"),
                 (topic(name, 2, 1, "retension.ms = 1"), "did you mean retention.ms"),

@@ -66,8 +66,8 @@ pub(crate) async fn run(
     client.discover().await?;
     let topic = topic::describe_existing(client, &name).await?;
     args.schedule.check_supported(client).await?;
-    let partition_count =
-        u32::try_from(topic.partitions.len()).expect("a topic has at most 1000 partitions");
+    let partition_count = u32::try_from(topic.partitions.len())
+        .expect("a topic has at most PARTITIONS_MAX partitions");
     let fixed = args.partition.and_then(PartitionChoice::number);
     if let Some(partition) = fixed.filter(|&partition| partition >= partition_count) {
         let message =

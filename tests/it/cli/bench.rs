@@ -337,6 +337,20 @@ async fn bench_leaves_an_existing_cluster_unchanged() {
 
 #[test]
 #[ignore = "run by .ci/nightly"]
+fn the_keyed_load_reads_back_its_records_for_each_partition_count() {
+    let report =
+        report("bench keyed --demo --duration 1s --warm-up 0s --producers 2 -p 2,12 --group");
+    for (index, partitions) in [2, 12].into_iter().enumerate() {
+        let case = &report["cases"][index];
+        assert_eq!(case["partitions"], partitions);
+        // Each producer completes at least one round of 512 records, however slow the machine is.
+        let records = case["verified"]["records"].as_u64().unwrap();
+        assert!(records >= 1024 && records.is_multiple_of(512), "{case}");
+    }
+}
+
+#[test]
+#[ignore = "run by .ci/nightly"]
 fn the_transaction_loads_read_back_what_they_committed() {
     let report =
         report("bench transactions --demo --duration 1s --warm-up 0s --producers 2 --batch 10");

@@ -106,7 +106,7 @@ async fn a_data_directory_keeps_records_across_restarts() {
 #[test]
 fn an_invalid_topic_is_a_usage_error() {
     let directory = tempfile::tempdir().unwrap();
-    for topic in ["t:0", "t:", "t:many", "t:1001", ":3", "a/b"] {
+    for topic in ["t:0", "t:", "t:many", "t:4001", ":3", "a/b"] {
         let (code, error) = failed_start(directory.path(), &["--topic", topic]);
         assert!(code == 2 && error.contains(topic), "{code}: {error}");
     }

@@ -112,3 +112,16 @@ async fn later_topics_and_partitions_are_read_from_their_first_record() {
         assert_eq!(pattern.next_line().await.unwrap(), format!("{topic} second"));
     }
 }
+
+#[test]
+#[ignore = "creates thousands of partitions"]
+fn consume_reads_more_partitions_than_a_broker_allows_requests() {
+    let demo = single_node();
+    demo.stdout_of(&words("topic create wide -p 3200 --timeout 5m"));
+    let mut lines: Vec<String> = (0..5000).map(|key| format!(r#"{{"k":"{key}"}}"#)).collect();
+    lines.sort();
+    produce_lines(&demo, "wide --key-field k", &lines.join("\n"));
+    assert_eq!(sorted_lines(&demo, "consume wide -o earliest --no-follow"), lines);
+    assert_eq!(sorted_lines(&demo, "consume wide -g all -o earliest --no-follow"), lines);
+    assert_eq!(demo.stdout_of(&words("consume wide -g all -o earliest --no-follow")), "");
+}

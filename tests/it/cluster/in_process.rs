@@ -155,7 +155,7 @@ async fn a_repeated_create_returns_the_same_topic_or_a_conflict() {
     let bad_count = ErrorKind::InvalidSettings;
     let bad_factor = ErrorKind::InvalidReplicationFactor;
     for (partitions, replicas, expected) in
-        [(0, 3, bad_count), (1001, 3, bad_count), (1, 2, bad_factor), (1, 5, bad_factor)]
+        [(0, 3, bad_count), (4001, 3, bad_count), (1, 2, bad_factor), (1, 5, bad_factor)]
     {
         let bad = new_topic("bad", partitions, replicas);
         let bad = broker.cluster().create_topic(bad, deadline()).await;

@@ -3,6 +3,8 @@
 use super::Feature;
 use super::model::{At, Log, Write};
 use super::world::{SEGMENT_BYTES, World, agree, read_whole_partition};
+use crate::kafka::fetch_sessions::SessionReader;
+use protocol::kafka::ErrorCode;
 use protocol::kafka::offset_for_leader_epoch::{
     OffsetForLeaderPartition, OffsetForLeaderTopic, Request,
 };
@@ -17,6 +19,7 @@ impl World {
         for at in self.model.logs.keys().copied().collect::<Vec<_>>() {
             self.check_epochs(at).await;
         }
+        self.check_sessions().await;
         self.check_schemas(&self.source).await;
         if self.has(Feature::Queues) {
             self.check_queue().await;
@@ -54,6 +57,29 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Checks that the fetch sessions report everything that has changed since the last check.
+    async fn check_sessions(&mut self) {
+        if self.sessions.is_empty() {
+            self.sessions = self.connect().await.into_iter().map(SessionReader::new).collect();
+        }
+        for session in &mut self.sessions {
+            agree("a fetch session", async || {
+                for (topic, index) in self.model.logs.keys() {
+                    let partition = (*index).try_into().unwrap();
+                    let error = session.error_of(topic, partition);
+                    if error.is_none_or(|error| error == ErrorCode::OFFSET_OUT_OF_RANGE) {
+                        let view = self.source.get(&format!("/v1/topics/{topic}")).await;
+                        let start = view["partitions"][index]["log_start_offset"].as_i64();
+                        session.seek(topic, partition, start.ok_or("no leader")?);
+                    }
+                }
+                session.poll(0).await;
+                session.check_up_to_date().await
+            })
+            .await;
+        }
     }
 
     /// Checks that no leader epoch ends below an offset that a consumer may have reached in it.

@@ -171,5 +171,6 @@ impl World {
         cluster.wait_until_healthy().await;
         cluster.wait_until_in_sync(OUTPUT.0).await;
         self.reconnect_producers().await;
+        self.sessions.clear();
     }
 }

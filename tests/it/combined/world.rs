@@ -6,6 +6,7 @@ use super::model::{At, Model, Page};
 use super::writers::Writers;
 use crate::copies::site::Site;
 use crate::harness::eventually;
+use crate::kafka::fetch_sessions::SessionReader;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
@@ -38,6 +39,8 @@ pub struct World {
     pub model: Model,
     pub writers: Writers,
     pub copier: Copier,
+    /// One fetch session per node, which lasts until a node restarts.
+    pub sessions: Vec<SessionReader>,
     /// The last field, so that a failure prints it after the logs of the nodes.
     history: History,
 }
@@ -65,6 +68,7 @@ impl World {
             model: Model::default(),
             writers: Writers::new(),
             copier: Copier::new(rng.random()),
+            sessions: Vec::new(),
             rng,
             history: History { seed, features, steps: Vec::new(), started_at: Instant::now() },
         };

@@ -41,10 +41,14 @@ pub(super) fn check(
     for node in new_replicas(image, command) {
         *added.entry(node).or_default() += 1;
     }
+    if added.is_empty() {
+        return Ok(());
+    }
+    let hosted = hosted_counts(image);
     for (node, added) in added {
         let descriptors = descriptors_of(node);
         let replicas_max = descriptors / LOGS_DIVISOR;
-        let hosted = image.hosted_by(node).count() + image.coordinators_on(node).count();
+        let hosted = hosted.get(&node).copied().unwrap_or(0);
         if hosted + added > replicas_max {
             let message = format!(
                 "broker {node} holds {hosted} replicas and would get {added} more; its limit of {descriptors} open files \
@@ -54,6 +58,18 @@ pub(super) fn check(
         }
     }
     Ok(())
+}
+
+/// Returns the number of current and joining replicas on each broker.
+fn hosted_counts(image: &Image) -> BTreeMap<NodeId, usize> {
+    let partitions = image.topics().flat_map(|(_, topic)| &topic.partitions);
+    let mut counts = BTreeMap::new();
+    for placement in partitions.chain(image.coordinators().map(|(_, placement)| placement)) {
+        for node in placement.replicas.iter().chain(&placement.joining) {
+            *counts.entry(*node).or_default() += 1;
+        }
+    }
+    counts
 }
 
 /// Returns the broker of each replica that a command creates. New coordinators are not counted: they are few, consumer

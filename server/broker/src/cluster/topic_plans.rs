@@ -8,8 +8,8 @@ use super::queue_plans::check_share_defaults;
 use super::request::{Created, NewTopic, REPLICATION_FACTORS, count};
 use super::status::pluralize;
 use super::summary;
+use protocol::TopicName;
 use protocol::api::TopicSummary;
-use protocol::{PARTITIONS_MAX, TopicName};
 use server_core::config::{
     Config, ConfigError, TopicSettings, check_live, plain_value, share_defaults,
 };
@@ -121,7 +121,7 @@ pub(super) fn plan_create(
     }
     let settings = with_defaults(image, defaults, &requested)?;
     let partitions = new.partitions.unwrap_or(defaults.new_topic_partitions);
-    check_partitions(&new.name, partitions)?;
+    check_partitions(image, &new.name, partitions)?;
     check_registry(&Settings::of(settings.clone()), Some((&new.name, partitions)))?;
     let factor = replication_factor(capacity.broker_count(image), new)?;
     let subject = format!("topic {}", new.name);
@@ -197,7 +197,7 @@ pub(super) fn plan_growth(
 ) -> Result<Plan, Error> {
     let topic = image.topic(name)?;
     topic.settings.check_not_registry("add partitions to")?;
-    check_partitions(name, requested)?;
+    check_partitions(image, name, requested)?;
     let current = topic.partition_count();
     if requested <= current {
         let message = format!(
@@ -245,13 +245,10 @@ fn check_registry(settings: &Settings, topic: Option<(&TopicName, u32)>) -> Resu
     Err(Error::new(ErrorKind::InvalidSettings, message))
 }
 
-fn check_partitions(name: &TopicName, partitions: u32) -> Result<(), Error> {
-    if (1..=PARTITIONS_MAX).contains(&partitions) {
-        return Ok(());
-    }
-    let message =
-        format!("topic {name}: {partitions} partitions; 1 to {PARTITIONS_MAX} are allowed");
-    Err(Error::new(ErrorKind::InvalidSettings, message))
+fn check_partitions(image: &Image, name: &TopicName, partitions: u32) -> Result<(), Error> {
+    let checked = image.check_partition_count(partitions);
+    checked
+        .map_err(|reason| Error::new(ErrorKind::InvalidSettings, format!("topic {name}: {reason}")))
 }
 
 fn replication_factor(brokers: usize, new: &NewTopic) -> Result<u32, Error> {

@@ -54,15 +54,7 @@ impl Mover {
         loop {
             let image = Arc::clone(&images.borrow_and_update());
             last_attempt.retain(|group, _| image.move_of(*group).is_some());
-            let mut waiting: Vec<GroupId> = image.moves().map(|(group, _)| group).collect();
-            waiting.retain(|group| !in_flight.contains(group) && self.is_leader(*group));
-            // Moves that were not worked on yet go first, starting with the groups that have the fewest live replicas.
-            waiting.sort_by_key(|group| {
-                (last_attempt.get(group).copied(), self.live_replica_count(&image, *group))
-            });
-            for group in
-                waiting.into_iter().take(MOVES_IN_FLIGHT_MAX.saturating_sub(in_flight.len()))
-            {
+            for group in self.next_moves(&image, &in_flight, &last_attempt) {
                 in_flight.push(group);
                 moving.push(self.drive_move(group));
             }
@@ -76,6 +68,26 @@ impl Mover {
                 () = sleep_until(next_scan), if image.moves().next().is_some() => {}
             }
         }
+    }
+
+    /// Returns the moves to start in addition to those in flight.
+    fn next_moves(
+        &self,
+        image: &Image,
+        in_flight: &[GroupId],
+        last_attempt: &BTreeMap<GroupId, Instant>,
+    ) -> Vec<GroupId> {
+        if in_flight.len() >= MOVES_IN_FLIGHT_MAX {
+            return Vec::new();
+        }
+        let mut waiting: Vec<GroupId> = image.moves().map(|(group, _)| group).collect();
+        waiting.retain(|group| !in_flight.contains(group) && self.is_leader(*group));
+        // Moves that were not worked on yet go first, starting with the groups that have the fewest live replicas.
+        waiting.sort_by_cached_key(|group| {
+            (last_attempt.get(group).copied(), self.live_replica_count(image, *group))
+        });
+        waiting.truncate(MOVES_IN_FLIGHT_MAX - in_flight.len());
+        waiting
     }
 
     /// Returns the number of a group's replicas whose brokers respond.

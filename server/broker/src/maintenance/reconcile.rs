@@ -36,11 +36,13 @@ impl Reconciler {
     /// Reconciles after every metadata change, for the lifetime of the broker.
     pub(crate) async fn run(self) {
         let mut images = self.router.images();
+        let mut reconciled: Option<Arc<Image>> = None;
         loop {
             let image = Arc::clone(&images.borrow_and_update());
             self.cluster.update_peers(&image);
-            let is_complete = self.reconcile(&image).await;
+            let is_complete = self.reconcile(reconciled.as_deref(), &image).await;
             self.replicas.mark_reconciled(image.revision());
+            reconciled = is_complete.then_some(image);
             let retry_at = Instant::now() + RETRY_BACKOFF;
             tokio::select! {
                 changed = images.changed() => if changed.is_err() { return },
@@ -51,9 +53,13 @@ impl Reconciler {
     }
 
     /// Runs one reconciliation pass. Returns `false` if something must be retried.
-    async fn reconcile(&self, image: &Image) -> bool {
+    async fn reconcile(&self, previous: Option<&Image>, image: &Image) -> bool {
         let commands = Tuning::of_commands(self.replicas.store().segment_bytes());
-        let plan = Plan::new(image, self.router.id(), &self.replicas.holdings(), commands);
+        let local = self.replicas.holdings();
+        let plan = match previous {
+            Some(previous) => Plan::since(previous, image, self.router.id(), &local, commands),
+            None => Plan::new(image, self.router.id(), &local, commands),
+        };
         for (group, tuning) in plan.tune {
             if let Some(replica) = self.router.node().group(group) {
                 replica.log().set_flush(tuning.flush);

@@ -11,7 +11,7 @@ use super::{
 use crate::routing::{LeaderRequirement, Leaders, NotServed, Serve, Target};
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::future::{BoxFuture, Either, join_all};
+use futures::future::{BoxFuture, Either, OptionFuture, join_all};
 use futures::stream::FuturesUnordered;
 use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
@@ -25,7 +25,7 @@ use server_core::partition::{
 use server_core::stages::{self, Stage};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 /// How long a fetch without records waits for a download from the tier, even if it has asked for less.
 const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
@@ -152,7 +152,21 @@ impl Replicas {
         limits: ReadLimits,
         isolation: Isolation,
     ) -> Result<Vec<Result<PartitionRead, NotServed>>, Error> {
+        Ok(self.read_local_until(source, reads, limits, isolation, None).await?.unwrap_or_default())
+    }
+
+    /// Reads as [`Replicas::read_local_from`] does. Returns `None` if `interrupt` completes while the read waits for records.
+    #[doc(hidden)]
+    pub async fn read_local_until(
+        &self,
+        source: ReadSource,
+        reads: &[LocalRead],
+        limits: ReadLimits,
+        isolation: Isolation,
+        mut interrupt: Option<BoxFuture<'_, ()>>,
+    ) -> Result<Option<Vec<Result<PartitionRead, NotServed>>>, Error> {
         let _permit = self.admission.fetch()?;
+        let can_change = !reads.is_empty() || interrupt.is_some();
         let started_at = Instant::now();
         loop {
             let followers = match source {
@@ -173,8 +187,8 @@ impl Replicas {
             let wait_deadline = started_at + limits.wait.max(wait_min);
             let has_enough = bytes >= limits.bytes_min && !needs_download;
             let is_done = has_enough || results.iter().any(Result::is_err);
-            if is_done || reads.is_empty() || Instant::now() >= wait_deadline {
-                return Ok(results);
+            if is_done || !can_change || Instant::now() >= wait_deadline {
+                return Ok(Some(results));
             }
             let mut followers = followers.into_iter();
             let await_growth =
@@ -188,8 +202,25 @@ impl Replicas {
             changes.extend(downloads.into_iter().map(Either::Right));
             let _stage = stages::begin(Stage::Wait, None);
             // Read again after a change or after the timeout.
-            drop(timeout_at(wait_deadline, changes.next()).await);
+            tokio::select! {
+                biased;
+                Some(()) = OptionFuture::from(interrupt.as_mut()) => return Ok(None),
+                _ = changes.next(), if !reads.is_empty() => {}
+                () = sleep_until(wait_deadline) => {}
+            }
         }
+    }
+
+    /// Returns a future that completes once the offsets or the leader of a partition may differ from those in `read`. Returns
+    /// `None` if they already do, or if this node is not the leader.
+    #[doc(hidden)]
+    pub fn watch_ends(
+        &self,
+        partition: &LocalPartition,
+        read: &PartitionRead,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let known = StableEnds { ends: read.tail, last_stable_offset: read.last_stable_offset };
+        Some(Box::pin(self.replica(partition)?.watch_ends(known)?))
     }
 
     /// Reads without waiting. `followers` is empty, or has the follower that serves each read, if any.

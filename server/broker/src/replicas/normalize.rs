@@ -30,6 +30,9 @@ use std::sync::LazyLock;
 
 /// The maximum number of invalid records that a response reports for one batch.
 const INVALID_RECORDS_MAX: usize = 1000;
+/// A compressed batch within these two sizes takes less time to validate than to pass to a blocking thread.
+const INLINE_COMPRESSED_BYTES_MAX: usize = 2 << 10;
+const INLINE_DECOMPRESSED_BYTES_MAX: usize = 16 << 10;
 
 /// The requirements that a topic's settings place on a batch.
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +82,12 @@ pub(super) async fn validate_batch(
         let batch = check(bytes.clone()).map_err(|error| invalid_batch(name, &error))?;
         if batch.compression() == Compression::None {
             return Ok(batch);
+        }
+        if bytes.len() <= INLINE_COMPRESSED_BYTES_MAX {
+            match batch.validated(INLINE_DECOMPRESSED_BYTES_MAX) {
+                Err(BatchError::TooLarge(_)) => {}
+                result => return result.map_err(|error| invalid_batch(name, &error)),
+            }
         }
     }
 

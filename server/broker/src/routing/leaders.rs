@@ -73,18 +73,26 @@ impl FailedLeaderLookups {
     /// Records a lookup that found no leader, and returns the time of the first such lookup.
     fn record(&self, group: GroupId, requirement: LeaderRequirement, now: Instant) -> Instant {
         let mut groups = self.0.lock();
-        groups.retain(|_, (_, last_lookup)| {
-            now.saturating_duration_since(*last_lookup) < FAILED_LOOKUP_TTL
-        });
         let (first_lookup, last_lookup) = groups.entry((group, requirement)).or_insert((now, now));
+        if has_expired(*last_lookup, now) {
+            *first_lookup = now;
+        }
         *last_lookup = now.max(*last_lookup);
         *first_lookup
+    }
+
+    fn remove_expired(&self, now: Instant) {
+        self.0.lock().retain(|_, (_, last_lookup)| !has_expired(*last_lookup, now));
     }
 
     /// Clears the record of a group that has a leader again or was removed.
     fn clear(&self, group: GroupId, requirement: LeaderRequirement) {
         self.0.lock().remove(&(group, requirement));
     }
+}
+
+fn has_expired(last_lookup: Instant, now: Instant) -> bool {
+    now.saturating_duration_since(last_lookup) >= FAILED_LOOKUP_TTL
 }
 
 impl Router {
@@ -156,6 +164,7 @@ impl Router {
         requirement: LeaderRequirement,
     ) -> Leaders {
         let now = Instant::now();
+        self.failed_lookups.remove_expired(now);
         let mut leaders = Leaders::new();
         for group in groups {
             if let Some(leader) = self.await_local_leader(group, requirement, now).await {

@@ -12,8 +12,9 @@ pub const METADATA_BYTES_MAX: usize = 4096;
 pub const COMMIT_BYTES_MAX: usize = 4 << 20;
 /// The maximum total size in bytes of the names and values of a member's settings.
 pub const SETTINGS_BYTES_MAX: usize = 4096;
-/// The maximum number of topics or partitions in one HTTP request, and of manually assigned partitions per member.
-pub const SUBSCRIBED_MAX: usize = 1000;
+/// The maximum number of topics or partitions in one HTTP request, and of manually assigned partitions per member. It covers
+/// the largest topic.
+pub const SUBSCRIBED_MAX: usize = 4000;
 /// The maximum total size in bytes of the topic names in one subscription.
 pub const SUBSCRIPTION_BYTES_MAX: usize = 4 << 20;
 /// The maximum length of a topic pattern in bytes.

@@ -105,10 +105,17 @@ fn brokers_count_towards_the_limit_but_need_no_room() {
 }
 
 #[test]
-fn a_topic_has_at_most_1000_partitions() {
+fn a_topic_has_at_most_1000_partitions_below_level_5_and_then_4000() {
     let image = &mut Image::with_brokers(1);
     apply(image, |image| create_topic(image, 1, &[1])).unwrap();
     assert_eq!(apply(image, |image| add_partitions(image, 1, 999)), Ok(()));
+    assert_eq!(apply(image, |image| add_partitions(image, 1, 1)), Err(ErrorKind::InvalidSettings));
+    apply(image, |_| Command::Finalize { software: Software::current(4) }).unwrap();
+    assert_eq!(apply(image, |image| add_partitions(image, 1, 1)), Err(ErrorKind::InvalidSettings));
+    assert!(image.check_partition_count(1001).unwrap_err().contains("ottla cluster finalize"));
+    apply(image, |_| Command::Finalize { software: Software::current(5) }).unwrap();
+    assert_eq!(image.check_partition_count(4000), Ok(()));
+    assert_eq!(apply(image, |image| add_partitions(image, 1, 3000)), Ok(()));
     assert_eq!(apply(image, |image| add_partitions(image, 1, 1)), Err(ErrorKind::InvalidSettings));
 }
 

@@ -27,7 +27,7 @@ mod racks;
 pub use moves::Move;
 
 use super::access::AccessTable;
-use super::apply_limits::{COORDINATORS_MAX, PARTITIONS_MAX};
+use super::apply_limits::COORDINATORS_MAX;
 use super::command::{Command, CommandResult, Refusal};
 use super::level::Software;
 use super::origin::Origins;
@@ -110,7 +110,7 @@ pub struct Image {
     /// The advertised Kafka listeners of each broker.
     listeners: BTreeMap<NodeId, Listeners>,
     /// The move state of each group that has been or is being reassigned.
-    pub(super) relocations: BTreeMap<GroupId, Relocation>,
+    pub(super) relocations: BTreeMap<GroupId, Arc<Relocation>>,
     /// The state of each broker that is not active.
     states: BTreeMap<NodeId, BrokerState>,
     /// The permanently removed brokers, with their disk ids.
@@ -391,11 +391,11 @@ impl Image {
             Command::Found { cluster } => self.bootstrap(cluster),
             Command::Register(broker) => self.register(broker)?,
             Command::CreateTopic { name, id, placed_at, placement, settings } => {
-                self.check_placement(placed_at, &placement, 0, PARTITIONS_MAX)?;
+                self.check_placement(placed_at, &placement, 0, self.partitions_max())?;
                 self.create_topic(&name, id, placement, settings)?
             }
             Command::CreateCopy { name, id, placed_at, placement, settings, origin } => {
-                self.check_placement(placed_at, &placement, 0, PARTITIONS_MAX)?;
+                self.check_placement(placed_at, &placement, 0, self.partitions_max())?;
                 self.create_topic(&name, id, placement, settings)?;
                 Arc::make_mut(&mut self.origins).insert(id, origin);
                 true
@@ -406,7 +406,7 @@ impl Image {
             }
             Command::AddPartitions { name, placed_at, placement } => {
                 let existing = self.topic(&name).map_err(Refusal::Rejected)?.partitions.len();
-                self.check_placement(placed_at, &placement, existing, PARTITIONS_MAX)?;
+                self.check_placement(placed_at, &placement, existing, self.partitions_max())?;
                 self.add_partitions(&name, placement)
             }
             Command::AlterTopic { name, changes } => self.alter_topic(&name, &changes)?,

@@ -11,10 +11,11 @@
 //! | on disk | unknown, or placed as before a move, because the image is stale | none |
 
 use super::identity::Arrival;
-use super::image::{Image, Placement};
+use super::image::{Image, Placement, Topic};
 use super::settings::Tuning;
 use raft::{GroupId, GroupSpec, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use storage::planted;
 
 /// The state of a group's replica on this node.
@@ -56,13 +57,48 @@ impl Plan {
     /// Compares the replicas on `node` with those that the image assigns to it. `command_tuning` holds the log settings for
     /// coordinators.
     pub fn new(image: &Image, node: NodeId, local: &LocalReplicas, command_tuning: Tuning) -> Self {
+        let partitions = image.hosted_by(node).map(|(_, placement)| placement.group);
+        let groups = partitions.chain(local.held.keys().copied()).collect();
+        Self::for_groups(groups, image, node, local, command_tuning)
+    }
+
+    /// Returns the same plan as [`Plan::new`], provided that the plan for `previous` was carried out in full. It skips the
+    /// open replicas of unchanged topics.
+    #[doc(hidden)]
+    pub fn since(
+        previous: &Image,
+        image: &Image,
+        node: NodeId,
+        local: &LocalReplicas,
+        command_tuning: Tuning,
+    ) -> Self {
+        let partitions = changed_topics(previous, image).into_iter().flat_map(|it| &it.partitions);
+        let not_open =
+            local.held.iter().filter(|(_, it)| !matches!(it, LocalReplicaState::Open(_)));
+        let groups =
+            partitions.map(|it| it.group).chain(not_open.map(|(group, _)| *group)).collect();
+        Self::for_groups(groups, image, node, local, command_tuning)
+    }
+
+    /// Plans the actions for the coordinators and for `groups`.
+    fn for_groups(
+        mut groups: BTreeSet<GroupId>,
+        image: &Image,
+        node: NodeId,
+        local: &LocalReplicas,
+        command_tuning: Tuning,
+    ) -> Self {
         let mut plan = Self::default();
-        for (topic, placement) in image.hosted_by(node) {
-            plan.plan_hosted(image, node, local, placement, topic.settings.tuning());
+        for (_, _, topic, placement) in groups.iter().filter_map(|group| image.group(*group)) {
+            if placement.is_on(node) {
+                plan.plan_hosted(image, node, local, placement, topic.settings.tuning());
+            }
         }
         for placement in image.coordinators_on(node) {
             plan.plan_hosted(image, node, local, placement, command_tuning);
         }
+        groups.extend(image.coordinators.iter().map(|placement| placement.group));
+        groups.retain(|group| local.held.contains_key(group));
         let has_moved_away = |group: GroupId| {
             let is_image_current = local.arrival(group).revision <= image.revision();
             let is_elsewhere = |placement: &Placement| {
@@ -76,7 +112,7 @@ impl Plan {
             is_image_current && image.placement(group).is_some_and(is_elsewhere)
         };
         let is_obsolete = |group: &GroupId| image.is_deleted(*group) || has_moved_away(*group);
-        plan.remove = local.held.keys().copied().filter(is_obsolete).collect();
+        plan.remove = groups.into_iter().filter(is_obsolete).collect();
         plan
     }
 
@@ -122,6 +158,24 @@ impl Plan {
     }
 }
 
+/// Returns the versions of topics that only one of the images has. Images share every topic that is unchanged between them,
+/// and each change of a group's moves or incarnations also sets its replicas.
+fn changed_topics<'a>(previous: &'a Image, image: &'a Image) -> Vec<&'a Topic> {
+    let mut changed = Vec::new();
+    let mut earlier = previous.topics().peekable();
+    for (name, topic) in image.topics() {
+        let is_same = |(_, old): &(_, &Arc<Topic>)| Arc::ptr_eq(old, topic);
+        while let Some((_, old)) = earlier.next_if(|it| !is_same(it) && it.0 <= name) {
+            changed.push(&**old);
+        }
+        if earlier.next_if(is_same).is_none() {
+            changed.push(topic);
+        }
+    }
+    changed.extend(earlier.map(|(_, old)| &**old));
+    changed
+}
+
 impl LocalReplicas {
     /// Returns the arrival record of a replica, or the default for an initial member of the group.
     fn arrival(&self, group: GroupId) -> Arrival {
@@ -132,7 +186,8 @@ impl LocalReplicas {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Command, MoveCause, NewPlacement, Registration, Settings};
+    use crate::metadata::{Command, MoveCause, NewPlacement, Registration, Settings, fixtures};
+    use proptest::collection::vec;
     use protocol::TopicName;
     use raft::{FlushPolicy, Roll};
     use uuid::Uuid;
@@ -183,6 +238,49 @@ mod tests {
             plan.remove.iter().map(|id| id.get()).collect(),
             plan.tune.iter().map(|(id, _)| id.get()).collect(),
         )
+    }
+
+    /// Returns a command on four topics and three brokers. The image may reject it.
+    fn command(image: &Image, kind: u8, number: u64) -> Command {
+        let topic = number % 4;
+        let name = fixtures::topic(topic);
+        let replicas = [1 + number % 3];
+        let finish =
+            image.moves().next().map(|(group, it)| Command::FinishMove { group, since: it.since });
+        match kind {
+            0 | 1 => fixtures::create_topic(image, topic, &replicas),
+            2 => Command::DeleteTopic { name, id: fixtures::topic_id(topic) },
+            3 => fixtures::add_partitions(image, topic, 1),
+            4 => Command::AlterTopic {
+                name,
+                changes: [("flush.policy".into(), Some("os".into()))].into(),
+            },
+            5 | 6 => fixtures::move_group(image, 1 + number / 3, &replicas),
+            _ => finish.unwrap_or_else(|| fixtures::create_coordinators(image, 1)),
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn an_incremental_plan_equals_the_full_one(passes in vec(vec((0..9_u8, 0..24_u64), 0..4), 0..30)) {
+            let tuning = Tuning::of_commands(64 << 10);
+            let mut image = Image::with_brokers(3);
+            let mut local = LocalReplicas::default();
+            for commands in passes {
+                let previous = image.clone();
+                for (kind, number) in commands {
+                    drop(image.apply(command(&image, kind, number)));
+                }
+                let plan = Plan::since(&previous, &image, NodeId(1), &local, tuning);
+                assert_eq!(format!("{plan:?}"), format!("{:?}", Plan::new(&image, NodeId(1), &local, tuning)));
+                for spec in plan.open.iter().chain(&plan.replace) {
+                    local.held.insert(spec.id, LocalReplicaState::Open(Tuning { flush: spec.flush, roll: spec.roll }));
+                    local.arrivals.insert(spec.id, Arrival { incarnation: spec.incarnation, revision: image.revision() });
+                }
+                local.held.extend(plan.tune.iter().map(|(group, it)| (*group, LocalReplicaState::Open(*it))));
+                local.held.retain(|group, _| !plan.remove.contains(group));
+            }
+        }
     }
 
     #[test]

@@ -85,6 +85,23 @@ impl Partition {
         }
     }
 
+    /// Returns a future that completes at the next applied entry or role change, provided that this replica leads and still
+    /// has the `known` offsets. The future does not keep the replica in memory.
+    #[doc(hidden)]
+    pub fn watch_ends(&self, known: StableEnds) -> Option<impl Future<Output = ()> + use<>> {
+        // Subscribing before the comparison ensures that no change is missed.
+        let mut watermarks = self.group.watch_watermark();
+        let mut roles = self.group.watch_role();
+        let current = self.ends_from(self.leader_term().ok()?, &self.group.watermark());
+        (current == known).then_some(async move {
+            tokio::select! {
+                biased;
+                _ = watermarks.changed() => {}
+                _ = roles.changed() => {}
+            }
+        })
+    }
+
     /// Returns the maximum record timestamp, or `None` if there are no records.
     pub async fn latest_time(&self) -> Result<Option<i64>, PartitionReadError> {
         self.leader_term()?;

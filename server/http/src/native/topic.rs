@@ -21,8 +21,8 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct TopicToMake {
-    /// The number of partitions, from 1 to 1000. Defaults to 1.
-    #[schema(minimum = 1, maximum = 1000, example = 6)]
+    /// The number of partitions, from 1 to 4000. Defaults to 1.
+    #[schema(minimum = 1, maximum = 4000, example = 6)]
     partitions: Option<u32>,
     /// The number of replicas per partition: 1, 3 or 5, with at most one per broker. Defaults to 3, or to 1 if the
     /// cluster has fewer than three brokers.
@@ -40,7 +40,7 @@ pub(super) struct TopicToMake {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct TopicChange {
     /// The new number of partitions, which must be greater than the current number.
-    #[schema(minimum = 1, maximum = 1000)]
+    #[schema(minimum = 1, maximum = 4000)]
     partitions: Option<u32>,
     /// The new number of replicas per partition: 1, 3 or 5. `GET /v1/moves` reports the progress of the change.
     #[schema(minimum = 1, maximum = 5)]

@@ -26,8 +26,8 @@ use utoipa::ToSchema;
 #[serde(deny_unknown_fields)]
 pub(super) struct CreateTopicRequest {
     topic_name: String,
-    /// The number of partitions, from 1 to 1000. Defaults to 1.
-    #[schema(minimum = 1, maximum = 1000)]
+    /// The number of partitions, from 1 to 4000. Defaults to 1.
+    #[schema(minimum = 1, maximum = 4000)]
     partitions_count: Option<u32>,
     /// The number of replicas per partition: 1, 3 or 5.
     #[schema(minimum = 1, maximum = 5)]
@@ -66,7 +66,7 @@ struct ReplicaAssignment {
 #[serde(deny_unknown_fields)]
 pub(super) struct UpdatePartitionCountRequest {
     /// The new number of partitions, which must be greater than the current number.
-    #[schema(minimum = 1, maximum = 1000)]
+    #[schema(minimum = 1, maximum = 4000)]
     partitions_count: u32,
 }
 

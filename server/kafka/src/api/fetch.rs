@@ -1,12 +1,14 @@
-//! `Fetch`: returns record batches as they are stored in the log. Fetch sessions (KIP-227) are not supported. The
-//! response indicates that no session was created, so the client lists its partitions in every request.
+//! `Fetch`: returns record batches as they are stored in the log. With a [session](crate::fetch_session), it reads only the
+//! partitions that may have changed.
 //!
 //! A leader redirects a client with a rack to an in-sync follower in that rack (KIP-392). A follower that cannot serve a
 //! read sends the client back. It never reports `OFFSET_OUT_OF_RANGE`, on which sarama stops consuming.
 
 use crate::errors;
+use crate::fetch_session::{FetchSession, Watcher};
 use crate::lookup::{self, ResolvedTopic};
 use crate::state::Client;
+use futures::FutureExt;
 use protocol::api::Isolation;
 use protocol::kafka::fetch::{
     AbortedTransaction, LeaderIdAndEpoch, NodeEndpoint, Partition, PartitionData, Request,
@@ -23,6 +25,7 @@ use server_core::partition::{PartitionRead, StableEnds};
 use server_core::security::Operation;
 use server_core::security::quota::QuotaKind;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The longest wait for records.
 const WAIT_MAX: Duration = Duration::from_mins(5);
@@ -46,9 +49,18 @@ struct FetchReadResults {
     results: Vec<Result<PartitionRead, NotServed>>,
 }
 
-/// Reads the requested partitions. Returns `None` if the client lost the permission to read one of them while it waited.
-async fn read_partitions(client: &Client, request: &Request) -> Option<FetchReadResults> {
+/// Reads the requested partitions, or those that the session selects. Returns `None` if the read must start again, because
+/// the client has lost a permission or a parked partition has changed during the wait.
+async fn read_partitions(
+    client: &Client,
+    request: &mut Request,
+    mut session: Option<&mut FetchSession>,
+    started: Instant,
+) -> Option<FetchReadResults> {
     let image = client.broker().cluster().metadata();
+    if let Some(session) = &mut session {
+        session.select_partitions(request, image.revision());
+    }
     let mut reads = Vec::new();
     let mut validations = Vec::new();
     let mut topics = Vec::new();
@@ -78,7 +90,8 @@ async fn read_partitions(client: &Client, request: &Request) -> Option<FetchRead
         validations.iter().all(|validation| matches!(validation, PartitionValidation::Valid(_)));
     let non_negative = |number: i32| usize::try_from(number).unwrap_or(0);
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    let wait_max = client.session_remaining().map_or(WAIT_MAX, |remaining| remaining.min(WAIT_MAX));
+    let wait = wait.min(WAIT_MAX).saturating_sub(started.elapsed());
+    let wait_max = client.session_remaining().unwrap_or(wait);
     let limits = ReadLimits {
         bytes_max: non_negative(request.max_bytes).min(BYTES_MAX),
         bytes_min: non_negative(request.min_bytes),
@@ -87,10 +100,11 @@ async fn read_partitions(client: &Client, request: &Request) -> Option<FetchRead
     };
     let isolation = lookup::isolation(request.isolation_level);
     let source = replicas.read_source(rack);
+    let interrupt = session.map(|session| session.changed().boxed());
     let results = tokio::select! {
         biased;
         () = client.until_unreadable(&image, &topics) => return None,
-        results = replicas.read_local_from(source, &reads, limits, isolation) => results,
+        results = replicas.read_local_until(source, &reads, limits, isolation, interrupt) => results.transpose()?,
     };
     let results = results.unwrap_or_else(|busy| {
         reads.iter().map(|_| Err(NotServed::Failed(busy.clone()))).collect()
@@ -104,16 +118,57 @@ fn client_rack(request: &Request) -> Option<&str> {
 }
 
 /// Handles a `Fetch` request.
-pub(crate) async fn fetch(client: &Client, version: i16, request: Request) -> Response {
-    if request.session_epoch > 0 {
-        let error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0;
-        return Response { error_code, ..Response::default() };
-    }
-    let FetchReadResults { validations, reads, results } = loop {
-        if let Some(read) = read_partitions(client, &request).await {
+pub(crate) async fn fetch(client: &Client, version: i16, mut request: Request) -> Response {
+    let budget = &client.state.metrics.memory.fetch_sessions;
+    let begun = FetchSession::begin(&mut client.fetch_session.lock(), version, &request, budget);
+    let mut session = match begun {
+        Ok(session) => session,
+        Err(error) => {
+            client.state.metrics.record_error("Fetch", error);
+            return Response { error_code: error.0, ..Response::default() };
+        }
+    };
+    let started = Instant::now();
+    let read = loop {
+        if let Some(read) = read_partitions(client, &mut request, session.as_mut(), started).await {
             break read;
         }
     };
+    let watchers = session.as_ref().map(|_| watch_caught_up(client, &request, &read));
+    let mut response = respond(client, version, request, read).await;
+    if let Some((mut session, watchers)) = session.zip(watchers) {
+        session.finish(&mut response, watchers);
+        *client.fetch_session.lock() = Some(session);
+    }
+    response
+}
+
+/// Returns a watcher for each requested partition that this node leads and that has nothing more to read.
+fn watch_caught_up(
+    client: &Client,
+    request: &Request,
+    read: &FetchReadResults,
+) -> Vec<Option<Watcher>> {
+    let isolation = lookup::isolation(request.isolation_level);
+    let watch = |validation: &PartitionValidation| {
+        let PartitionValidation::Valid(index) = validation else { return None };
+        let LocalRead { at, offset, .. } = read.reads.get(*index)?;
+        let result = read.results.get(*index)?.as_ref().ok()?;
+        if *offset < result.end(isolation) {
+            return None;
+        }
+        client.broker().replicas().watch_ends(at, result)
+    };
+    read.validations.iter().map(watch).collect()
+}
+
+async fn respond(
+    client: &Client,
+    version: i16,
+    request: Request,
+    read: FetchReadResults,
+) -> Response {
+    let FetchReadResults { validations, reads, results } = read;
     let isolation = lookup::isolation(request.isolation_level);
     let source = client.broker().replicas().read_source(client_rack(&request));
     let mut results = results.into_iter();

@@ -4,6 +4,7 @@
 use super::topics::distinct;
 use crate::errors;
 use crate::lookup::{self, ResolvedTopic};
+use crate::shared_lookups::PartitionStates;
 use crate::state::Client;
 use futures::StreamExt;
 use futures::stream;
@@ -13,10 +14,9 @@ use protocol::kafka::metadata::{
     Request, RequestTopic, Response, ResponseBroker, ResponsePartition, ResponseTopic,
 };
 use protocol::kafka::{ErrorCode, Nullable};
-use raft::{GroupId, NodeId};
-use server_broker::{LeaderRequirement, Leaders, NewTopic, Requester};
+use raft::NodeId;
+use server_broker::{NewTopic, Requester};
 use server_core::error::ErrorKind;
-use server_core::metadata::{Image, Placement};
 use server_core::security::{Operation, ResourceKind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,22 +62,12 @@ pub(crate) async fn metadata(client: &Client, version: i16, request: Request) ->
             }
         }
     }
-    let placements = lookups.iter().flatten().flat_map(|resolved| &resolved.topic.partitions);
-    let placements: Vec<&Placement> = placements.collect();
-    let leaders = client.broker().replicas().leaders(&placements, LeaderRequirement::Any).await;
-    let in_sync = cluster.in_sync_replicas(&placements, &leaders).await;
+    let found = lookups.iter().flatten().map(|resolved| Arc::clone(&resolved.topic)).collect();
+    let describe = |states: &PartitionStates| {
+        describe_topics(client, states, lookups, request.include_topic_authorized_operations)
+    };
+    let topics = client.state.lookups.with_states(client.broker(), found, describe).await;
     let image = cluster.metadata();
-    let described = lookups.into_iter().map(|lookups| {
-        let mut topic = lookups.map_or_else(
-            |error_entry| error_entry,
-            |resolved| topic_metadata(client, &image, &leaders, &in_sync, &resolved),
-        );
-        let name = topic.name.as_deref().unwrap_or_default();
-        topic.topic_authorized_operations =
-            client.topic_operations(request.include_topic_authorized_operations, name);
-        topic
-    });
-    let topics = described.collect();
     // Admin clients name no topics, and send some requests to every broker that is listed.
     let brokers = if names_topics { client.recent_brokers(&image) } else { client.brokers(&image) };
     let brokers = brokers.into_iter().map(|address| ResponseBroker {
@@ -166,16 +156,37 @@ async fn auto_create_topic(client: &Client, name: &str) -> Result<(), ErrorCode>
     }
 }
 
+fn describe_topics(
+    client: &Client,
+    states: &PartitionStates,
+    lookups: Vec<Result<ResolvedTopic, ResponseTopic>>,
+    with_operations: bool,
+) -> Vec<ResponseTopic> {
+    let image = client.broker().cluster().metadata();
+    let brokers = image.brokers().map(|broker| broker.id);
+    let listening: Vec<NodeId> =
+        brokers.filter(|id| client.address(&image, *id).is_some()).collect();
+    let described = lookups.into_iter().map(|lookup| {
+        let mut topic = match lookup {
+            Ok(resolved) => topic_metadata(client, &listening, states, &resolved),
+            Err(error_entry) => error_entry,
+        };
+        let name = topic.name.as_deref().unwrap_or_default();
+        topic.topic_authorized_operations = client.topic_operations(with_operations, name);
+        topic
+    });
+    described.collect()
+}
+
 fn topic_metadata(
     client: &Client,
-    image: &Image,
-    leaders: &Leaders,
-    in_sync: &BTreeMap<GroupId, Vec<NodeId>>,
+    listening: &[NodeId],
+    states: &PartitionStates,
     resolved: &ResolvedTopic,
 ) -> ResponseTopic {
     let partitions = (0..).zip(&resolved.topic.partitions).map(|(index, placement)| {
-        let (leader, epoch, error) = leader_info(client, image, leaders.get(&placement.group));
-        let in_sync = in_sync.get(&placement.group).map_or(&[][..], Vec::as_slice);
+        let (leader, epoch, error) = leader_info(listening, states.leaders.get(&placement.group));
+        let in_sync = states.in_sync.get(&placement.group).map_or(&[][..], Vec::as_slice);
         ResponsePartition {
             error_code: error.0,
             partition_index: index,
@@ -203,16 +214,12 @@ fn offline_replicas(client: &Client, replicas: &[NodeId], in_sync: &[NodeId]) ->
 
 /// Returns a partition's leader id, leader epoch and error code. The id is -1 if there is no leader on the client's
 /// listener.
-fn leader_info(
-    client: &Client,
-    image: &Image,
-    leadership: Option<&(NodeId, u64)>,
-) -> (i32, i32, ErrorCode) {
+fn leader_info(listening: &[NodeId], leadership: Option<&(NodeId, u64)>) -> (i32, i32, ErrorCode) {
     let Some((leader, term)) = leadership else {
         return (-1, -1, ErrorCode::LEADER_NOT_AVAILABLE);
     };
     let epoch = lookup::epoch(*term);
-    if client.address(image, *leader).is_none() {
+    if !listening.contains(leader) {
         return (-1, epoch, ErrorCode::LISTENER_NOT_FOUND);
     }
     (lookup::node_id(*leader), epoch, ErrorCode::NONE)

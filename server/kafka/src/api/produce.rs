@@ -6,17 +6,17 @@ use super::transactions;
 use crate::close_reason::CloseReason;
 use crate::errors;
 use crate::lookup::{self, ResolvedTopic};
+use crate::produce_order::Turn;
 use crate::state::Client;
 use bytes::Bytes;
 use futures::future::join_all;
-use parking_lot::Mutex;
 use protocol::batch::Sequenced;
 use protocol::kafka::produce::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData, PartitionProduceResponse, Request,
     Response, TopicProduceData, TopicProduceResponse,
 };
 use protocol::kafka::{ErrorCode, describe_producers, init_producer_id};
-use raft::{Acks, Offset, ProposalObserver};
+use raft::Acks;
 use server_broker::{
     LeaderRequirement, LocalAppendResult, LocalPartition, LocalProduce, NotServed,
     TransactionalWrite,
@@ -42,17 +42,6 @@ pub(crate) type ProduceOrdering = (Option<oneshot::Receiver<()>>, oneshot::Sende
 const TIMEOUT_MAX: Duration = Duration::from_mins(2);
 /// The timeout for allocating a producer id.
 const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Releases the connection's next produce request once every batch of this one has been appended or has failed.
-struct ProduceOrderGuard(Mutex<Option<Arc<oneshot::Sender<()>>>>);
-
-impl ProposalObserver for ProduceOrderGuard {
-    fn submitted(&self) {}
-
-    fn placed(&self, _base_offset: Offset) {
-        self.0.lock().take();
-    }
-}
 
 /// How the batches of one request are written.
 #[derive(Clone, Copy)]
@@ -93,9 +82,12 @@ pub(crate) async fn produce(
         transaction: write.as_ref(),
     });
     let release_next = Arc::new(release_next);
+    // The next request waits for a transactional one, or else both would enlist the same partitions with the coordinator.
+    let held_back = request.transactional_id.is_some().then_some(&release_next);
+    client.produce_order.prune();
     let topics = topics.into_iter().map(|(topic, resolved)| {
         let resolved = resolved.and_then(|resolved| Ok((options?, resolved)));
-        produce_to_topic(client, topic, resolved, Arc::clone(&release_next))
+        produce_to_topic(client, topic, &resolved, held_back)
     });
     let topics = join_all(topics.collect::<Vec<_>>());
     drop(release_next);
@@ -168,116 +160,124 @@ fn leader_endpoints(client: &Client, response: &Response) -> Vec<NodeEndpoint> {
         .collect()
 }
 
-async fn produce_to_topic(
-    client: &Client,
+/// Gives each batch its place in the order of its partition, and returns the future that appends them.
+fn produce_to_topic<'a>(
+    client: &'a Client,
     topic: TopicProduceData,
-    resolved: Result<(WriteOptions<'_>, ResolvedTopic), ErrorCode>,
-    release_next: Arc<oneshot::Sender<()>>,
-) -> TopicProduceResponse {
+    resolved: &Result<(WriteOptions<'a>, ResolvedTopic), ErrorCode>,
+    next_request: Option<&Arc<oneshot::Sender<()>>>,
+) -> impl Future<Output = TopicProduceResponse> + use<'a> {
     let TopicProduceData { name, topic_id, partition_data } = topic;
     let partitions = partition_data.into_iter().map(|data| {
-        let resolved = &resolved;
-        let release_next = Arc::clone(&release_next);
-        async move {
-            let PartitionProduceData { index, records } = data;
-            let error_response =
-                |error: ErrorCode, message: Option<String>| PartitionProduceResponse {
-                    error_code: error.0,
-                    error_message: message,
-                    base_offset: -1,
-                    ..PartitionProduceResponse::default()
-                };
-            let mut response = match resolved {
-                Ok((options, resolved)) => {
-                    let batch = records.clone();
-                    match produce_to_partition(
-                        client,
-                        resolved,
-                        index,
-                        records,
-                        *options,
-                        release_next,
-                    )
-                    .await
-                    {
-                        Ok((handle, appended)) => success_response(client, &handle, &appended),
-                        Err((handle, failure)) => {
-                            let (error, message) = code_and_message(&failure, *options);
-                            let record_errors =
-                                record_errors(client, handle.as_ref(), batch, &failure).await;
-                            let current_leader = match handle {
-                                Some(handle) if error == ErrorCode::NOT_LEADER_OR_FOLLOWER => {
-                                    current_leader_of(client, &handle).await
-                                }
-                                Some(_) | None => None,
-                            };
-                            PartitionProduceResponse {
-                                record_errors,
-                                current_leader,
-                                ..error_response(error, message)
-                            }
-                        }
-                    }
-                }
-                Err(error) => error_response(*error, None),
+        let index = data.index;
+        let queued = match resolved {
+            Ok((options, resolved)) => enqueue(client, resolved, data, *options, next_request)
+                .map_err(|error| code_and_message(&error.into(), *options)),
+            Err(error) => Err((*error, None)),
+        };
+        // The future takes kilobytes, and would otherwise be copied several times before it is polled.
+        Box::pin(async move {
+            let response = match queued {
+                Ok(batch) => produce_to_partition(client, batch).await,
+                Err((error, message)) => error_response(error, message),
             };
-            response.index = index;
             client.state.metrics.record_error("Produce", ErrorCode(response.error_code));
-            response
-        }
+            PartitionProduceResponse { index, ..response }
+        })
     });
-    let partitions = join_all(partitions.collect::<Vec<_>>());
-    drop(release_next);
-    let partition_responses = partitions.await;
-    TopicProduceResponse { name, topic_id, partition_responses }
+    let partitions = join_all(partitions);
+    async move { TopicProduceResponse { name, topic_id, partition_responses: partitions.await } }
 }
 
-type PartitionProduceError = (Option<LocalPartition>, NotServed);
+/// A batch that waits for its turn.
+struct QueuedBatch<'a> {
+    handle: LocalPartition,
+    records: Bytes,
+    options: WriteOptions<'a>,
+    turn: Turn,
+}
 
-async fn produce_to_partition(
+fn enqueue<'a>(
     client: &Client,
-    resolved: &ResolvedTopic,
-    index: i32,
-    records: Option<Bytes>,
-    options: WriteOptions<'_>,
-    release_next: Arc<oneshot::Sender<()>>,
-) -> Result<(LocalPartition, LocalAppendResult), PartitionProduceError> {
-    let replicas = client.broker().replicas();
-    let handle = replicas.resolve_partition(&resolved.name, lookup::partition(index));
-    let handle = handle.map_err(|error| (None, error.into()))?;
+    topic: &ResolvedTopic,
+    data: PartitionProduceData,
+    options: WriteOptions<'a>,
+    next_request: Option<&Arc<oneshot::Sender<()>>>,
+) -> Result<QueuedBatch<'a>, Error> {
+    let PartitionProduceData { index, records } = data;
+    let handle =
+        client.broker().replicas().resolve_partition(&topic.name, lookup::partition(index))?;
     let records = records.filter(|records| !records.is_empty()).ok_or_else(|| {
-        let error =
-            Error::new(ErrorKind::InvalidRecord, format!("{}-{index}: no records", resolved.name));
-        (None, error.into())
+        Error::new(ErrorKind::InvalidRecord, format!("{}-{index}: no records", topic.name))
     })?;
-    // This reference holds back the next request until a failure of this batch is recorded.
-    let guard: Arc<dyn ProposalObserver> =
-        Arc::new(ProduceOrderGuard(Mutex::new(Some(release_next))));
+    let turn = client.produce_order.enqueue(handle.placement().group, next_request.cloned());
+    Ok(QueuedBatch { handle, records, options, turn })
+}
+
+async fn produce_to_partition(client: &Client, batch: QueuedBatch<'_>) -> PartitionProduceResponse {
+    let QueuedBatch { handle, records, options, turn } = batch;
+    match append(client, &handle, records.clone(), options, turn).await {
+        Ok(appended) => success_response(client, &handle, &appended),
+        Err(failure) => {
+            Box::pin(failure_response(client, &handle, records, options, failure)).await
+        }
+    }
+}
+
+async fn append(
+    client: &Client,
+    handle: &LocalPartition,
+    records: Bytes,
+    options: WriteOptions<'_>,
+    turn: Turn,
+) -> Result<LocalAppendResult, NotServed> {
+    // This reference holds back the next batch until a failure of this one is recorded.
+    let guard = turn.wait().await;
     let group = handle.placement().group;
     let sequenced = Sequenced::of(&records);
     if let Some(batch) = &sequenced
         && let Some(failure) =
-            client.retries.blocking_failure(group, batch, || producer_state(client, &handle, batch))
+            client.retries.blocking_failure(group, batch, || producer_state(client, handle, batch))
     {
-        return Err((Some(handle), failure));
+        return Err(failure);
     }
     let WriteOptions { acks, deadline, transaction, .. } = options;
     let produce = LocalProduce { records, acks, deadline, observer: Some(Arc::clone(&guard)) };
     let result = match transaction {
         // Boxed, so that the futures of other writes do not grow by its size.
         Some(write) => {
-            Box::pin(client.broker().transactions().produce_local(write, &handle, produce)).await
+            Box::pin(client.broker().transactions().produce_local(write, handle, produce)).await
         }
-        None => replicas.produce_local(&handle, produce).await,
+        None => client.broker().replicas().produce_local(handle, produce).await,
     };
-    match result {
-        Ok(appended) => Ok((handle, appended)),
-        Err(cause) => {
-            if let Some(batch) = &sequenced {
-                client.retries.record(group, batch, &cause);
-            }
-            Err((Some(handle), cause))
-        }
+    if let (Err(cause), Some(batch)) = (&result, &sequenced) {
+        client.retries.record(group, batch, cause);
+    }
+    result
+}
+
+async fn failure_response(
+    client: &Client,
+    handle: &LocalPartition,
+    records: Bytes,
+    options: WriteOptions<'_>,
+    failure: NotServed,
+) -> PartitionProduceResponse {
+    let (error, message) = code_and_message(&failure, options);
+    let mut response = error_response(error, message);
+    response.record_errors = record_errors(client, handle, records, &failure).await;
+    if error == ErrorCode::NOT_LEADER_OR_FOLLOWER {
+        response.current_leader = current_leader_of(client, handle).await;
+    }
+    response
+}
+
+fn error_response(error: ErrorCode, message: Option<String>) -> PartitionProduceResponse {
+    PartitionProduceResponse {
+        error_code: error.0,
+        error_message: message,
+        base_offset: -1,
+        ..PartitionProduceResponse::default()
     }
 }
 

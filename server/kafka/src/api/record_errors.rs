@@ -8,11 +8,11 @@ use server_broker::{LocalPartition, NotServed};
 /// Returns the invalid records of `batch`, which failed with `failure`. It is empty if no particular record was at fault.
 pub(crate) async fn record_errors(
     client: &Client,
-    handle: Option<&LocalPartition>,
-    batch: Option<Bytes>,
+    handle: &LocalPartition,
+    batch: Bytes,
     failure: &NotServed,
 ) -> Vec<BatchIndexAndErrorMessage> {
-    let (Some(handle), Some(batch), NotServed::Failed(error)) = (handle, batch, failure) else {
+    let NotServed::Failed(error) = failure else {
         return Vec::new();
     };
     let group = handle.placement().group;

@@ -1,7 +1,7 @@
 //! The request loop of one connection. Requests are processed and responded to in arrival order, which clients rely on:
 //!
-//! - Produce requests are pipelined. Each one starts once the previous one is appended to the log, without waiting for
-//!   its acknowledgement.
+//! - Produce requests are pipelined. A batch starts once the previous batch for its partition is in the log, without waiting
+//!   for its acknowledgement.
 //! - Any other request starts after all earlier responses are complete, and completes before the next request starts.
 //!
 //! One request is read ahead, so that a disconnect is noticed even while a request is waiting.
@@ -62,7 +62,7 @@ pub(super) async fn serve(
     // The next request, which waits for earlier ones, and whether the request in flight must run alone.
     let mut next: Option<(RequestHeader, Bytes, Frame)> = None;
     let mut is_exclusive = false;
-    // Resolves once the previous produce request has been appended to the log.
+    // Resolves once the previous produce request lets the next one start.
     let mut last_append: Option<oneshot::Receiver<()>> = None;
     let mut output = ResponseBuffers::default();
     let mut drain_deadline = None;

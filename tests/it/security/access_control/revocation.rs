@@ -2,6 +2,7 @@
 
 use super::node::{Node, PASSWORD, RECORDS, fetch, log_in_plain};
 use crate::harness::DEADLINE;
+use crate::kafka::fetch_sessions::SessionReader;
 use crate::kafka::{FETCH, fetch_request};
 use crate::security::secured::start_secured_node;
 use protocol::kafka::{self as api, ErrorCode};
@@ -132,8 +133,16 @@ async fn removing_an_acl_ends_waiting_reads() {
     assert_eq!(log_in_plain(&mut kafka, "bob", PASSWORD).await, ErrorCode::NONE);
     kafka.send(FETCH, &fetch_request(0, WAIT_MS)).await;
     node.wait_for_in_flight(polls.len()).await;
+    let mut connection = node.kafka(None).await;
+    assert_eq!(log_in_plain(&mut connection, "bob", PASSWORD).await, ErrorCode::NONE);
+    let mut session = SessionReader::new(connection);
+    session.seek("t", 0, 0);
+    session.poll(0).await;
+    assert_eq!(session.error_of("t", 0), Some(ErrorCode::NONE));
 
     node.run("acl remove allow bob read --topic t").await;
+    session.poll(WAIT_MS).await;
+    assert_eq!(session.error_of("t", 0), Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
     for poll in polls {
         assert_eq!(poll.await.unwrap().unwrap().status(), 403);
     }

@@ -2,6 +2,9 @@
 
 use super::Image;
 use crate::error::{Error, ErrorKind};
+use crate::metadata::apply_limits::{
+    LARGE_TOPICS_LEVEL, PARTITIONS_MAX, SMALL_TOPIC_PARTITIONS_MAX,
+};
 
 impl Image {
     /// Returns whether the cluster has finalized feature level `level` or a later one.
@@ -23,6 +26,23 @@ impl Image {
              brokers, then run `ottla cluster finalize`",
             self.software().level
         ))
+    }
+
+    pub(super) fn partitions_max(&self) -> u32 {
+        if self.has_level(LARGE_TOPICS_LEVEL) { PARTITIONS_MAX } else { SMALL_TOPIC_PARTITIONS_MAX }
+    }
+
+    /// Checks that a topic may have this many partitions. The error is a message for the user.
+    #[doc(hidden)]
+    pub fn check_partition_count(&self, partitions: u32) -> Result<(), String> {
+        if !(1..=PARTITIONS_MAX).contains(&partitions) {
+            return Err(format!("{partitions} partitions; 1 to {PARTITIONS_MAX} are allowed"));
+        }
+        if partitions > SMALL_TOPIC_PARTITIONS_MAX {
+            let feature = format!("a topic with more than {SMALL_TOPIC_PARTITIONS_MAX} partitions");
+            self.require_level(LARGE_TOPICS_LEVEL, &feature)?;
+        }
+        Ok(())
     }
 
     /// Checks that the cluster supports origins and the bulk requests of backups and mirrors.

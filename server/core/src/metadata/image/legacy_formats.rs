@@ -64,7 +64,7 @@ impl From<ImageFormatV3> for Image {
 #[derive(Deserialize)]
 struct ImageFormatV4 {
     third: ImageFormatV3,
-    relocations: BTreeMap<GroupId, Relocation>,
+    relocations: BTreeMap<GroupId, Arc<Relocation>>,
     states: BTreeMap<NodeId, BrokerState>,
     removed: BTreeMap<NodeId, Uuid>,
 }

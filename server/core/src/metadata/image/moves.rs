@@ -61,7 +61,7 @@ impl Image {
 
     /// Returns the number of per-node entries in the move state, for estimating the size of the image.
     pub(in crate::metadata) fn relocated_nodes(&self) -> usize {
-        let entries = |it: &Relocation| {
+        let entries = |it: &Arc<Relocation>| {
             it.incarnations.len() + it.pending.as_ref().map_or(0, |pending| pending.target.len())
         };
         self.relocations.values().map(entries).sum()
@@ -79,7 +79,8 @@ impl Image {
 
     /// Returns whether a node has, is about to get, or once had a replica of a group.
     pub fn may_have_replica(&self, group: GroupId, node: NodeId) -> bool {
-        let had_replica = |relocation: &Relocation| relocation.incarnations.contains_key(&node);
+        let had_replica =
+            |relocation: &Arc<Relocation>| relocation.incarnations.contains_key(&node);
         self.placement(group).is_some_and(|placement| placement.is_on(node))
             || self.relocations.get(&group).is_some_and(had_replica)
     }
@@ -151,7 +152,7 @@ impl Image {
             self.set_replicas(group, new_move.target, Vec::new());
             return true;
         }
-        let relocation = self.relocations.entry(group).or_default();
+        let relocation = Arc::make_mut(self.relocations.entry(group).or_default());
         for node in &current {
             relocation.incarnations.entry(*node).or_default();
         }
@@ -214,7 +215,7 @@ impl Image {
             let previous =
                 self.placement(group).map_or_else(Vec::new, |placement| placement.replicas.clone());
             let Some(node) = replicas.first().copied() else { continue };
-            let relocation = self.relocations.entry(group).or_default();
+            let relocation = Arc::make_mut(self.relocations.entry(group).or_default());
             for replica in previous {
                 relocation.incarnations.entry(replica).or_default();
             }
@@ -231,7 +232,9 @@ impl Image {
 
     /// Completes the move that was requested in revision `since`, and returns whether the image changed.
     pub(in crate::metadata) fn finish_move(&mut self, group: GroupId, since: u64) -> bool {
-        let Some(relocation) = self.relocations.get_mut(&group) else { return false };
+        let Some(relocation) = self.relocations.get_mut(&group).map(Arc::make_mut) else {
+            return false;
+        };
         let Some(finished) = relocation.pending.take_if(|pending| pending.since == since) else {
             return false;
         };

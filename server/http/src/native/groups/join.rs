@@ -47,7 +47,7 @@ impl From<Fetches> for Delivery {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct NewMember {
     /// The topics to subscribe to.
-    #[schema(max_items = 1000)]
+    #[schema(max_items = 4000)]
     topics: Option<Vec<String>>,
     /// Subscribe to every current or future topic whose full name matches this pattern.
     #[schema(max_length = 1024, example = "orders-.*")]
@@ -56,7 +56,7 @@ pub(super) struct NewMember {
     #[schema(max_length = 1024, example = "orders-test-.*")]
     exclude_pattern: Option<String>,
     /// Manually assign exactly these partitions, instead of sharing a subscription with other members.
-    #[schema(max_items = 1000)]
+    #[schema(max_items = 4000)]
     partitions: Option<Vec<PlaceView>>,
     /// The preferred assignor: `sticky`, `roundrobin` or `range`. The group uses the one that most members prefer, or
     /// `sticky` if no member has a preference.

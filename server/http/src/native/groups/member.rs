@@ -22,7 +22,7 @@ use utoipa::{IntoParams, ToSchema};
 #[serde(deny_unknown_fields, default)]
 pub(super) struct OtherWish {
     /// The topics to subscribe to.
-    #[schema(max_items = 1000)]
+    #[schema(max_items = 4000)]
     topics: Option<Vec<String>>,
     /// Subscribe to every topic whose full name matches this pattern.
     #[schema(max_length = 1024)]
@@ -31,7 +31,7 @@ pub(super) struct OtherWish {
     #[schema(max_length = 1024)]
     exclude_pattern: Option<String>,
     /// Manually assign exactly these partitions.
-    #[schema(max_items = 1000)]
+    #[schema(max_items = 4000)]
     partitions: Option<Vec<PlaceView>>,
 }
 

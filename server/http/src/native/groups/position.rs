@@ -38,7 +38,7 @@ struct Position {
 #[serde(deny_unknown_fields)]
 pub(super) struct Seek {
     /// The new positions, in partitions assigned to the member.
-    #[schema(min_items = 1, max_items = 1000)]
+    #[schema(min_items = 1, max_items = 4000)]
     positions: Vec<SeekIn>,
 }
 

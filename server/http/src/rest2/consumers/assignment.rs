@@ -28,7 +28,7 @@ const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(5);
 #[serde(deny_unknown_fields)]
 pub(super) struct Places {
     /// The partitions, each by topic and number.
-    #[schema(max_items = 1000)]
+    #[schema(max_items = 4000)]
     pub(super) partitions: Vec<PlaceView>,
 }
 

@@ -20,7 +20,7 @@ use utoipa::ToSchema;
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Wish {
     /// The topics to subscribe to.
-    #[schema(max_items = 1000)]
+    #[schema(max_items = 4000)]
     topics: Option<Vec<String>>,
     /// Subscribe to every current or future topic whose full name matches this pattern.
     #[schema(max_length = 1024)]

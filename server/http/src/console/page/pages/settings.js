@@ -38,7 +38,7 @@ function Size({ topic, close, changed }) {
     };
     return html`<${Action} title="Partitions and replicas" action="Change" run=${run} close=${close} disabled=${isGrowing && queues.isLoading}>
         <div class="row">
-            <${Field} label="Partitions (can only increase)" type="number" min=${topic.partitions.length} max="1000" value=${partitions} set=${setPartitions} />
+            <${Field} label="Partitions (can only increase)" type="number" min=${topic.partitions.length} max="4000" value=${partitions} set=${setPartitions} />
             <${Field} label="Replication factor" value=${replicas} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5' }} />
         </div>
         <p class="faint">Adding partitions changes which partition a key maps to, so per-key order is not preserved across the change. The Moves page shows the progress of new replicas.</p>

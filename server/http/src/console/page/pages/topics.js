@@ -60,7 +60,7 @@ function NewTopic({ cluster, close, made }) {
     return html`<${Action} title="New topic" action="Create" run=${run} close=${close} disabled=${name === ''}>
         <${Field} label="Name" value=${name} set=${setName} autofocus autocomplete="off" />
         <div class="row">
-            <${Field} label="Partitions" type="number" min="1" max="1000" value=${partitions} set=${setPartitions} />
+            <${Field} label="Partitions" type="number" min="1" max="4000" value=${partitions} set=${setPartitions} />
             <${Field} label="Replication factor" value=${replicas} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5' }} />
             <${Field} label="Retention (hours)" type="number" min="1" placeholder="default" value=${retention} set=${setRetention} />
         </div>
