@@ -22,6 +22,11 @@ UNDER_WAY |= {"live": 8192}
 # The records per receive in the queue cells. Each of 64 workers acknowledges that many while it receives the next ones.
 PER_RECEIVE = {"queue-1": 1, "queue-10": 10}
 UNDER_WAY |= {cell: 2 * 64 * records for cell, records in PER_RECEIVE.items()}
+# The keyed cells, each with its cell of the load program and its partition count.
+KEYED = {f"{load}-{logs}": (load, logs) for load in ("keyed", "keyed-group") for logs in (6, 48, 288)}
+KEYED["keyed-steady-288"] = ("keyed-steady", 288)
+KEYED_STEADY_RATE = 5000
+UNDER_WAY |= dict.fromkeys(KEYED, 8192)
 # At a fixed rate, one sync is taken to cover at most the records of this period.
 FIXED_RATE_SYNC_SECONDS = 0.05
 # Two followers receive each record, but one of them may lag behind.
@@ -52,7 +57,7 @@ class Load:
 
     def __init__(self, program: Path, cluster: Cluster, cell: str, **flags: object):
         command = [str(program), "-system", cluster.name, "-addresses", cluster.addresses()]
-        command += ["-tier", cluster.tier, "-cell", cell, "-name", f"{cell}-{cluster.tier}"]
+        command += ["-tier", cluster.tier, "-cell", KEYED[cell][0] if cell in KEYED else cell, "-name", f"{cell}-{cluster.tier}"]
         command += ["-round-trip", f"{cluster.round_trip_ms}ms"]
         for flag, value in flags.items():
             command += [f"-{flag}", str(value)]
@@ -105,7 +110,8 @@ def watched(program: Path, cluster: Cluster, cell: str, settings: Settings, coun
     spans = {"window": f"{settings.seconds}s", "tail": f"{tail}s"}
     delayed_before = cluster.delayed_bytes()
     is_queue = cell in PER_RECEIVE
-    with Load(program, cluster, cell, logs=1 if is_queue else LOGS, rate=settings.rate, **spans) as load:
+    logs, rate = (KEYED[cell][1], KEYED_STEADY_RATE) if cell in KEYED else (1 if is_queue else LOGS, settings.rate)
+    with Load(program, cluster, cell, logs=logs, rate=rate, **spans) as load:
         while warm_up.should_continue(load.event()):
             load.tell("continue")
         load.tell("measure")

@@ -12,6 +12,7 @@ GAIN_MIN = 1.03
 # A JVM runs at a steady but low speed while methods wait to be compiled, so speed alone would end the warm-up early.
 COMPILER_CORES_MAX = 0.1
 SAMPLES_MIN = 6
+FIXED_RATE_CELLS = ("end-to-end", "keyed-steady-288")
 # Limits the disk space of a warm-up to about 20 GB for three replicas.
 WRITTEN_RECORDS_MAX = 60_000_000
 
@@ -70,7 +71,7 @@ class WarmUp:
         self.seconds += progress["seconds"]
         self.records += progress["records"]
         # At a fixed rate, only the latency can improve.
-        cost = max(progress["latency_sum_us"], 1) if self.cell == "end-to-end" else progress["seconds"]
+        cost = max(progress["latency_sum_us"], 1) if self.cell in FIXED_RATE_CELLS else progress["seconds"]
         self.speeds.append(progress["records"] / cost)
         before, self.compiled = self.compiled, compiler_seconds(self.pids)
         self.compiler_cores.append(max(self.compiled - before, 0) / progress["seconds"])

@@ -99,6 +99,17 @@ def backlog_table(results: Results) -> str:
     return table(["figure", label(row)], "lr", [[column.title, column.text(row)] for column in columns if row.rounds])
 
 
+def keyed_table(results: Results) -> str:
+    columns = (RECORDS, P50, P99, BROKER_CPU)
+    rows = [
+        [f"`{cell}`", row.tier, label(row), *(column.text(row) for column in columns)]
+        for cell in plan.KEYED_CELLS
+        for tier in (plan.FSYNC, plan.CACHE)
+        for row in results.rows("keyed", tier, cell)
+    ]
+    return table(["load", "tier", "system", *(column.title for column in columns)], "lllrrrr", rows)
+
+
 def bench_table(results: Results, part: str) -> str:
     options = {measurement.name: measurement.options for measurement in plan.PARTS[part]}
     rows = [
@@ -125,7 +136,7 @@ def comparison(results: Results, cell: str, docs: Path) -> str:
 
 
 def render(results: Results, docs: Path) -> None:
-    summaries = {"runs": run_table, "sizing": sizing_table, "backlog": backlog_table}
+    summaries = {"runs": run_table, "sizing": sizing_table, "backlog": backlog_table, "keyed": keyed_table}
 
     def section(match: re.Match[str]) -> str:
         name = match[1]

@@ -5,6 +5,9 @@ from dataclasses import dataclass
 FSYNC, CACHE = "majority-fsync", "majority-cache"
 ROUND_TRIP_MS = 20
 BATCHES_IN_FLIGHT = 5
+KEYED_PARTITIONS = (6, 48, 288)
+KEYED_STEADY = "keyed-steady-288"
+KEYED_CELLS = (*(f"{load}-{count}" for load in ("keyed", "keyed-group") for count in KEYED_PARTITIONS), KEYED_STEADY)
 FULL_TIMING = "--duration 15 --warm-max 600 --rounds 3"
 
 
@@ -57,6 +60,11 @@ def work_queue(system: str) -> Peer:
     return Peer(system, steps, (f"{CACHE}:queue-1", f"{CACHE}:queue-10"), short_seconds=3)
 
 
+def keyed(system: str, tier: str, first_warm_up: int, warm_up: int) -> Peer:
+    first, *others = KEYED_CELLS
+    return Peer(system, (f"{tier}:{first}:{first_warm_up}", *(f"{tier}:{cell}:{warm_up}" for cell in others)), short_seconds=10)
+
+
 DISTANT = f"produce --round-trip {ROUND_TRIP_MS}ms -p 1"
 SINGLE = "produce --path single --producers 64"
 LONE = Bench("One record at a time", f"{DISTANT} --batch 1 --producers 1")
@@ -106,6 +114,7 @@ PARTS: dict[str, tuple[Bench | Peer, ...]] = {
         comparison("rabbitmq", f"{FSYNC}:single:5", f"{FSYNC}:batched:5"),
         comparison("etcd"),
     ),
+    "keyed": (keyed("ottla-kafka", FSYNC, 5, 5), keyed("kafka", CACHE, 300, 120)),
     "end-to-end": (
         end_to_end("ottla"),
         end_to_end("ottla-kafka", f"{FSYNC}:end-to-end:5"),

@@ -38,6 +38,8 @@ class Ratio:
 
 def ratios(results: Results) -> list[Ratio]:
     def peer(system: str, tier: str, cell: str) -> Row:
+        if cell in plan.KEYED_CELLS:
+            return results.row("keyed", system, tier, cell)
         return results.row("end-to-end" if cell == "end-to-end" else "peers", system, tier, cell)
 
     def against_kafka(tier: str, cell: str) -> tuple[Row, list[Row]]:
@@ -83,6 +85,21 @@ def ratios(results: Results) -> list[Ratio]:
             "CPU per single record, 64 active partitions against one",
             "broker_cpu_per_million", results.row("partitions", plan.MANY_PARTITIONS.name),
             [results.row("partitions", plan.ONE_PARTITION.name)], at_most=2.0,
+        ),
+        *(
+            Ratio(
+                f"Keyed records on {count} partitions with fsync, against Kafka with its defaults",
+                RATE, *against_kafka(FSYNC, f"keyed-{count}"), at_least=3.0,
+            )
+            for count in plan.KEYED_PARTITIONS
+        ),
+        Ratio(
+            "Keyed records on 288 partitions against 6",
+            RATE, peer("ottla-kafka", FSYNC, "keyed-288"), [peer("ottla-kafka", FSYNC, "keyed-6")], at_least=0.33,
+        ),
+        Ratio(
+            "p99 of 5,000 keyed records/s on 288 partitions with fsync, against Kafka with its defaults",
+            "p99_ms", *against_kafka(FSYNC, plan.KEYED_STEADY), at_most=0.1,
         ),
         Ratio("Catch-up read throughput, against Kafka", RATE, *against_kafka(FSYNC, "catch-up"), at_least=1.0),
         Ratio(

@@ -103,20 +103,24 @@ func follow(source *feed, reader Reader, spans Spans) (Result, error) {
 		return result, err
 	}
 	result.Stored = source.writes.acknowledged.Load()
-	draining, stopDraining := context.WithTimeout(ctx, adminPatience)
-	defer stopDraining()
-	err := until(draining, func() error {
-		if read := watch.acknowledged.Load(); read != result.Stored {
-			return fmt.Errorf("the consumers received %d of %d records", read, result.Stored)
-		}
-		return nil
-	})
-	if err != nil {
-		return result, errors.Join(err, context.Cause(ctx))
+	if err := awaitDelivery(ctx, watch, result.Stored); err != nil {
+		return result, err
 	}
 	cancel(nil)
 	reading.Wait()
 	return watch.finish(result), nil
+}
+
+// awaitDelivery waits until the consumers have received exactly the given number of records.
+func awaitDelivery(ctx context.Context, received *Watch, records int64) error {
+	draining, stopDraining := context.WithTimeout(ctx, adminPatience)
+	defer stopDraining()
+	return until(draining, func() error {
+		if read := received.acknowledged.Load(); read != records {
+			return errors.Join(fmt.Errorf("the consumers received %d of %d records", read, records), context.Cause(ctx))
+		}
+		return nil
+	})
 }
 
 // catchUp writes a backlog, and measures one new consumer after another reading all of it.

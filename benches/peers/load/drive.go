@@ -53,7 +53,7 @@ type Watch struct {
 	failed       atomic.Int64
 	firstFailure atomic.Pointer[string]
 	shards       []shard
-	// The sum of all latencies, in the end-to-end cell only.
+	// The sum of all latencies, which the warm-up needs at a fixed rate.
 	latencyMicros atomic.Int64
 }
 

@@ -28,10 +28,10 @@ func main() {
 	system := flag.String("system", "", "ottla, ottla-kafka, kafka, nats, rabbitmq or etcd")
 	addresses := flag.String("addresses", "", "host:port of each node, in the nodes' order")
 	tier := flag.String("tier", string(MajorityFsync), "leader-cache, majority-cache or majority-fsync")
-	cell := flag.String("cell", "single", "single, batched, transactional, small-transactions, live, catch-up, end-to-end, queue-1, queue-10 or failover")
+	cell := flag.String("cell", "single", "single, batched, transactional, small-transactions, live, catch-up, end-to-end, keyed, keyed-group, keyed-steady, queue-1, queue-10 or failover")
 	name := flag.String("name", "peers", "what the logs are called")
 	logs := flag.Int("logs", 6, "partitions, streams or queues")
-	rate := flag.Int("rate", 1000, "records per second in the end-to-end cell")
+	rate := flag.Int("rate", 1000, "records per second in the cells with a fixed rate")
 	roundTrip := flag.Duration("round-trip", 0, "the round-trip time between the nodes")
 	routes := flag.String("proxy", "", "instead of a load, run delay proxies for these routes: ADDRESS=NODE,...")
 	window := flag.Duration("window", 20*time.Second, "what counts")
@@ -84,6 +84,8 @@ func measure(system System, plan Plan, spans Spans) (result Result, err error) {
 		return transactions(system, plan, spans)
 	case Live, CatchUp, EndToEnd:
 		return consume(system, plan, spans)
+	case Keyed, KeyedGroup, KeyedSteady:
+		return keyed(system, plan, spans)
 	case QueueOne, QueueTen:
 		return processQueue(system, perReceive[plan.Cell], spans)
 	default:

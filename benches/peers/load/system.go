@@ -36,6 +36,11 @@ const (
 	CatchUp Cell = "catch-up"
 	// EndToEnd: records are written at a fixed rate while consumers read them.
 	EndToEnd Cell = "end-to-end"
+	// Keyed: 16 producers write records with distinct keys at full speed. KeyedGroup adds a consumer group, and
+	// KeyedSteady writes at a fixed rate.
+	Keyed       Cell = "keyed"
+	KeyedGroup  Cell = "keyed-group"
+	KeyedSteady Cell = "keyed-steady"
 	// QueueOne and QueueTen: workers process a backlog, with one or ten records per receive.
 	QueueOne Cell = "queue-1"
 	QueueTen Cell = "queue-10"
@@ -50,7 +55,7 @@ type Plan struct {
 	Cell  Cell
 	Name  string
 	Logs  int
-	// Records per second in the end-to-end cell.
+	// Records per second in the cells with a fixed rate.
 	Rate int
 	// Whether there is a delay between the nodes.
 	Delayed bool
