@@ -13,11 +13,9 @@
 //!   node leads it, the consumer is at its end, and a watcher waits for any change of its offsets or its leader.
 //! - The session caches no permission. Every read is authorized like one without a session.
 
-use crate::lookup;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use protocol::api::Isolation;
 use protocol::kafka::ErrorCode;
 use protocol::kafka::fetch::{Partition, PartitionData, Request, Response, Topic};
 use server_core::client_limits::{Budget, MemoryReservation};
@@ -60,7 +58,7 @@ struct SessionPartition {
 struct FullRead {
     at: Instant,
     metadata_revision: u64,
-    isolation: Isolation,
+    isolation: i8,
 }
 
 pub(super) struct FetchSession {
@@ -176,7 +174,7 @@ impl FetchSession {
 
     /// Replaces the partitions of the request with those that must be read now.
     pub(super) fn select_partitions(&mut self, request: &mut Request, metadata_revision: u64) {
-        let isolation = lookup::isolation(request.isolation_level);
+        let isolation = request.isolation_level;
         // A change of the metadata may have deleted a topic or revoked a permission.
         let can_skip_parked = self.last_full_read.as_ref().is_some_and(|last| {
             last.at.elapsed() < FULL_READ_INTERVAL

@@ -10,13 +10,15 @@ use crate::cli::output::Output;
 use crate::cli::size::{Size, to_f64};
 use crate::cli::table::Table;
 use client::{Client, NewTopic};
-use protocol::{PARTITIONS_MAX, TopicName};
+use protocol::TopicName;
 use rustix::process::Signal;
 use serde::Serialize;
 use server::process;
 use std::time::Duration;
 use tokio::time::{Instant, interval, sleep};
 
+/// The partitions of each topic. Larger topics could take longer to create than a request may last.
+const PARTITIONS_PER_TOPIC: u32 = 1000;
 /// How long to let pending work finish before a measurement.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// How long the nodes are measured before the partitions are created.
@@ -115,11 +117,11 @@ pub(in crate::bench) async fn run(
     })
 }
 
-/// Splits the partitions over as few topics as possible, and returns each topic's name and partition count.
+/// Splits the partitions over topics, and returns each topic's name and partition count.
 fn topics(partitions: u32) -> Vec<(TopicName, u32)> {
-    let topics = (0..partitions.div_ceil(PARTITIONS_MAX)).map(|number| {
+    let topics = (0..partitions.div_ceil(PARTITIONS_PER_TOPIC)).map(|number| {
         let name = TopicName::new(&format!("idle-{number}")).expect("letters, a hyphen and digits");
-        (name, PARTITIONS_MAX.min(partitions - number * PARTITIONS_MAX))
+        (name, PARTITIONS_PER_TOPIC.min(partitions - number * PARTITIONS_PER_TOPIC))
     });
     topics.collect()
 }
