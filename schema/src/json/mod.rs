@@ -11,6 +11,7 @@ use crate::limits::DEPTH_MAX;
 use crate::reference::Reference;
 use protocol::canonical;
 use serde::de::IgnoredAny;
+use std::panic::AssertUnwindSafe;
 use std::sync::OnceLock;
 use validator::Validator;
 
@@ -19,12 +20,17 @@ use validator::Validator;
 pub(crate) struct JsonSchema {
     text: String,
     references: Vec<Reference>,
-    validator: OnceLock<Result<Box<Validator>, Error>>,
+    /// `Schema` is unwind safe in the public API. A panic leaves this cell either empty or complete.
+    validator: AssertUnwindSafe<OnceLock<Result<Box<Validator>, Error>>>,
 }
 
 impl JsonSchema {
     pub(crate) fn new(text: &str, references: &[Reference]) -> Self {
-        Self { text: text.to_owned(), references: references.to_vec(), validator: OnceLock::new() }
+        Self {
+            text: text.to_owned(),
+            references: references.to_vec(),
+            validator: AssertUnwindSafe(OnceLock::new()),
+        }
     }
 
     pub(crate) fn encode(&self, json: &str) -> Result<Vec<u8>, Error> {
