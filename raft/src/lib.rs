@@ -7,6 +7,7 @@
 //!     │     ├── Watermark ── log start ≤ high watermark ≤ end
 //!     │     └── Machine ── the upper layer's state machine, which applies committed commands
 //!     ├── group ── proposals, merging of small batches, membership changes, supervision
+//!     ├── pacer ── replication rounds in waves, while many groups are busy
 //!     ├── liveness ── heartbeats, quiescence of idle groups, failover
 //!     ├── offline ── access to a group's log while the group is closed
 //!     ├── adapter ── openraft's traits over `storage::Log`
