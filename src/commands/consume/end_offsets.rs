@@ -5,10 +5,14 @@
 
 use crate::commands::held_back;
 use client::{Consumer, Error, Isolation};
+use futures::future::try_join_all;
 use protocol::TopicPartition;
 use protocol::api::HeldPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The maximum number of end offsets that are looked up concurrently.
+const LOOKUPS_MAX: usize = 256;
 
 /// The end offset up to which a member reads each of its partitions.
 #[derive(Debug, Default)]
@@ -26,10 +30,12 @@ impl DrainEndOffsets {
         group: &str,
     ) -> Result<bool, Error> {
         let assigned = consumer.partitions();
-        for partition in &assigned {
-            if !self.ends.contains_key(partition) {
-                let client = consumer.client();
-                let log = client.log_offsets(&partition.topic, partition.partition).await?;
+        let client = consumer.client();
+        let added: Vec<_> = assigned.iter().filter(|it| !self.ends.contains_key(*it)).collect();
+        for partitions in added.chunks(LOOKUPS_MAX) {
+            let lookups: Vec<_> =
+                partitions.iter().map(|it| client.log_offsets(&it.topic, it.partition)).collect();
+            for (partition, log) in partitions.iter().zip(try_join_all(lookups).await?) {
                 self.ends.insert(Arc::clone(partition), log.readable(client.isolation()).end);
                 if client.isolation() == Isolation::Committed {
                     self.held.extend(held_back::from_offsets(partition, log));
