@@ -18,8 +18,9 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// The number of groups with a round in flight from which further batches wait.
-const BUSY_GROUPS_MIN: usize = 8;
+/// The number of groups with a round in flight from which further batches wait. With fewer, rounds are well filled
+/// without pacing, and waves would reduce the throughput.
+const BUSY_GROUPS_MIN: usize = 32;
 /// A wave ends when at most one of this many rounds is left, so that a few slow groups delay no others.
 const STRAGGLER_RATIO: usize = 8;
 /// The longest wait for a wave. Rounds that take longer, such as those without a quorum, no longer count afterwards.
