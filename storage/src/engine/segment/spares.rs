@@ -11,7 +11,7 @@
 //! crash leaves in it are removed at the next start.
 
 use crate::Fault;
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, FileSystemSize};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::io;
@@ -32,8 +32,10 @@ const RECYCLE_FREE_SEGMENTS_MIN: u64 = 64;
 const TRUNCATE_STEP_BYTES: u64 = 1 << 20;
 /// The pause after each truncation step: a multiple of the step's duration, and a minimum.
 const TRUNCATE_PAUSE: (u32, Duration) = (3, Duration::from_millis(2));
-/// If less than 1/N of the disk is free, files are deleted without pauses, because space matters more than latency.
+/// Deletion is always gradual while at least 1/N of the disk is free.
 const LOW_SPACE_DIVISOR: u64 = 5;
+/// On a fuller disk, deletion is gradual while the free space is at least this multiple of the trash.
+const FREE_PER_TRASH_BYTE_MIN: u64 = 4;
 
 /// Specifies which threads create spare files, empty the trash and run parallel syncs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -290,12 +292,14 @@ impl SparesShared {
     }
 
     fn empty_trash(&self) -> io::Result<()> {
-        for path in self.disk.list(&self.trash_dir)? {
-            if self.helpers == HelperThreadMode::Threads {
-                for file in self.disk.list(&path).unwrap_or_else(|_| vec![path.clone()]) {
-                    // Ignore errors: the removal below frees whatever remains in one step.
-                    drop(self.truncate_gradually(&file));
-                }
+        let paths = self.disk.list(&self.trash_dir)?;
+        let files = paths.iter().flat_map(|path| self.files_to_truncate(path));
+        let trash_bytes =
+            files.filter_map(|file| self.disk.open(&file).ok()?.allocated().ok()).sum();
+        for path in paths {
+            for file in self.files_to_truncate(&path) {
+                // Ignore errors: the removal below frees whatever remains in one step.
+                drop(self.truncate_gradually(&file, trash_bytes));
             }
             if self.lock().jobs.contains(&Job::Stop) {
                 return Ok(());
@@ -305,9 +309,18 @@ impl SparesShared {
         Ok(())
     }
 
-    /// Frees the blocks of a file in the trash gradually. Stops early if the disk is low on space or the engine is
-    /// closing.
-    fn truncate_gradually(&self, path: &Path) -> io::Result<()> {
+    /// Returns the files of a trash entry, or none if there is no helper thread that could pause between the steps.
+    fn files_to_truncate(&self, path: &Path) -> Vec<PathBuf> {
+        match self.helpers {
+            HelperThreadMode::Threads => {
+                self.disk.list(path).unwrap_or_else(|_| vec![path.to_path_buf()])
+            }
+            HelperThreadMode::None => Vec::new(),
+        }
+    }
+
+    /// Frees the blocks of a file in the trash gradually. Stops early if the space is needed or the engine is closing.
+    fn truncate_gradually(&self, path: &Path, trash_bytes: u64) -> io::Result<()> {
         let file = self.disk.open(path)?;
         let mut len = file.allocated()?.min(file.len()?);
         if len <= TRUNCATE_STEP_BYTES || file.has_other_names()? {
@@ -317,9 +330,10 @@ impl SparesShared {
         self.disk.sync_dir(&self.trash_dir)?;
         while len > 0 {
             let space = self.disk.room(&self.trash_dir)?;
-            let threshold =
-                space.total / LOW_SPACE_DIVISOR + self.low_space_bytes.load(Ordering::Relaxed);
-            if space.free < threshold || self.lock().jobs.contains(&Job::Stop) {
+            let low_space_bytes = self.low_space_bytes.load(Ordering::Relaxed);
+            if is_space_needed(space, low_space_bytes, trash_bytes)
+                || self.lock().jobs.contains(&Job::Stop)
+            {
                 break;
             }
             let start = Instant::now();
@@ -332,6 +346,13 @@ impl SparesShared {
     }
 }
 
+/// Returns whether the space in the trash matters more than latency. Retention by size keeps many disks mostly full, so
+/// the fill level alone is no reason to stall the syncs.
+fn is_space_needed(space: FileSystemSize, low_space_bytes: u64, trash_bytes: u64) -> bool {
+    let headroom = space.free.saturating_sub(low_space_bytes);
+    headroom < space.total / LOW_SPACE_DIVISOR && headroom / FREE_PER_TRASH_BYTE_MIN < trash_bytes
+}
+
 fn serial_of(path: &Path) -> Option<u64> {
     path.file_stem()?.to_str()?.parse().ok()
 }
@@ -341,6 +362,15 @@ mod tests {
     use super::*;
     use crate::disk::RealDisk;
     use std::fs;
+
+    #[test]
+    fn deletion_is_gradual_unless_the_space_is_needed() {
+        let disk = |free| FileSystemSize { total: 1000, free };
+        assert!(!is_space_needed(disk(80), 0, 2), "steady retention on a mostly full disk");
+        assert!(!is_space_needed(disk(300), 0, 600), "a large topic on a disk with ample space");
+        assert!(is_space_needed(disk(80), 0, 30), "the trash grows faster than it is emptied");
+        assert!(is_space_needed(disk(300), 300, 1), "the store is short of space");
+    }
 
     #[test]
     fn emptying_the_trash_leaves_hard_linked_files_intact() {
