@@ -115,7 +115,6 @@ var meant = []Excuse{
 
 	{"fetch/bytes*below none: *.ErrorCode", "UNKNOWN_SERVER_ERROR", "no error", "Kafka fails, Ottla takes it as none"},
 	{"fetch/a topic twice: Topics[1]", "nothing", "there", "each is answered"},
-	{"fetch_sessions/*new*: SessionID", "*", "*", "session ids are random"},
 	{"delete_records/the latest time of none: *", "*", "*", "Kafka names a record that is gone"},
 
 	{"find_coordinator/of *: *.ErrorCode", "no error", "INVALID_GROUP_ID",

@@ -138,6 +138,10 @@ func shown(name string, value reflect.Value) string {
 	if id, is := value.Interface().([16]byte); is {
 		return some(id != [16]byte{})
 	}
+	// Session ids are random, and 0 means that no session was created.
+	if name == "SessionID" {
+		return some(!value.IsZero())
+	}
 	if slices.Contains(someFields, name) {
 		if value.CanInt() && value.Int() < 0 {
 			return fmt.Sprint(value)
