@@ -8,7 +8,7 @@ import subprocess
 from datetime import UTC, datetime
 from pathlib import Path
 
-from plan import Bench, Peer
+from plan import ROUNDS, Bench, Peer
 from results import Json
 
 REPOSITORY = Path(__file__).resolve().parents[2]
@@ -86,7 +86,7 @@ def measure(measurement: Bench | Peer, short: bool, ottla: Path, cache: Path) ->
     arguments = measurement.arguments(short)
     version = subprocess.check_output([ottla, "--version"], text=True).strip()
     if isinstance(measurement, Bench):
-        rows, errors = [bench_row(run([str(ottla), "bench", *arguments], ottla))], []
+        rows, errors = [bench_row(run([str(ottla), "bench", *arguments], ottla)) for _ in range(ROUNDS)], []
     else:
         report = run([str(REPOSITORY / "benches/peers/run"), *arguments, "--cache", str(cache)], ottla)
         rows, errors = report["cells"], report["errors"]

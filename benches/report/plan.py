@@ -8,7 +8,10 @@ BATCHES_IN_FLIGHT = 5
 KEYED_PARTITIONS = (6, 48, 288)
 KEYED_STEADY = "keyed-steady-288"
 KEYED_CELLS = (*(f"{load}-{count}" for load in ("keyed", "keyed-group") for count in KEYED_PARTITIONS), KEYED_STEADY)
-FULL_TIMING = "--duration 15 --warm-max 600 --rounds 3"
+ROUNDS = 3
+FULL_TIMING = f"--duration 15 --warm-max 600 --rounds {ROUNDS}"
+# The short plan runs all rounds on one cluster, so only the first needs a long warm-up.
+LATER_WARM_UP_SECONDS_MAX = 15
 
 
 @dataclass(frozen=True)
@@ -37,10 +40,15 @@ class Peer:
     options: str = ""
     short_seconds: int = 5
 
+    def short_steps(self) -> list[str]:
+        parts = (step.rpartition(":") for step in self.steps)
+        later = [f"{load}:{min(int(seconds), LATER_WARM_UP_SECONDS_MAX)}" for load, _, seconds in parts]
+        return [*self.steps, *later * (ROUNDS - 1)]
+
     def arguments(self, short: bool) -> list[str]:
         """Returns no arguments if the plan has no step for this system."""
         full = dict.fromkeys([*(step.rpartition(":")[0] for step in self.steps), *self.more_steps])
-        steps = ",".join(self.steps if short else full)
+        steps = ",".join(self.short_steps() if short else full)
         timing = f"--duration {self.short_seconds} --warm 3 --rounds 1" if short else FULL_TIMING
         return f"--only {self.name} --steps {steps} {self.options} {timing}".split() if steps else []
 
@@ -62,7 +70,7 @@ def work_queue(system: str) -> Peer:
 
 def keyed(system: str, tier: str, first_warm_up: int, warm_up: int) -> Peer:
     first, *others = KEYED_CELLS
-    return Peer(system, (f"{tier}:{first}:{first_warm_up}", *(f"{tier}:{cell}:{warm_up}" for cell in others)), short_seconds=10)
+    return Peer(system, (f"{tier}:{first}:{first_warm_up}", *(f"{tier}:{cell}:{warm_up}" for cell in others)))
 
 
 DISTANT = f"produce --round-trip {ROUND_TRIP_MS}ms -p 1"
@@ -114,7 +122,7 @@ PARTS: dict[str, tuple[Bench | Peer, ...]] = {
         comparison("rabbitmq", f"{FSYNC}:single:5", f"{FSYNC}:batched:5"),
         comparison("etcd"),
     ),
-    "keyed": (keyed("ottla-kafka", FSYNC, 5, 5), keyed("kafka", CACHE, 300, 120)),
+    "keyed": (keyed("ottla-kafka", FSYNC, 5, 10), keyed("kafka", CACHE, 300, 90)),
     "end-to-end": (
         end_to_end("ottla"),
         end_to_end("ottla-kafka", f"{FSYNC}:end-to-end:5"),

@@ -28,7 +28,7 @@ def arguments() -> argparse.Namespace:
     systems = [peer.name for peer in PARTS["peers"]]
     parser = argparse.ArgumentParser(prog="benches/report/run", description=__doc__)
     add = parser.add_argument
-    add("--short", action="store_true", help="one short round, with few cells beyond those that the ratios need")
+    add("--short", action="store_true", help="short rounds on one cluster, with few cells beyond those that the ratios need")
     add("--parts", type=list_of(list(PARTS)), default=list(PARTS), help=",".join(PARTS))
     add("--only", type=list_of(systems), default=systems, help=f"the systems to compare: {','.join(systems)}")
     add("--render-only", action="store_true", help="measure nothing")

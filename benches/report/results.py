@@ -30,7 +30,9 @@ class Row:
         return median(values) if values else None
 
     def caveats(self) -> list[str]:
-        caveats = [text for key, text in CHECKS.items() if not all(one.get(key, True) for one in self.rounds)]
+        misses = {text: sum(not one.get(key, True) for one in self.rounds) for key, text in CHECKS.items()}
+        total = len(self.rounds)
+        caveats = [text if count == total else f"{text} in {count} of {total}" for text, count in misses.items() if count]
         return caveats + (["failed requests"] if any(one.get("failed") for one in self.rounds) else [])
 
 
