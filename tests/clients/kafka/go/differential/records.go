@@ -292,7 +292,14 @@ func fetchSessions(s *Server) {
 		fields["SessionID"], fields["SessionEpoch"] = session, epoch
 		return s.Ask(what, kmsg.Fetch, fields).(*kmsg.FetchResponse)
 	}
-	in("a new one", 0, 0)
+	session := in("a new one", 0, 0).SessionID
+	in("without changes", session, 1)
+	s.append("session", batch(nil, "a"))
+	in("with a new record", session, 2)
+	in("a repeated epoch", session, 2)
+	in("a skipped epoch", session, 4)
+	in("the closing request", session, -1)
+	in("a closed one", session, 3)
 	in("an unknown one", 77, 1)
 	in("an unknown one at its end", 77, -1)
 	in("an unknown one begun anew", 77, 0)
