@@ -12,6 +12,7 @@ pub(crate) struct RaftCounters {
     pub(crate) pipelined_appends: Counter,
     pub(crate) full_windows: Counter,
     pub(crate) reordered_appends: Counter,
+    pub(crate) paced_proposals: Counter,
 }
 
 /// A monotonic counter.
@@ -23,7 +24,7 @@ impl Counter {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn get(&self) -> u64 {
+    pub(crate) fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -51,6 +52,8 @@ pub struct PipelineCounters {
     pub full_windows: u64,
     /// Pipelined requests that arrived before an earlier one and had to be sent again.
     pub reordered_appends: u64,
+    /// Proposals that waited for the replication rounds of other groups.
+    pub paced_proposals: u64,
 }
 
 impl RaftCounters {
@@ -59,6 +62,7 @@ impl RaftCounters {
             pipelined_appends: self.pipelined_appends.get(),
             full_windows: self.full_windows.get(),
             reordered_appends: self.reordered_appends.get(),
+            paced_proposals: self.paced_proposals.get(),
         }
     }
 

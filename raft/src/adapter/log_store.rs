@@ -215,6 +215,7 @@ impl RaftLogStorage<Types> for LogStore {
             });
         }
         if let Some(last) = headers.last() {
+            self.replica.appends.increment();
             self.replica.log_end.send_replace(last.position.index.next().get());
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use crate::adapter::config::StoredMembership;
 use crate::adapter::pipeline::Window;
+use crate::counters::Counter;
 use crate::followers::{FollowerObserver, Followers};
 use crate::prompt_commits::PromptCommits;
 use crate::{Member, Watermark};
@@ -39,6 +40,8 @@ pub(crate) struct Replica {
     pub(crate) followers: Followers,
     /// The index after the last entry that was appended since the replica was opened.
     pub(crate) log_end: watch::Sender<u64>,
+    /// The number of appends, of one or more entries each, since the replica was opened.
+    pub(crate) appends: Counter,
     /// The latest replication window of each voting follower by Raft id, and when it was recorded.
     windows: Mutex<BTreeMap<u64, (Window, Instant)>>,
     pub(crate) prompt_commits: PromptCommits,
@@ -68,6 +71,7 @@ impl Replica {
             voters: RwLock::default(),
             followers: Followers::default(),
             log_end: watch::Sender::new(0),
+            appends: Counter::default(),
             windows: Mutex::default(),
             prompt_commits: PromptCommits::default(),
             purgeable: Notify::new(),

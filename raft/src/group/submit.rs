@@ -48,6 +48,7 @@ pub(super) async fn submit(
 async fn submit_held(group: Arc<Inner>, wave: NextWave) {
     let (submissions, round) = group.paced.take_at(wave, &group.closing).await;
     for mut submission in submissions {
+        group.counters.paced_proposals.increment();
         submission.completion.round.clone_from(&round);
         // If the core has stopped, the proposer sees its completion dropped.
         drop(group.raft.submit(submission).await);

@@ -69,6 +69,22 @@ async fn each_memory_component_has_a_metric_a_limit_and_documentation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_memory_of_a_replica_grows_with_its_appends() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(0);
+    client.create_topic("t", json!({ "partitions": 1 })).await;
+    let mut sizes = Vec::new();
+    for _ in 0..3 {
+        let post =
+            client.post("/v1/topics/t/partitions/0/records", "application/octet-stream", "x");
+        assert_eq!(post.send().await.unwrap().status(), StatusCode::OK);
+        sizes.push(values_by_part(&client.metrics().await, "ottla_memory_bytes")["replicas"]);
+    }
+    assert!(sizes.is_sorted_by(|earlier, later| earlier < later), "{sizes:?}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_request_body_counts_toward_memory_use_while_being_received() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
