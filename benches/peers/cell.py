@@ -1,5 +1,6 @@
 """One cell of the table: a load on a cluster, and what the brokers did meanwhile."""
 
+import itertools
 import json
 import os
 import subprocess
@@ -34,6 +35,8 @@ DELAYED_COPIES_MIN = 1.5
 SMALL_TRANSACTION_RECORDS = 3
 # Replicas that must have made a barrier.
 MAJORITY = 2
+# Each load has a name of its own, so that a repeated cell inherits no group or transaction.
+LOAD_NUMBERS = itertools.count(1)
 
 
 def proves(tier: str, fsyncs_per_thousand: float, under_way: float) -> bool:
@@ -57,7 +60,8 @@ class Load:
 
     def __init__(self, program: Path, cluster: Cluster, cell: str, **flags: object):
         command = [str(program), "-system", cluster.name, "-addresses", cluster.addresses()]
-        command += ["-tier", cluster.tier, "-cell", KEYED[cell][0] if cell in KEYED else cell, "-name", f"{cell}-{cluster.tier}"]
+        command += ["-tier", cluster.tier, "-cell", KEYED[cell][0] if cell in KEYED else cell]
+        command += ["-name", f"{cell}-{cluster.tier}-{next(LOAD_NUMBERS)}"]
         command += ["-round-trip", f"{cluster.round_trip_ms}ms"]
         for flag, value in flags.items():
             command += [f"-{flag}", str(value)]
