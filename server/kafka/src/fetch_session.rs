@@ -97,6 +97,8 @@ impl FetchSession {
             epoch => {
                 let session = named.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
                 if epoch != session.next_epoch {
+                    // As in Kafka, a stale request leaves the session unchanged.
+                    *slot = Some(session);
                     return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
                 }
                 if uses_topic_ids != session.uses_topic_ids {

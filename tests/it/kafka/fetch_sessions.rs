@@ -187,10 +187,10 @@ async fn a_commit_wakes_a_session_at_the_last_stable_offset() {
 async fn a_session_needs_its_connection_its_next_epoch_and_its_kind_of_topic_names() {
     let (cluster, _) = start_one_node("t", 3).await;
     let not_found = ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0;
-    for (version, session_epoch, error) in [
-        (FETCH, 2, ErrorCode::INVALID_FETCH_SESSION_EPOCH),
-        (13, 1, ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR),
-        (FETCH, -1, ErrorCode::NONE),
+    for (version, session_epoch, error, next_error) in [
+        (FETCH, 2, ErrorCode::INVALID_FETCH_SESSION_EPOCH, 0),
+        (13, 1, ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR, not_found),
+        (FETCH, -1, ErrorCode::NONE, not_found),
     ] {
         let SessionReader { mut connection, next, .. } =
             open(Connection::to_node(&cluster, 0).await).await;
@@ -198,7 +198,7 @@ async fn a_session_needs_its_connection_its_next_epoch_and_its_kind_of_topic_nam
         assert_eq!(other.call(FETCH, &next).await.error_code, not_found);
         let response = connection.call(version, &Request { session_epoch, ..next.clone() }).await;
         assert_eq!((response.error_code, response.session_id), (error.0, 0));
-        assert_eq!(connection.call(FETCH, &next).await.error_code, not_found);
+        assert_eq!(connection.call(FETCH, &next).await.error_code, next_error);
     }
     cluster.stop().await;
 }
