@@ -70,7 +70,7 @@ def work_queue(system: str) -> Peer:
 
 def keyed(system: str, tier: str, first_warm_up: int, warm_up: int) -> Peer:
     first, *others = KEYED_CELLS
-    return Peer(system, (f"{tier}:{first}:{first_warm_up}", *(f"{tier}:{cell}:{warm_up}" for cell in others)))
+    return Peer(system, (f"{tier}:{first}:{first_warm_up}", *(f"{tier}:{cell}:{warm_up}" for cell in others)), short_seconds=10)
 
 
 DISTANT = f"produce --round-trip {ROUND_TRIP_MS}ms -p 1"
@@ -122,7 +122,7 @@ PARTS: dict[str, tuple[Bench | Peer, ...]] = {
         comparison("rabbitmq", f"{FSYNC}:single:5", f"{FSYNC}:batched:5"),
         comparison("etcd"),
     ),
-    "keyed": (keyed("ottla-kafka", FSYNC, 5, 10), keyed("kafka", CACHE, 300, 90)),
+    "keyed": (keyed("ottla-kafka", FSYNC, 5, 10), keyed("kafka", CACHE, 300, 120)),
     "end-to-end": (
         end_to_end("ottla"),
         end_to_end("ottla-kafka", f"{FSYNC}:end-to-end:5"),
