@@ -213,7 +213,10 @@ pub fn is_mounted(path: &Path) -> bool {
     mounts.lines().any(|line| line.split(' ').nth(1) == Some(escaped.as_str()))
 }
 
-fn poll_until(timeout_message: &str, mut condition: impl FnMut() -> bool) -> io::Result<()> {
+pub(super) fn poll_until(
+    timeout_message: &str,
+    mut condition: impl FnMut() -> bool,
+) -> io::Result<()> {
     let mut deadline = ScaledDeadline::after(RELEASE_TIMEOUT);
     while !condition() {
         if deadline.is_expired() {

@@ -7,9 +7,10 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, open, statvfs};
+use rustix::io::Errno;
 
-use super::janitor::{Janitor, Resource, unmount};
+use super::janitor::{Janitor, Resource, poll_until, unmount};
 use super::tool;
 
 /// The block size for comparing file contents.
@@ -69,6 +70,7 @@ impl Volume {
     /// Remounts the volume after a power cut, and returns the number of bytes lost from the canary file.
     pub fn recover(&self) -> io::Result<u64> {
         unmount(&self.mount)?;
+        self.wait_until_released()?;
         self.mount()?;
         let canary = self.mount.join(CANARY);
         let surviving = fs::metadata(&canary).map_or(0, |metadata| metadata.len());
@@ -76,6 +78,16 @@ impl Volume {
             fs::remove_file(&canary)?;
         }
         Ok(u64::try_from(CANARY_BYTES).unwrap_or(0).saturating_sub(surviving))
+    }
+
+    /// Waits until no file system uses the device. Every new mount namespace on the machine copies the mount, and
+    /// `ip -n` creates one. While a copy exists, mounting the device would return the file system that was shut down.
+    fn wait_until_released(&self) -> io::Result<()> {
+        let message = format!("{} is mounted in another mount namespace", self.device.display());
+        poll_until(&message, || {
+            let exclusive = open(&self.device, OFlags::EXCL | OFlags::CLOEXEC, Mode::empty());
+            !matches!(exclusive, Err(Errno::BUSY))
+        })
     }
 
     /// Returns a snapshot of all files on the volume, including unflushed data.

@@ -6,10 +6,10 @@ use jepsen::environment::{
     Contents, Environment, Host, Injector, Janitor, Kind, Layer, Plan, SyscallFault, address_of,
 };
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::net::UdpSocket;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -138,6 +138,23 @@ pub(crate) fn power_cut_discards_only_unflushed_data() {
     volume.drain().unwrap();
     fs::write(site.data.join("large"), vec![3; 1_000_000]).unwrap();
     drop(inherited);
+    environment.janitor.finish().unwrap();
+}
+
+pub(crate) fn recovery_waits_for_mounts_in_other_namespaces() {
+    let dir = tempfile::tempdir().unwrap();
+    let environment = build_environment(&dir, Kind::Namespaces, 1);
+    let volume = environment.sites[0].volume.as_ref().unwrap();
+    let mut holder = Command::new("unshare")
+        .args(["--mount", "sh", "-c", "echo; sleep 1"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    holder.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    volume.cut_power().unwrap();
+    assert!(volume.recover().unwrap() > 0);
+    fs::write(volume.path().join("later"), "x").unwrap();
+    holder.wait().unwrap();
     environment.janitor.finish().unwrap();
 }
 

@@ -16,7 +16,8 @@ mod environment;
 
 use environment::{
     dropped_environment_releases_all_resources, power_cut_discards_only_unflushed_data,
-    switch_cuts_delays_drops_and_duplicates_packets, syscall_fails_until_the_injector_detaches,
+    recovery_waits_for_mounts_in_other_namespaces, switch_cuts_delays_drops_and_duplicates_packets,
+    syscall_fails_until_the_injector_detaches,
 };
 use jepsen::doctor::{Findings, Prerequisite};
 use jepsen::environment::janitor::is_mounted;
@@ -67,6 +68,7 @@ fn main() -> ExitCode {
     let tests = tests![findings,
         switch_cuts_delays_drops_and_duplicates_packets [Packets Volumes]
         power_cut_discards_only_unflushed_data [Packets Volumes]
+        recovery_waits_for_mounts_in_other_namespaces [Packets Volumes]
         dropped_environment_releases_all_resources [Packets Volumes]
         syscall_fails_until_the_injector_detaches [Tampering]
         kills_and_partitions_on_loopback_lose_no_records []
