@@ -10,6 +10,7 @@ import os
 import signal
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 
 CALLS = ("fsync", "fdatasync", "syncfs", "sync_file_range", "msync")
@@ -74,6 +75,12 @@ class Strace:
         for pid in self.pids:
             command += ["-p", str(pid)]
         self.process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
+        # Until it has attached, strace counts nothing and may miss the signal that ends it.
+        status = Path(f"/proc/{self.pids[-1]}/status")
+        while f"TracerPid:\t{self.process.pid}\n" not in status.read_text():
+            if self.process.poll() is not None:
+                raise RuntimeError(f"strace exited with code {self.process.returncode} before it attached")
+            time.sleep(0.01)
 
     def end(self) -> int:
         self.process.send_signal(signal.SIGINT)
