@@ -284,6 +284,12 @@ impl Node {
         self.inner.rate_limiters.set_rate(bytes_per_second);
     }
 
+    /// Paces small batches as a busy node does, so that tests with few partitions cover the pacer.
+    #[doc(hidden)]
+    pub fn force_pacing(&self) {
+        self.inner.pacer.force();
+    }
+
     /// Returns this node's id.
     pub fn id(&self) -> NodeId {
         self.inner.options.id

@@ -12,10 +12,11 @@
 //! Waves therefore last as long as the node needs for them, and there is no interval to tune. Safety does not depend on
 //! the pacer: it only delays proposals before they enter the log, as the queue of a Raft core does.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// The number of groups with a round in flight from which further batches wait. With fewer, rounds are well filled
@@ -25,12 +26,15 @@ const BUSY_GROUPS_MIN: usize = 32;
 const STRAGGLER_RATIO: usize = 8;
 /// The longest wait for a wave. Rounds that take longer, such as those without a quorum, no longer count afterwards.
 const WAIT_MAX: Duration = Duration::from_millis(100);
+/// The delay of each wave under forced pacing. It gives entries that are not paced the time to overtake a held batch.
+const FORCED_DELAY: Duration = Duration::from_millis(10);
 
 /// The pacer of a node.
 #[derive(Default)]
 pub(crate) struct Pacer {
     state: Mutex<State>,
     changed: Notify,
+    is_forced: AtomicBool,
 }
 
 #[derive(Default)]
@@ -76,6 +80,10 @@ impl<T> PacedQueue<T> {
         Self { pacer, state: Mutex::new(QueueState { round: Weak::new(), held: Vec::new() }) }
     }
 
+    pub(crate) fn is_forced(&self) -> bool {
+        self.pacer.is_forced()
+    }
+
     pub(crate) fn offer(&self, proposal: T) -> Pacing<T> {
         let mut queue = lock(&self.state);
         if !queue.held.is_empty() {
@@ -83,7 +91,7 @@ impl<T> PacedQueue<T> {
             return Pacing::Held;
         }
         let mut node = lock(&self.pacer.state);
-        if node.waiting.is_empty() && node.rounds < BUSY_GROUPS_MIN {
+        if node.waiting.is_empty() && node.rounds < BUSY_GROUPS_MIN && !self.is_forced() {
             let round = queue.round.upgrade().unwrap_or_else(|| self.pacer.begin_round(&mut node));
             queue.round = Arc::downgrade(&round);
             return Pacing::Now(proposal, round);
@@ -111,10 +119,21 @@ impl<T> PacedQueue<T> {
 }
 
 impl Pacer {
+    pub(crate) fn force(&self) {
+        self.is_forced.store(true, Ordering::Relaxed);
+    }
+
+    fn is_forced(&self) -> bool {
+        self.is_forced.load(Ordering::Relaxed)
+    }
+
     /// Starts the waves. It never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             self.wait_until(|state| !state.waiting.is_empty()).await;
+            if self.is_forced() {
+                sleep(FORCED_DELAY).await;
+            }
             drop(timeout(WAIT_MAX, self.wait_until(State::is_wave_over)).await);
             // A round that cannot be delivered is dropped, which takes the lock.
             for (start, round) in self.begin_wave() {
@@ -210,7 +229,7 @@ mod tests {
         assert!(matches!(queue.offer(2), Pacing::Held));
         let started = Instant::now();
         TaskTracker::new().spawn(async {
-            tokio::time::sleep(WAIT_MAX / 2).await;
+            sleep(WAIT_MAX / 2).await;
             drop(rounds);
         });
         assert_eq!(queue.take_at(wave, &CancellationToken::new()).await.0, [1, 2]);

@@ -49,6 +49,9 @@ pub(crate) struct ServerArgs {
     /// Stop when standard input is closed, which happens when the parent process exits
     #[arg(long, hide = true)]
     exit_with_parent: bool,
+    /// Pace small batches even while the node is not busy; use it only in tests
+    #[arg(long, hide = true)]
+    force_pacing: bool,
     /// Also accept HTTP connections on this loopback address
     #[arg(long, hide = true, value_name = "ADDRESS")]
     http_alias: Option<std::net::SocketAddr>,
@@ -104,6 +107,9 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
             return report_fatal(&error.to_string(), exit);
         }
     };
+    if args.force_pacing {
+        server.broker().force_pacing();
+    }
     let _alias = alias::start(args.http_alias, server.http_address()).await;
     systemd::notify_ready();
     let parent_exited = async {

@@ -21,7 +21,7 @@ pub(super) async fn submit(
     // A larger window means that rounds spend their time on the network, where waiting for one would save nothing.
     let is_paced = may_be_paced
         && submission.data.payload.len() <= PACED_BYTES_MAX
-        && group.replica.window().requests == 1;
+        && (group.replica.window().requests == 1 || group.paced.is_forced());
     if is_paced {
         match group.paced.offer(submission) {
             Pacing::Now(returned, round) => {

@@ -168,6 +168,12 @@ impl Broker {
         Ok(Self { components })
     }
 
+    /// See [`Node::force_pacing`].
+    #[doc(hidden)]
+    pub fn force_pacing(&self) {
+        self.components.router.node().force_pacing();
+    }
+
     /// Marks the broker as not ready, and keeps transferring its leaderships away for at least `at_least`. Clients move
     /// to other brokers, but requests that still arrive are served.
     pub async fn drain(&self, at_least: Duration) {

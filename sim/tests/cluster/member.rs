@@ -31,6 +31,8 @@ const BACKGROUND_SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The range of clock rates, as the length of a second in percent. The leader lease tolerates a drift of one sixth.
 const CLOCK_RATES: RangeInclusive<u32> = 93..=107;
+/// The environment variable that makes every node pace small batches.
+const PACING_VARIABLE: &str = "SIM_PACING";
 /// The shared secret of an unsecured cluster.
 pub const SECRET: &str = "the secret of the simulation";
 
@@ -159,6 +161,9 @@ impl Member {
                 return Err(error);
             }
         };
+        if std::env::var(PACING_VARIABLE).is_ok_and(|value| value == "1") {
+            server.broker().force_pacing();
+        }
         self.process = Some(Process { server, life });
         Ok(())
     }

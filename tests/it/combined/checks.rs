@@ -26,6 +26,20 @@ impl World {
         }
     }
 
+    /// Fails unless transactional batches pass through the pacer. It writes new ones, because a restart resets the counter.
+    pub async fn check_pacing(&mut self) {
+        agree("pacing", async || {
+            self.write_in_transaction().await;
+            for node in 0..self.source.cluster.nodes.len() {
+                if self.source.metric(node, "ottla_raft_proposals_paced_total").await > 0 {
+                    return Ok(());
+                }
+            }
+            Err("no batch has waited for a wave".to_owned())
+        })
+        .await;
+    }
+
     /// Checks the records of a partition, and then the numbers that follow from them.
     async fn check_partition(&self, at: At, log: &Log) -> Result<(), String> {
         let page =

@@ -48,9 +48,10 @@ enum Feature {
     Schemas,
     Migrations,
     Tiering,
+    Pacing,
 }
 
-const FEATURES: [Feature; 19] = [
+const FEATURES: [Feature; 20] = [
     Feature::Transactions,
     Feature::Idempotence,
     Feature::Groups,
@@ -70,6 +71,7 @@ const FEATURES: [Feature; 19] = [
     Feature::Schemas,
     Feature::Migrations,
     Feature::Tiering,
+    Feature::Pacing,
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -196,6 +198,9 @@ impl World {
 
     /// Ends all transactions and lets every consumer catch up, so that nothing can have been skipped.
     async fn finish(&mut self) {
+        if self.has(Feature::Pacing) && self.has(Feature::Transactions) {
+            self.check_pacing().await;
+        }
         self.end_all_transactions().await;
         if self.has(Feature::Tiering) {
             self.await_eviction().await;

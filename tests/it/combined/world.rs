@@ -58,7 +58,11 @@ impl World {
         let segment_bytes = format!("--segment-bytes={SEGMENT_BYTES}");
         let tier = tempfile::tempdir().unwrap();
         let location = format!("--tier-location={}", tier.path().display());
-        let source = Site::start(nodes, &[&segment_bytes, &location]).await;
+        let mut flags = vec![segment_bytes.as_str(), &location];
+        if features.contains(&Feature::Pacing) {
+            flags.push("--force-pacing");
+        }
+        let source = Site::start(nodes, &flags).await;
         let mut world = Self {
             source,
             restored: None,

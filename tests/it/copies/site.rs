@@ -130,6 +130,13 @@ impl Site {
         body
     }
 
+    pub async fn metric(&self, node: usize, name: &str) -> u64 {
+        let request = self.cluster.client.get(self.cluster.url(node, "/metrics"));
+        let text = request.send().await.unwrap().text().await.unwrap();
+        let line = text.lines().find(|line| line.starts_with(name)).unwrap();
+        line.rsplit(' ').next().unwrap().parse().unwrap()
+    }
+
     pub async fn get(&self, path: &str) -> Value {
         self.call(&format!("GET {path}"), Value::Null).await
     }

@@ -28,13 +28,6 @@ async fn assert_kafka_clients_retry(site: &Site) {
     assert_eq!(listed, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
 }
 
-async fn metric(site: &Site, name: &str) -> u64 {
-    let response = site.cluster.client.get(site.cluster.url(0, "/metrics")).send().await.unwrap();
-    let text = response.text().await.unwrap();
-    let line = text.lines().find(|line| line.starts_with(name)).unwrap();
-    line.rsplit(' ').next().unwrap().parse().unwrap()
-}
-
 async fn wait_for_reason(site: &Site, reason: &str) {
     eventually(reason, async || {
         let health = site.run("cluster health").await;
@@ -69,13 +62,13 @@ async fn an_outage_and_a_lost_object_are_reported_until_they_are_resolved() {
     for (timestamp, offset) in [(-2, 0), (-4, local_start), (-5, local_start - 1)] {
         assert_eq!(list_offset(&site, timestamp).await, Ok(offset), "{timestamp}");
     }
-    assert_eq!(status["remote_bytes"], metric(&site, "ottla_topic_tier_remote_bytes").await);
+    assert_eq!(status["remote_bytes"], site.metric(0, "ottla_topic_tier_remote_bytes").await);
     assert!(stdout_at(site.address(), &["topic", "describe", "t"]).await.contains("UPLOAD-LAG"));
 
     let discard = "topic discard t --partition 0 --offset 0";
     fs::rename(&location, &away).unwrap();
     wait_for_reason(&site, "node 1 cannot use the location").await;
-    assert_eq!(metric(&site, "ottla_tier_location_unusable").await, 1);
+    assert_eq!(site.metric(0, "ottla_tier_location_unusable").await, 1);
     assert_kafka_clients_retry(&site).await;
     let refused = site.run(&format!("{discard} --timeout 500ms")).await;
     assert!(refused.code != 0 && !refused.stderr.contains("ottla recover"), "{refused:?}");
@@ -95,7 +88,7 @@ async fn an_outage_and_a_lost_object_are_reported_until_they_are_resolved() {
             .stderr
             .contains("ottla topic discard t -p 0 --offset 0")
     );
-    let lost = metric(&site, "ottla_topic_tier_unreadable_offsets").await;
+    let lost = site.metric(0, "ottla_topic_tier_unreadable_offsets").await;
 
     assert_eq!(site.run_ok(discard).await.result["last_offset"], lost - 1);
     site.cluster.wait_until_healthy().await;
