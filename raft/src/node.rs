@@ -284,7 +284,7 @@ impl Node {
         self.inner.rate_limiters.set_rate(bytes_per_second);
     }
 
-    /// Paces small batches as a busy node does, so that tests with few partitions cover the pacer.
+    /// Paces some small batches even while the node is not busy, so that tests with few partitions cover the pacer.
     #[doc(hidden)]
     pub fn force_pacing(&self) {
         self.inner.pacer.force();

@@ -62,6 +62,8 @@ pub(crate) struct PacedQueue<T> {
 struct QueueState<T> {
     round: Weak<Round>,
     held: Vec<T>,
+    /// Whether the latest proposal was held. Forced pacing alternates, so that tests cover both paths.
+    was_held: bool,
 }
 
 /// The pacer's decision about a proposal.
@@ -77,7 +79,8 @@ pub(crate) struct NextWave(oneshot::Receiver<Arc<Round>>);
 
 impl<T> PacedQueue<T> {
     pub(crate) fn new(pacer: Arc<Pacer>) -> Self {
-        Self { pacer, state: Mutex::new(QueueState { round: Weak::new(), held: Vec::new() }) }
+        let state = QueueState { round: Weak::new(), held: Vec::new(), was_held: false };
+        Self { pacer, state: Mutex::new(state) }
     }
 
     pub(crate) fn is_forced(&self) -> bool {
@@ -91,7 +94,10 @@ impl<T> PacedQueue<T> {
             return Pacing::Held;
         }
         let mut node = lock(&self.pacer.state);
-        if node.waiting.is_empty() && node.rounds < BUSY_GROUPS_MIN && !self.is_forced() {
+        let is_busy = !node.waiting.is_empty() || node.rounds >= BUSY_GROUPS_MIN;
+        let must_wait = is_busy || (self.is_forced() && !queue.was_held);
+        queue.was_held = must_wait;
+        if !must_wait {
             let round = queue.round.upgrade().unwrap_or_else(|| self.pacer.begin_round(&mut node));
             queue.round = Arc::downgrade(&round);
             return Pacing::Now(proposal, round);
@@ -234,6 +240,18 @@ mod tests {
         });
         assert_eq!(queue.take_at(wave, &CancellationToken::new()).await.0, [1, 2]);
         assert_eq!(started.elapsed(), WAIT_MAX / 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn forced_pacing_holds_every_other_proposal_of_an_idle_node() {
+        let (pacer, rounds) = busy_pacer();
+        drop(rounds);
+        pacer.force();
+        let queue = PacedQueue::new(pacer);
+        for _ in 0..2 {
+            assert_eq!(queue.take_at(hold(&queue), &CancellationToken::new()).await.0, [1]);
+            pass(&queue);
+        }
     }
 
     #[tokio::test(start_paused = true)]

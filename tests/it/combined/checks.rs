@@ -35,7 +35,7 @@ impl World {
                     return Ok(());
                 }
             }
-            Err("no batch has waited for a wave".to_owned())
+            Err("no batch was paced".to_owned())
         })
         .await;
     }
