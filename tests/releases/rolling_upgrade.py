@@ -365,14 +365,15 @@ def run(cluster: Cluster, old: str, new: str) -> None:
         load.make_progress()
         receipt = park_records(load)
         before = level()
+        newest = json.loads(subprocess.check_output([new, "version", "--format", "json"]))["feature_level"]
         for binary in (new, old, new):
             for node in NODES:
                 restart(node, binary)
-                if node == NODES[0]:
+                if node == NODES[0] and newest > before:
                     assert cluster.ottla(new, "cluster", "finalize").returncode != 0, "a mixed cluster was finalized"
         assert level() == before, "the feature level rose without finalize"
         assert cluster.ottla(new, "cluster", "finalize").returncode == 0
-        assert level() > before
+        assert level() == newest
         load.make_progress()
         for node in NODES:
             restart(node, new)
@@ -381,9 +382,10 @@ def run(cluster: Cluster, old: str, new: str) -> None:
         count = load.finish(new)
     finally:
         load.http_member.kill()
-    cluster.stop(1)
-    cluster.start(1, old)
-    assert cluster.processes[1].wait(DEADLINE_S) != 0, "the old version started after finalize"
+    if newest > before:
+        cluster.stop(1)
+        cluster.start(1, old)
+        assert cluster.processes[1].wait(DEADLINE_S) != 0, "the old version started after finalize"
     print(f"upgraded, rolled back, upgraded and finalized; each of {count} records is stored once, and every group read it")
 
 

@@ -1,8 +1,8 @@
 //! Writes the fixtures of a release. `tests/releases/capture` runs this.
 
 use super::contents::{self, append};
-use super::deployment::{Binary, Deployment, Layout, release_dir};
-use super::interface;
+use super::deployment::{Binary, Deployment, Layout, TIER_DIR, release_dir};
+use super::{interface, level_five};
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,9 +33,22 @@ async fn write_data(release: &str, binary: Binary, layout: Layout) {
         deployment.secure(None);
     }
     deployment.start().await;
-    let client_state = contents::fill(&deployment).await;
-    let contents = if layout.nodes == 1 {
+    let mut client_state = contents::fill(&deployment).await;
+    let has_level_five = deployment.binary.has_flag("--tier-location");
+    if has_level_five {
+        client_state["due_ms"] = level_five::schedule_jobs(&deployment).await.into();
+        client_state["schema"] = level_five::register_schemas(&deployment).await;
+    }
+    if layout.nodes == 1 {
         contents::force_checkpoints(&deployment).await;
+    }
+    if has_level_five {
+        // A node prunes the aborts of repacked records once a minute, counted from its start.
+        deployment.stop().await;
+        deployment.start().await;
+        level_five::repack_transactions(&deployment).await;
+    }
+    let contents = if layout.nodes == 1 {
         let contents = contents::read_contents(&deployment).await;
         deployment.stop().await;
         contents
@@ -54,6 +67,7 @@ async fn write_data(release: &str, binary: Binary, layout: Layout) {
     let tar = Command::new("tar")
         .args(["--create", "--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"])
         .args((1..=layout.nodes).map(|id| format!("node-{id}")))
+        .args(has_level_five.then_some(TIER_DIR))
         .current_dir(deployment.data())
         .output()
         .unwrap();

@@ -2,9 +2,12 @@
 
 use super::data::unpack;
 use super::deployment::{Binary, Deployment, Layout, release_dir};
+use super::level_five::{YEAR_MS, avro_schema};
 use crate::copies::site::{Site, assert_copied};
+use crate::harness::records::now_ms;
 use crate::harness::transactions::TransactionalProducer;
 use crate::harness::{Cluster, Options, eventually};
+use serde_json::json;
 use std::path::Path;
 use std::process::Command;
 
@@ -34,6 +37,11 @@ async fn backups_and_mirrors_written_by_0ca5845a_can_be_continued() {
     assert_copies_continue("0ca5845a").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_and_mirrors_written_by_e3ae931c_can_be_continued() {
+    assert_copies_continue("e3ae931c").await;
+}
+
 async fn assert_copies_continue(release: &str) {
     let archive = std::fs::read(release_dir(release).join("copies.tar.zst")).unwrap();
     let ((source, _source_files), (target, _target_files), fresh) = tokio::join!(
@@ -48,7 +56,10 @@ async fn assert_copies_continue(release: &str) {
         2
     );
     source.run_ok(&format!("backup verify {location}")).await;
-    let restored = fresh.run_ok(&format!("backup restore {location}")).await;
+    let has_level_five = source.get("/v1/cluster").await["feature_level"].as_u64() >= Some(5);
+    // Such a backup records that it ends inside a transaction, which holds the offsets of groups back.
+    let flags = if has_level_five { "--latest-offsets billing" } else { "" };
+    let restored = fresh.run_ok(&format!("backup restore {location} {flags}")).await;
     for topic in ["orders", "table"] {
         let original = source.topic(topic).await.unwrap();
         let copy = fresh.topic(topic).await.unwrap();
@@ -56,7 +67,14 @@ async fn assert_copies_continue(release: &str) {
     }
     assert_eq!(fresh.topic("orders").await.unwrap().groups[&("billing".into(), 0)].0, 3);
     let has_transactions = source.topic("ledger").await.is_some();
-    assert_eq!(restored.plan_contains("no transaction boundaries"), has_transactions);
+    let lacks_boundaries = restored.plan_contains("no transaction boundaries");
+    assert_eq!(lacks_boundaries, has_transactions && !has_level_five);
+    if has_level_five {
+        for copy in [&fresh, &target] {
+            assert_eq!(copy.get("/schemas/ids/1").await, source.get("/schemas/ids/1").await);
+            assert_eq!(copy.partition("jobs", 0).await, source.partition("jobs", 0).await);
+        }
+    }
     if has_transactions {
         assert_eq!(fresh.partition("ledger", 0).await.records[0]["value"], "committed");
         assert_eq!(fresh.get("/v1/queues/q").await["partitions"][0]["start_offset"], 1);
@@ -131,6 +149,11 @@ async fn write_release_backup_and_mirror_fixtures() {
         source.produce("jobs", 0, "a=acknowledged b=locked c=unread").await;
         run_release(&source, &format!("queue ack q {}", source.receive_offset(0).await));
         source.receive_offset(1).await;
+    }
+    if binary.has_flag("--tier-location") {
+        source.call("POST /subjects/orders-value/versions", avro_schema(&["cents"])).await;
+        let job = json!({ "value": "scheduled", "deliver_at": now_ms() + YEAR_MS });
+        source.call("POST /v1/topics/jobs/records", json!({ "records": [job] })).await;
     }
     run_release(&source, &backup);
     run_release(&target, &source.mirror_command("--once"));

@@ -2,7 +2,7 @@
 
 use super::contents::{self, PASSWORD, append, idempotent_requests};
 use super::deployment::{Binary, Deployment, Layout};
-use super::unfinished;
+use super::{level_five, unfinished};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
@@ -34,6 +34,7 @@ macro_rules! release {
 release!(written_by_86fdaec, Release { name: "86fdaec", feature_level: 1, topics: 4 });
 release!(written_by_b5cbde0, Release { name: "b5cbde0", feature_level: 1, topics: 4 });
 release!(written_by_0ca5845a, Release { name: "0ca5845a", feature_level: 3, topics: 7 });
+release!(written_by_e3ae931c, Release { name: "e3ae931c", feature_level: 5, topics: 12 });
 
 async fn assert_opens_without_loss(release: Release, layout: Layout) {
     let Release { name: release, feature_level, topics } = release;
@@ -81,6 +82,10 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
     if let Some(receipt) = client_state.get("receipt") {
         unfinished::check_transactions(&deployment).await;
         unfinished::check_queue(&deployment, receipt).await;
+    }
+    if feature_level >= 5 {
+        level_five::check_schedule(&deployment, client_state["due_ms"].as_i64().unwrap()).await;
+        level_five::check_schemas(&deployment, &client_state["schema"]).await;
     }
 }
 

@@ -1,7 +1,9 @@
 //! A cluster that runs a given `ottla` binary: an earlier release or the current build.
 
 use crate::harness::cli::output_of;
+use crate::harness::transactions::TransactionalProducer;
 use crate::harness::{Cluster, Options, eventually};
+use crate::kafka::Connection;
 use reqwest::{Method, RequestBuilder};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -10,6 +12,9 @@ use tempfile::TempDir;
 
 /// The cluster secret of every fixture, so that no real one ends up in the repository.
 const SECRET: &str = "the secret of the test fixtures";
+
+/// The location of tiered storage, beside the data directories.
+pub const TIER_DIR: &str = "tier";
 
 /// An `ottla` binary and the features that it has.
 #[derive(Clone)]
@@ -139,6 +144,7 @@ impl Deployment {
                 ("--cluster-secret-file", self.file("secret")),
                 ("--disk-reserve-bytes", "4096".to_owned()),
                 ("--balance-every-ms", "0".to_owned()),
+                ("--tier-location", self.data().join(TIER_DIR).display().to_string()),
             ];
             for (flag, value) in optional.iter().filter(|(flag, _)| self.binary.has_flag(flag)) {
                 command.args([flag, value.as_str()]);
@@ -165,6 +171,14 @@ impl Deployment {
         for node in 0..self.cluster.nodes.len() {
             self.cluster.terminate(node).await;
         }
+    }
+
+    pub async fn transactional_producer(&self, id: &str) -> TransactionalProducer {
+        let mut connections = Vec::new();
+        for node in &self.cluster.nodes {
+            connections.push(Connection::connect(&node.kafka).await);
+        }
+        TransactionalProducer::over(connections, id).await
     }
 
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {

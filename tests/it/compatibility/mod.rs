@@ -6,6 +6,7 @@ mod copies;
 mod data;
 mod deployment;
 mod interface;
+mod level_five;
 mod ports;
 mod rust_api;
 mod unfinished;

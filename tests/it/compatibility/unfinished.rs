@@ -7,7 +7,6 @@ use super::contents::{self, append};
 use super::deployment::Deployment;
 use crate::harness::eventually;
 use crate::harness::transactions::TransactionalProducer;
-use crate::kafka::Connection;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
@@ -20,11 +19,7 @@ const DELAY_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Writes transactions and creates queues. Returns the receipt of the locked record.
 pub async fn leave_work(deployment: &Deployment) -> Value {
-    let mut connections = Vec::new();
-    for node in &deployment.cluster.nodes {
-        connections.push(Connection::connect(&node.kafka).await);
-    }
-    let mut producer = TransactionalProducer::over(connections, "app").await;
+    let mut producer = deployment.transactional_producer("app").await;
     for topic in [UNSETTLED, "jobs", "dead-jobs"] {
         contents::create_retained_topic(deployment, topic, json!({ "segment.bytes": "65536" }))
             .await;
@@ -104,13 +99,13 @@ async fn work_on_queue(deployment: &Deployment) -> Value {
 }
 
 /// Appends four records that fill two segments, so that the partition takes a checkpoint.
-async fn seal_segments(deployment: &Deployment, topic: &str) {
+pub async fn seal_segments(deployment: &Deployment, topic: &str) {
     for number in 1..=4 {
         append(deployment, &format!("{topic}/records"), contents::large_record(number)).await;
     }
 }
 
-async fn receive(deployment: &Deployment, queue: &str) -> Value {
+pub async fn receive(deployment: &Deployment, queue: &str) -> Value {
     let path = format!("/v1/queues/{queue}/receive");
     eventually("a record is received", async || {
         let response = deployment.call(Method::POST, &path, &json!({ "wait_ms": 1000 })).await;

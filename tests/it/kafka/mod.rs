@@ -4,7 +4,7 @@ pub mod fetch_sessions;
 pub mod quotas;
 pub mod semantics;
 mod share;
-mod transactions;
+pub mod transactions;
 
 use crate::harness::broker::{committed, create_topic, produce, topic_partition};
 use crate::harness::embedded::{Cluster, DEADLINE, eventually};

@@ -11,7 +11,7 @@ mod orphans;
 mod producer;
 mod reads;
 mod repacking;
-mod session;
+pub mod session;
 
 use crate::harness::broker::create_topic;
 use crate::harness::embedded::Cluster;

@@ -88,6 +88,9 @@ impl Session {
         request.isolation_level = isolation;
         request.topics[0].topic = topic.into();
         request.topics[0].partitions[0].partition_max_bytes = bytes_max;
+        // A fetch that waits for no bytes still waits for a download from the tier.
+        request.min_bytes = 0;
+        request.max_wait_ms = 60_000;
         let (code, mut response) =
             self.call(FETCH, &request, |it| it.responses[0].partitions[0].error_code).await;
         assert_eq!(code, ErrorCode::NONE);
