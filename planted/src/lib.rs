@@ -140,6 +140,7 @@ bugs! {
     UploadPastLso       = "upload-past-lso"       "the records of open transactions are uploaded";
     SweepStateFirst     = "sweep-state-first"     "a sweep deletes the objects that a state from before its listing lacks";
     MissingAsOutOfRange = "missing-as-out-of-range" "a read of a missing object is told to continue after it";
+    AbortWithoutMarker  = "abort-without-marker"  "a Kafka fetch lists an aborted transaction whose marker a repack has removed";
 }
 
 impl Bug {

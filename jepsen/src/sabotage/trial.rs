@@ -529,7 +529,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`, they are detected
     /// by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 32] = [
+    const DETECTED_ELSEWHERE: [Bug; 33] = [
         Bug::RewindPastCommit,
         Bug::ReplacedUnfenced,
         Bug::MemberUnchecked,
@@ -562,6 +562,7 @@ mod tests {
         Bug::RecordsBeforeSchemas,
         Bug::SweepStateFirst,
         Bug::MissingAsOutOfRange,
+        Bug::AbortWithoutMarker,
     ];
 
     #[test]

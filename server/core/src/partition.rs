@@ -49,12 +49,12 @@ pub use transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransact
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::stages::{self, Stage};
 use crate::tasks::blocking;
+use isolation::StoredBatches;
 use protocol::api::Isolation;
 use protocol::batch::{BatchError, RecordBatch};
 use raft::{
     FlushPolicy, Group, GroupHealth, NodeId, Offset, Outcome, ReadRefused, Role, Term, Watermark,
 };
-use remote_reads::StoredBatches;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -331,9 +331,7 @@ impl Partition {
         };
         let mut result = PartitionRead::empty(from.get(), ends);
         if view == ReadView::raw(Isolation::Committed) {
-            result.aborted = read.aborted;
-            result.aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
-            result.aborted.dedup();
+            result.aborted = isolation::list_aborts(&mut read.batches, read.aborted);
         }
         result.fetched.batches = read.batches;
         Ok(result)
@@ -381,13 +379,15 @@ impl Partition {
     ) -> Result<StoredBatches, PartitionReadError> {
         let is_local = || from.get() >= self.local_start();
         if is_local() {
-            let batches = self.group.read_below(from, below, bytes_max).await?;
-            let aborted = match isolation {
-                Isolation::Committed => self.aborted_among(&batches).await?,
-                Isolation::Uncommitted => Vec::new(),
+            let stored = match isolation {
+                Isolation::Committed => self.read_with_aborts(from, below, bytes_max).await?,
+                Isolation::Uncommitted => {
+                    let batches = self.group.read_below(from, below, bytes_max).await?;
+                    StoredBatches { batches, aborted: Vec::new() }
+                }
             };
             if is_local() {
-                return Ok(StoredBatches { batches, aborted });
+                return Ok(stored);
             }
         }
         Box::pin(self.read_remote(from.get()..below.get(), bytes_max)).await

@@ -52,6 +52,9 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
     }
 
     deployment.start().await;
+    if feature_level >= 5 {
+        level_five::check_repacked(&deployment).await;
+    }
     assert_contains(&contents::read_contents(&deployment).await, expected, "contents");
     let level = deployment.get("/v1/cluster").await["feature_level"].take();
     assert_eq!(level, feature_level, "it can be rolled back");
@@ -84,6 +87,7 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
         unfinished::check_queue(&deployment, receipt).await;
     }
     if feature_level >= 5 {
+        level_five::check_repacked(&deployment).await;
         level_five::check_schedule(&deployment, client_state["due_ms"].as_i64().unwrap()).await;
         level_five::check_schemas(&deployment, &client_state["schema"]).await;
     }

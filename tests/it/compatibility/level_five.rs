@@ -5,7 +5,7 @@ use super::deployment::Deployment;
 use super::unfinished::{receive, seal_segments};
 use crate::harness::eventually;
 use crate::harness::records::now_ms;
-use crate::kafka::transactions::session::{Session, UNCOMMITTED};
+use crate::kafka::transactions::session::{COMMITTED, Session, UNCOMMITTED};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -112,6 +112,18 @@ pub async fn repack_transactions(deployment: &Deployment) {
         status["nodes"].as_array()?.iter().any(is_evicted).then_some(())
     })
     .await;
+}
+
+/// Checks that a Kafka consumer gets every committed record from the packs and the objects.
+pub async fn check_repacked(deployment: &Deployment) {
+    let mut session = connect(deployment).await;
+    let committed: Vec<&str> = TRANSACTIONS.into_iter().filter(|it| *it != ABORTED).collect();
+    for topic in REPACKED {
+        for bytes_max in [1 << 20, 1] {
+            let values = session.read_from(topic, 0, COMMITTED, bytes_max).await;
+            assert_eq!(values, committed, "a consumer skips records of {topic}");
+        }
+    }
 }
 
 async fn connect(deployment: &Deployment) -> Session {

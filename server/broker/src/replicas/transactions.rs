@@ -69,7 +69,7 @@ impl Replicas {
             if let (Some(index), Some(purged)) =
                 (state.transactions.aborts(), group.log().state().purged)
             {
-                index.remove(0..purged.next_offset.get())?;
+                index.prune(purged.next_offset.get())?;
             }
         }
         Ok(())

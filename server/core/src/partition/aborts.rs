@@ -3,12 +3,18 @@
 //! Each replica writes the index while it applies abort markers. It is kept in the state store, because it grows with the
 //! log and would not fit into a checkpoint. Storing a checkpoint flushes the rows before it, and the replay after a
 //! restart writes the later ones again.
+//!
+//! Rows are pruned after their entries are purged, which can overtake a reader of those entries. A
+//! reader therefore takes its [`AbortIndex`] before it reads the log, and a lookup that may have
+//! missed a row fails. Otherwise aborted records would pass for committed ones.
 
 use crate::transaction::{AbortedSet, AbortedTransaction};
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use storage::{State, Table, codec, planted};
 
 /// The number of offsets whose aborts an [`AbortCursor`] holds in memory.
@@ -25,18 +31,43 @@ struct Row {
 /// The rows of one replica. Only rows below `end` are valid: later ones may describe entries that the log has lost.
 #[derive(Clone)]
 pub struct AbortIndex {
-    pub(super) state: State,
-    pub(super) group: GroupId,
+    state: State,
+    group: GroupId,
     /// The offset after the last abort marker that was applied.
     pub(super) end: u64,
+    /// The offset below which the replica has pruned its rows.
+    pruned: Arc<AtomicU64>,
+    /// The value of `pruned` when this handle was taken.
+    pruned_at_start: u64,
+}
+
+/// The error of a lookup that pruning has overtaken.
+#[derive(Debug, thiserror::Error)]
+#[error("offset {0} was purged while it was read")]
+struct Pruned(u64);
+
+/// Returns whether a lookup has failed only because pruning has overtaken it.
+pub(super) fn is_pruned(error: &io::Error) -> bool {
+    error.get_ref().and_then(|inner| inner.downcast_ref::<Pruned>()).is_some()
 }
 
 impl AbortIndex {
+    pub(super) fn new(state: State, group: GroupId, end: u64, pruned: Arc<AtomicU64>) -> Self {
+        let pruned_at_start = pruned.load(Ordering::SeqCst);
+        Self { state, group, end, pruned, pruned_at_start }
+    }
+
     /// Adds the next abort, and removes the rows of lost entries before it.
     pub(super) fn append(&self, aborted: AbortedTransaction, stable_offset: u64) -> io::Result<()> {
         self.remove(self.end..aborted.marker_offset)?;
         let row = codec::encode(&Row { aborted, stable_offset });
         self.state.put(Table::Aborts, &self.key(aborted.marker_offset), &row)
+    }
+
+    /// Removes the aborts whose markers are below `purged`, the end of the purged entries.
+    pub fn prune(&self, purged: u64) -> io::Result<()> {
+        self.pruned.fetch_max(purged, Ordering::SeqCst);
+        self.remove(0..purged)
     }
 
     /// Removes the aborts whose markers are in `markers`.
@@ -59,6 +90,9 @@ impl AbortIndex {
             let is_last = stable_offset >= offsets.end;
             Ok(if is_last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
+        if self.pruned.load(Ordering::SeqCst) > self.pruned_at_start.max(offsets.start) {
+            return Err(io::Error::other(Pruned(offsets.start)));
+        }
         if planted!(AbortsUnlisted) {
             found.retain(|aborted| aborted.first_offset >= offsets.start);
         }

@@ -8,7 +8,7 @@
 //! - Only offsets below the last stable offset are cached. Their count changes only when they are compacted.
 //! - Counts below the compaction goal are kept in memory only, and are dropped after each compaction pass.
 
-use super::aborts::AbortCursor;
+use super::aborts::{AbortCursor, is_pruned};
 use super::{Partition, PartitionReadError, StableEnds};
 use crate::records::records_within;
 use crate::tasks::blocking;
@@ -121,8 +121,8 @@ impl Partition {
         loop {
             let local_start = self.local_start();
             let local: Vec<_> = ranges.iter().map(|it| it.start.max(local_start)..it.end).collect();
-            let counted = self.with_counter(isolation, scans_max, |counter| {
-                local.into_iter().map(|range| counter.count(range)).collect()
+            let counted = self.with_counter(isolation, scans_max, move |counter| {
+                local.iter().map(|range| counter.count(range.clone())).collect()
             });
             let mut counts: Vec<u64> = match counted.await {
                 // An eviction has overtaken the count.
@@ -161,7 +161,7 @@ impl Partition {
         &self,
         isolation: Isolation,
         scans_max: usize,
-        work: impl FnOnce(&mut Counter<'_>) -> io::Result<T> + Send + 'static,
+        work: impl Fn(&mut Counter<'_>) -> io::Result<T> + Send + 'static,
     ) -> Result<T, PartitionReadError> {
         let log = self.group.log().clone();
         let transactions = Arc::clone(&self.transactions);
@@ -171,15 +171,20 @@ impl Partition {
         let stable = open.fold(stable, u64::min);
         let counted = blocking(move || {
             let is_committed = isolation == Isolation::Committed;
-            let passes = transactions.counts.0.lock().passes;
-            work(&mut Counter {
-                log: &log,
-                counts: &transactions.counts,
-                aborts: transactions.aborts().filter(|_| is_committed).map(AbortCursor::new),
-                cached_below: if is_committed { stable } else { 0 },
-                passes,
-                scans_left: scans_max,
-            })
+            loop {
+                let passes = transactions.counts.0.lock().passes;
+                let counted = work(&mut Counter {
+                    log: &log,
+                    counts: &transactions.counts,
+                    aborts: transactions.aborts().filter(|_| is_committed).map(AbortCursor::new),
+                    cached_below: if is_committed { stable } else { 0 },
+                    passes,
+                    scans_left: scans_max,
+                });
+                if !counted.as_ref().is_err_and(is_pruned) {
+                    return counted;
+                }
+            }
         });
         Ok(counted.await.map_err(|error| PartitionReadError::Broken(error.to_string()))??)
     }

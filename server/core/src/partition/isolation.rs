@@ -3,14 +3,20 @@
 //! Kafka clients get every batch with a list of aborted transactions, and filter the records themselves. All other
 //! readers get markers and aborted batches as holes, which they also meet in a compacted log. Backups and mirrors
 //! also get the commit markers.
+//!
+//! A Kafka client drops a producer's batches from the start of a listed transaction to the next
+//! abort marker. So the list of a response never has a transaction whose marker the response skips.
 
+use super::aborts::is_pruned;
 use super::{LogEnds, Partition, PartitionFetchResult, PartitionReadError, end_offset};
 use crate::tasks::blocking;
 use crate::transaction::{AbortedSet, AbortedTransaction};
 use protocol::api::Isolation;
 use protocol::batch::{Decision, RecordBatch};
+use raft::Offset;
 use serde::{Deserialize, Serialize};
-use std::ops::Deref;
+use std::ops::{Deref, Range};
+use storage::planted;
 
 /// The offset range of a partition with its last stable offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +69,14 @@ impl Deref for PartitionRead {
     }
 }
 
+/// Batches as the log has stored them.
+#[derive(Default)]
+pub(super) struct StoredBatches {
+    pub(super) batches: Vec<RecordBatch>,
+    /// The aborted transactions that overlap them. A read that is not committed may leave them out.
+    pub(super) aborted: Vec<AbortedTransaction>,
+}
+
 /// Which batches a read returns, and in what form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadView {
@@ -111,25 +125,110 @@ pub(super) fn hide_batches(
     }
 }
 
-impl Partition {
-    /// Returns the aborted transactions that overlap `batches`, which must be below the last stable offset.
-    pub(super) async fn aborted_among(
-        &self,
-        batches: &[RecordBatch],
-    ) -> Result<Vec<AbortedTransaction>, PartitionReadError> {
-        let mut transactional = batches.iter().filter(|batch| batch.is_transactional());
-        let Some(first) = transactional.next() else { return Ok(Vec::new()) };
-        let offsets =
-            base_offset(first)..end_offset(transactional.next_back().unwrap_or(first)).get();
-        let Some(index) = self.transactions.aborts().filter(|index| index.end > offsets.start)
-        else {
-            return Ok(Vec::new());
-        };
-        let found = blocking(move || index.overlapping(offsets)).await;
-        Ok(found.map_err(|error| PartitionReadError::Broken(error.to_string()))??)
+/// Returns the transactions among `aborted` that a Kafka client must be told with `batches`, sorted
+/// by first offset, and removes the batches of all others.
+///
+/// A repack or a discard can remove an abort marker while an index still has its transaction. If
+/// that transaction were listed, the client would also drop the producer's later, committed batches.
+pub(super) fn list_aborts(
+    batches: &mut Vec<RecordBatch>,
+    mut aborted: Vec<AbortedTransaction>,
+) -> Vec<AbortedTransaction> {
+    // The parts of a read can each find the same transaction.
+    aborted.sort_unstable_by_key(|transaction| transaction.first_offset);
+    aborted.dedup();
+    if planted!(AbortWithoutMarker) {
+        return aborted;
     }
+    let unmarked: Vec<_> =
+        aborted.extract_if(.., |transaction| skips_marker(batches, transaction)).collect();
+    // These batches precede their marker, so the last batch stays and tells where the read ended.
+    let unmarked = AbortedSet::new(&unmarked);
+    batches.retain(|batch| !unmarked.has_batch(batch));
+    aborted
+}
+
+/// Returns whether `batches` pass the offset of a transaction's marker without containing it.
+fn skips_marker(batches: &[RecordBatch], transaction: &AbortedTransaction) -> bool {
+    let offset = transaction.marker_offset;
+    let index = batches.partition_point(|batch| end_offset(batch).get() <= offset);
+    batches.get(index).is_some_and(|batch| !batch.is_control() || base_offset(batch) != offset)
+}
+
+impl Partition {
+    /// Reads the log as [`raft::Group::read_below`] does, with the aborted transactions that overlap
+    /// the batches. `below` must not exceed the last stable offset.
+    pub(super) async fn read_with_aborts(
+        &self,
+        from: Offset,
+        below: Offset,
+        bytes_max: usize,
+    ) -> Result<StoredBatches, PartitionReadError> {
+        loop {
+            let index = self.transactions.aborts();
+            let batches = self.group.read_below(from, below, bytes_max).await?;
+            let lookup = index.zip(transactional_offsets(&batches));
+            let Some((index, offsets)) =
+                lookup.filter(|(index, offsets)| index.end > offsets.start)
+            else {
+                return Ok(StoredBatches { batches, aborted: Vec::new() });
+            };
+            let found = blocking(move || index.overlapping(offsets)).await;
+            match found.map_err(|error| PartitionReadError::Broken(error.to_string()))? {
+                // The next read finds what has replaced the purged entries.
+                Err(error) if is_pruned(&error) => {}
+                found => return Ok(StoredBatches { batches, aborted: found? }),
+            }
+        }
+    }
+}
+
+/// Returns the offsets from the first to the last batch that belongs to a transaction.
+fn transactional_offsets(batches: &[RecordBatch]) -> Option<Range<u64>> {
+    let mut transactional = batches.iter().filter(|batch| batch.is_transactional());
+    let first = transactional.next()?;
+    let last = transactional.next_back().unwrap_or(first);
+    Some(base_offset(first)..end_offset(last).get())
 }
 
 fn base_offset(batch: &RecordBatch) -> u64 {
     u64::try_from(batch.base_offset()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::batch::{Compression, Record};
+
+    fn write(offset: i64) -> RecordBatch {
+        let batch = RecordBatch::build(&[Record::default()], Compression::None);
+        batch.with_producer(7, 0, 0).into_transactional().with_base_offset(offset)
+    }
+
+    fn marker(offset: i64, decision: Decision) -> RecordBatch {
+        RecordBatch::marker(7, 0, decision, 0).with_base_offset(offset)
+    }
+
+    /// Returns the offsets of the remaining batches, and whether the abort of 2 to 3 is listed.
+    fn present(mut batches: Vec<RecordBatch>) -> (Vec<u64>, bool) {
+        let aborted = AbortedTransaction { producer_id: 7, first_offset: 2, marker_offset: 3 };
+        let listed = list_aborts(&mut batches, vec![aborted, aborted]);
+        assert!(listed.len() <= 1);
+        (batches.iter().map(base_offset).collect(), listed == [aborted])
+    }
+
+    #[test]
+    fn an_abort_is_listed_with_its_marker_or_before_it() {
+        let whole = vec![write(2), marker(3, Decision::Abort), write(4)];
+        assert_eq!(present(whole), (vec![2, 3, 4], true));
+        assert_eq!(present(vec![write(0), write(2)]), (vec![0, 2], true));
+    }
+
+    #[test]
+    fn an_abort_whose_marker_is_gone_is_neither_listed_nor_returned() {
+        assert_eq!(present(vec![write(0), write(4)]), (vec![0, 4], false));
+        assert_eq!(present(vec![write(0), write(2), write(4)]), (vec![0, 4], false));
+        assert_eq!(present(vec![write(2), RecordBatch::hole(3, 5)]), (vec![3], false));
+        assert_eq!(present(vec![write(2), marker(9, Decision::Abort)]), (vec![9], false));
+    }
 }

@@ -3,11 +3,12 @@
 //! Offsets below [`Partition::local_start`] are read from the tier, and all others from the log. An eviction can overtake a
 //! read of the log and remove its records or their aborts, so the reader checks the local start again afterwards.
 
+use super::isolation::StoredBatches;
 use super::{Partition, PartitionReadError, end_offset};
 use crate::records::records_within;
 use crate::tasks::blocking;
 use crate::tier::{Block, Object, ObjectError, ObjectIndex, Piece, RemoteTier, Summary, Tier};
-use crate::transaction::{AbortedSet, AbortedTransaction};
+use crate::transaction::AbortedSet;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -22,14 +23,6 @@ use tokio::time::timeout;
 const TIER_FAILURE: &str = "tiered storage: ";
 /// The minimum size of a read that counts as sequential, and so prefetches the next blocks.
 const SEQUENTIAL_BYTES_MIN: usize = 16 << 10;
-
-/// Batches as the log has stored them.
-#[derive(Default)]
-pub(super) struct StoredBatches {
-    pub(super) batches: Vec<RecordBatch>,
-    /// The aborted transactions that overlap them. A read that is not committed may leave them out.
-    pub(super) aborted: Vec<AbortedTransaction>,
-}
 
 /// The block that contains an offset.
 struct Loaded {
@@ -116,10 +109,7 @@ impl Partition {
                 stored.batches.push(detach(batch));
             }
             stored.aborted.extend(block.index.aborted_in(&(from..next)));
-            // Discarded offsets may have had an abort marker. A Kafka client that gets the abort without its marker skips
-            // that producer's later batches in the same response, so the response ends here.
-            let meets_discarded = !tier.is_intact(&(from..next + 1));
-            if next < block.end || bytes >= bytes_max || next >= end || meets_discarded {
+            if next < block.end || bytes >= bytes_max || next >= end {
                 break;
             }
             let Some(Ok(following)) = self.load(&tier, next).now_or_never() else { break };

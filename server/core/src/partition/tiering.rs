@@ -1,5 +1,6 @@
 //! The partition operations that maintain a [tier](crate::tier): objects to upload, commands, and checks.
 
+use super::isolation::StoredBatches;
 use super::machine::Entry;
 use super::{Partition, PartitionReadError};
 use crate::tasks::blocking;
@@ -44,12 +45,11 @@ impl Partition {
             ObjectBuilder::new(tier.end, tier.revision, term.get(), planned.appended_ms);
         while builder.next_offset() < planned.end && !builder.is_full() {
             let from = Offset::new(builder.next_offset());
-            let batches =
-                self.group.read_below(from, Offset::new(planned.end), BLOCK_BYTES).await?;
+            let StoredBatches { batches, aborted } =
+                self.read_with_aborts(from, Offset::new(planned.end), BLOCK_BYTES).await?;
             if batches.is_empty() {
                 return Ok(None);
             }
-            let aborted = self.aborted_among(&batches).await?;
             let added = blocking(move || {
                 builder.add_block(&batches, aborted);
                 builder
@@ -59,7 +59,7 @@ impl Partition {
         let mut epochs = self.epoch_starts(builder.next_offset()).await?;
         let begun = epochs.partition_point(|it| it.start_offset <= tier.end);
         epochs.drain(..begun.saturating_sub(1));
-        // A purge may have removed aborts and epochs of records that were read before it.
+        // A purge may have removed the epochs of records that were read before it.
         let is_intact = self.local_start() <= tier.end;
         Ok(is_intact.then(|| builder.finish(epochs)))
     }

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use storage::{State, planted};
 
 /// The maximum number of open transactions in a partition.
@@ -47,6 +48,8 @@ pub struct PartitionTransactions {
     applied: Mutex<Applied>,
     /// Where the index of aborts is stored.
     store: Option<(State, GroupId)>,
+    /// The offset below which that index is pruned.
+    aborts_pruned: Arc<AtomicU64>,
     pub(super) gate: Arc<Gate>,
     /// The numbers of records that committed reads return.
     #[doc(hidden)]
@@ -135,7 +138,11 @@ impl PartitionTransactions {
     /// Returns the index of aborts as of now, or `None` if no transaction was ever aborted.
     #[doc(hidden)]
     pub fn aborts(&self) -> Option<AbortIndex> {
-        self.abort_index().filter(|index| index.end > 0)
+        // Every committed read asks, and most logs have no aborts.
+        if self.applied.lock().aborts_end == 0 {
+            return None;
+        }
+        self.abort_index()
     }
 
     /// Returns a lookup in the aborts as of now, for a scan of the log.
@@ -283,13 +290,15 @@ impl PartitionTransactions {
     /// Returns what a copy needs to know about these transactions. `high_watermark` must be that of the leader.
     #[doc(hidden)]
     pub fn history(&self, high_watermark: u64) -> TransactionHistory {
+        // Discarded offsets may have had the commit marker of any earlier batch.
+        let discarded_below = self.tier.snapshot().discarded.last().map_or(0, |last| last.end);
         let mut applied = self.applied.lock();
         if std::mem::take(&mut applied.is_commits_end_lost) {
             applied.commits_end = high_watermark;
         }
         let mut history = TransactionHistory::default();
         history.commits_end = applied.commits_end.max(applied.copied.commits_end);
-        history.unmarked_below = applied.copied.unmarked_below;
+        history.unmarked_below = applied.copied.unmarked_below.max(discarded_below);
         history.copied = applied.copied.spans.clone();
         history.cut = applied.copied.cut;
         history
@@ -333,11 +342,8 @@ impl PartitionTransactions {
 
     fn abort_index(&self) -> Option<AbortIndex> {
         let (state, group) = self.store.as_ref()?;
-        Some(AbortIndex {
-            state: state.clone(),
-            group: *group,
-            end: self.applied.lock().aborts_end,
-        })
+        let end = self.applied.lock().aborts_end;
+        Some(AbortIndex::new(state.clone(), *group, end, Arc::clone(&self.aborts_pruned)))
     }
 }
 
@@ -405,6 +411,26 @@ mod tests {
         let mut cursor = AbortCursor::new(transactions.aborts().unwrap());
         let batches = [(1, 0), (2, 1), (1, 4)];
         assert_eq!(batches.map(|(id, at)| cursor.is_aborted(id, at).unwrap()), [false, true, true]);
+    }
+
+    #[test]
+    fn a_lookup_that_pruning_has_overtaken_fails_instead_of_missing_an_abort() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::open(dir.path()).unwrap();
+        let transactions = PartitionTransactions::new(state, GroupId::new(4));
+        for offset in [0, 2] {
+            write(&transactions, 1, offset);
+            transactions.apply_marker(TERM, 1, offset + 1, Decision::Abort).unwrap();
+        }
+        let mut overtaken = transactions.abort_lookup();
+        transactions.aborts().unwrap().prune(2).unwrap();
+        assert!(super::super::aborts::is_pruned(&overtaken(1, 0).unwrap_err()));
+        assert!(overtaken(1, 2).unwrap());
+
+        // A later reader gets the purged offsets from packs, which have no aborted records.
+        let mut later = transactions.abort_lookup();
+        transactions.aborts().unwrap().prune(2).unwrap();
+        assert!(!later(1, 0).unwrap());
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! Requests that find their leader or coordinator by retrying, and reads that filter as Kafka's consumers do.
 
 use crate::harness::eventually;
+pub use crate::kafka::filtering::batches;
+use crate::kafka::filtering::delivered_batches;
 use crate::kafka::{Connection, FETCH, fetch_request};
-use protocol::batch::{Decision, RecordBatch};
 use protocol::kafka::fetch::PartitionData;
 use protocol::kafka::{self as api, ErrorCode, Request};
-use std::collections::BTreeSet;
 
 /// The values of `isolation_level`.
 pub const UNCOMMITTED: i8 = 0;
@@ -176,31 +176,9 @@ impl Session {
     }
 }
 
-pub fn batches(data: &PartitionData) -> Vec<RecordBatch> {
-    RecordBatch::split_stored(data.records.0.concat().into()).unwrap()
-}
-
-/// Returns the values of a response that a consumer delivers: it drops a producer's batches from the first offset of
-/// a listed transaction to the next abort marker.
+/// Returns the values of a response that a consumer delivers.
 pub fn delivered(data: &PartitionData) -> Vec<String> {
-    let listed = data.aborted_transactions.as_deref().unwrap_or_default();
-    assert!(listed.is_sorted_by_key(|it| it.first_offset), "{listed:?}");
-    let mut listed = listed.iter().peekable();
-    let mut aborting = BTreeSet::new();
-    let mut values = Vec::new();
-    for batch in batches(data) {
-        while let Some(aborted) = listed.next_if(|it| it.first_offset < batch.next_offset()) {
-            aborting.insert(aborted.producer_id);
-        }
-        match batch.decision().unwrap() {
-            Some(Decision::Abort) => _ = aborting.remove(&batch.producer_id()),
-            None if !(batch.is_transactional() && aborting.contains(&batch.producer_id())) => {
-                let records = batch.records(1 << 20).unwrap().into_iter();
-                let texts = records.filter_map(|record| record.value);
-                values.extend(texts.map(|text| String::from_utf8(text.to_vec()).unwrap()));
-            }
-            Some(Decision::Commit) | None => {}
-        }
-    }
-    values
+    let records = delivered_batches(data).into_iter().flat_map(|it| it.records(1 << 20).unwrap());
+    let values = records.filter_map(|record| record.value);
+    values.map(|value| String::from_utf8(value.to_vec()).unwrap()).collect()
 }
