@@ -14,7 +14,7 @@ use super::verify::check_files;
 use crate::error::Error;
 use crate::report::Reporter;
 use crate::text::{first_names, pluralize};
-use crate::transfer::cut::{describe_compacted, describe_old_target, describe_split};
+use crate::transfer::cut::{describe_old_target, describe_split, describe_unmarked};
 use crate::transfer::log::Log;
 use crate::transfer::source::SourceTopic;
 use planted::planted;
@@ -200,13 +200,16 @@ fn end_partition(
         }
     }
     let compacted_below = log.compacted_below();
+    let saved = log.saved().transactions.as_ref();
+    let unmarked_below = saved.map_or(0, |saved| saved.unmarked_below).max(compacted_below);
+    let may_split = limit < unmarked_below || (unmarked_below > 0 && scan.may_continue_compacted);
     if scan.limit.is_some() && limit < compacted_below {
         lines.push(format!(
             "! {name} is cut at offset {limit}, but was compacted below offset {compacted_below}: the result is not a \
              past state of the partition, and may show part of a transaction"
         ));
-    } else if scan.limit.is_some() && compacted_below > 0 && scan.may_continue_compacted {
-        lines.push(format!("! {}", describe_compacted(&name, compacted_below)));
+    } else if scan.limit.is_some() && may_split {
+        lines.push(format!("! {}", describe_unmarked(&name, unmarked_below)));
     }
     stable_end
 }

@@ -378,7 +378,7 @@ impl Reader<'_> {
 
     async fn fetch(&mut self) -> Result<(), PartitionSaveError> {
         let from = self.fetch_offset;
-        let (page, history) =
+        let (mut page, history) =
             read_with_history(&self.job.log, from).await.map_err(PartitionSaveError::Source)?;
         let lineage = lineage::compare(&self.state.epochs, &history, from);
         let has_records = from > self.state.log_start;
@@ -396,7 +396,7 @@ impl Reader<'_> {
             self.state.log_start = self.state.log_start.max(page.log_start);
         }
         self.extend_past_compaction(&history);
-        self.note_boundaries(from, &page, &history);
+        self.note_boundaries(from, &mut page, &history);
         self.state.leader_epoch = history.ends.leader_epoch;
         self.state.epochs = history.partition.epochs;
         self.fetch_offset = page.next;
@@ -406,11 +406,12 @@ impl Reader<'_> {
     }
 
     /// Records how far the transactions of a page that was read at `from` lack their markers.
-    fn note_boundaries(&mut self, from: u64, page: &Page, history: &History) {
+    fn note_boundaries(&mut self, from: u64, page: &mut Page, history: &History) {
         if page.lacks_boundaries {
             self.state.transactions = None;
         }
         let Some(transactions) = &mut self.state.transactions else { return };
+        page.flatten_if_marker_is_gone(from, &transactions.unfinished, history);
         if page.may_lack_markers(from) {
             transactions.unfinished = TransactionSpans::default();
         }

@@ -105,7 +105,7 @@ pub(crate) async fn check<L: ClusterLog>(
         let is_early =
             cut.stable_end < cut.source_end || cut.stable_end <= transactions.unmarked_below;
         if transactions.unmarked_below > 0 && is_early {
-            report.caveats.push(describe_compacted(&name, transactions.unmarked_below));
+            report.caveats.push(describe_unmarked(&name, transactions.unmarked_below));
         }
         with_later_commits.push(name);
     }
@@ -137,10 +137,10 @@ pub(crate) fn describe_split(partitions: &[String]) -> String {
     )
 }
 
-/// Returns the warning for a partition that may end within a transaction whose beginning compaction has made plain.
-pub(crate) fn describe_compacted(name: &str, compacted_below: u64) -> String {
+/// Returns the warning for a partition that may end within a transaction whose beginning is plain.
+pub(crate) fn describe_unmarked(name: &str, unmarked_below: u64) -> String {
     format!(
-        "{name} may show part of a transaction, because compaction has removed the boundaries below offset {compacted_below}"
+        "{name} may show part of a transaction, because compaction or a discard has removed the boundaries below offset {unmarked_below}"
     )
 }
 

@@ -8,7 +8,7 @@ use super::source::SourceTopic;
 use crate::error::{Error, ErrorKind};
 use client::{PartitionId, TopicName};
 use planted::planted;
-use protocol::api::PartitionHistory;
+use protocol::api::{PartitionHistory, TransactionSpans};
 use protocol::batch::{Record, RecordBatch};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -246,6 +246,31 @@ impl TombstoneHorizon {
 }
 
 impl Page {
+    /// Makes the batches plain if they reach the end of the log, and leave a transaction unfinished
+    /// that the source does not have open. Its commit marker is gone, and a copy that waited for it
+    /// would hold back all later records. `unfinished` has the transactions that span `from`.
+    pub(crate) fn flatten_if_marker_is_gone(
+        &mut self,
+        from: u64,
+        unfinished: &TransactionSpans,
+        history: &PartitionHistory,
+    ) {
+        let end = history.ends.high_watermark;
+        if !self.is_at_head || self.next < end || history.last_stable_offset < end {
+            return;
+        }
+        let mut spans = if self.may_lack_markers(from) {
+            TransactionSpans::default()
+        } else {
+            unfinished.clone()
+        };
+        self.batches.iter().for_each(|batch| spans.follow(batch));
+        if !spans.is_empty() {
+            self.unmarked_below = u64::MAX;
+            self.batches = batch::flatten_below(std::mem::take(&mut self.batches), u64::MAX);
+        }
+    }
+
     /// Returns whether the markers of the transactions that are unfinished at `from` may be gone.
     pub(crate) fn may_lack_markers(&self, from: u64) -> bool {
         from < self.unmarked_below.max(self.log_start)

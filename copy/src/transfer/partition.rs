@@ -163,8 +163,9 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             }
             self.held_at = None;
         }
-        let (page, history) = read_with_history(self.source, from).await?;
+        let (mut page, history) = read_with_history(self.source, from).await?;
         self.check_source(&history).await?;
+        page.flatten_if_marker_is_gone(from, &self.state.unfinished, &history);
         let mut outcome = CopyStepOutcome {
             source_end: history.last_stable_offset,
             caveat: page.lacks_boundaries.then(cut::describe_old_source),

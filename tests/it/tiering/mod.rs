@@ -4,10 +4,12 @@ mod failures;
 mod lifecycle;
 mod queues;
 mod reads;
+mod transactions;
 
 use crate::copies::site::{Site, backup_dir};
 use crate::harness::{Cluster, Options, eventually};
 use serde_json::Value;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
@@ -62,7 +64,7 @@ async fn start_at(location: &Path, nodes: usize, engine: &'static str) -> Site {
     Site { cluster: Cluster::start(options).await }
 }
 
-fn objects_in(directory: &Path) -> Vec<PathBuf> {
+pub fn objects_in(directory: &Path) -> Vec<PathBuf> {
     // A sweep may remove a directory during the walk.
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
     let files = entries.flat_map(|path| if path.is_dir() { objects_in(&path) } else { vec![path] });
@@ -70,6 +72,13 @@ fn objects_in(directory: &Path) -> Vec<PathBuf> {
         files.filter(|it| it.extension().is_some_and(|it| it == "log")).collect();
     objects.sort();
     objects
+}
+
+/// Returns the offsets of an object, with which its name begins.
+pub fn offsets_of(object: &Path) -> Range<u64> {
+    let mut parts = object.file_name().unwrap().to_str().unwrap().split('.');
+    let mut offset = || parts.next().unwrap().parse().unwrap();
+    offset()..offset()
 }
 
 impl Site {
