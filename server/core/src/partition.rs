@@ -329,6 +329,13 @@ impl Partition {
                 break ends;
             }
         };
+        let has_skipped =
+            matches!(params.from, FetchFrom::Offset(asked) if asked < read.next.get());
+        if view.is_raw && has_skipped && read.batches.is_empty() {
+            // Only a batch moves a Kafka consumer, which would otherwise never reach the end of a
+            // log that compaction has emptied.
+            read.batches.push(RecordBatch::hole(read.next.get().cast_signed() - 1, 1));
+        }
         let mut result = PartitionRead::empty(from.get(), ends);
         if view == ReadView::raw(Isolation::Committed) {
             result.aborted = isolation::list_aborts(&mut read.batches, read.aborted);

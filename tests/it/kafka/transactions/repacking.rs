@@ -2,7 +2,7 @@
 
 use super::addresses_of;
 use super::producer::{TransactionalProducer, V2};
-use super::session::{COMMITTED, Session, UNCOMMITTED};
+use super::session::{COMMITTED, Session, UNCOMMITTED, batches};
 use crate::harness::embedded::Cluster;
 use crate::harness::eventually;
 use crate::harness::records::keyed;
@@ -164,6 +164,25 @@ async fn the_updates_of_a_queue_leave_no_residue() {
     wait_until_small(&http).await;
     http.settle("release", &held).await;
     assert_eq!(http.receive(1).await[0]["value"], "job");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_reaches_the_end_of_a_log_that_compaction_has_emptied() {
+    let settings = json!({ "max.compaction.lag.ms": "100", "delete.retention.ms": "100" });
+    let (cluster, http) = start_with_compacted_topic(1, settings, |_| {}).await;
+    put(&http, "deleted", json!("gone")).await;
+    put(&http, "deleted", Value::Null).await;
+    eventually("the log is empty", async || {
+        (partition(&http).await["log_start_offset"] == 2).then_some(())
+    })
+    .await;
+    let mut session = Session::connect(&addresses_of(&cluster)).await;
+    for isolation in [COMMITTED, UNCOMMITTED] {
+        let fetched = batches(&session.fetch("t", 0, isolation, 1 << 20).await);
+        assert!(fetched.iter().map(|it| (it.record_count(), it.next_offset())).eq([(0, 2)]));
+        assert_eq!(batches(&session.fetch("t", 2, isolation, 1 << 20).await), []);
+    }
     cluster.stop().await;
 }
 
