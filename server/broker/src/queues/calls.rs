@@ -121,6 +121,18 @@ impl Call for Settle {
             Disposition::Release { .. } | Disposition::Reject { .. } => RetrySafety::NonIdempotent,
         }
     }
+
+    /// A refusal covers only its own attempt. An earlier one may have ended the lock, or may arrive
+    /// after a redrive and acknowledge the record that is dead now.
+    fn qualify_reply(&self, statuses: &mut Self::Reply) {
+        // No extension brings a lost lock back, and its worker needs to know that.
+        if matches!(self.disposition, Disposition::Extend { .. }) {
+            return;
+        }
+        for status in statuses.iter_mut().filter(|it| **it == ReceiptStatus::LockLost) {
+            *status = ReceiptStatus::Unknown;
+        }
+    }
 }
 
 /// Queues the dead records among `offsets` of a partition again.

@@ -61,6 +61,10 @@ pub(crate) trait Call: Message + Clone + Sync + 'static {
         None
     }
 
+    /// Adjusts the reply to a retry. An earlier attempt got no response, so it may have taken
+    /// effect, or may still be on its way.
+    fn qualify_reply(&self, _reply: &mut Self::Reply) {}
+
     /// Returns whether an error also proves that earlier attempts, whose responses were lost, had no effect.
     fn rules_out_earlier_attempts(&self, _error: &Error) -> bool {
         true

@@ -185,8 +185,11 @@ impl Router {
             let next = next.or_else(|| Some((search.next(&likely, &target.candidates)?, None)));
             if let Some((broker, via)) = next {
                 match self.attempt(local, target, &call, broker, via, deadline).await {
-                    Ok(Ok(reply)) => {
+                    Ok(Ok(mut reply)) => {
                         self.hints.insert(target.group, broker);
+                        if search.is_in_doubt() {
+                            call.qualify_reply(&mut reply);
+                        }
                         return Ok(reply);
                     }
                     Ok(Err(error)) => {

@@ -16,20 +16,11 @@ impl PeerProxies {
     /// Routes all peer traffic through proxies. Must be called before the nodes start.
     pub async fn install(cluster: &mut Cluster) -> Self {
         let mut drop_responses = Vec::new();
-        let mut addresses = Vec::new();
         let mut tasks = JoinSet::new();
-        for config in &cluster.configs {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            addresses.push(listener.local_addr().unwrap().to_string());
+        for (listener, target) in cluster.intercept_peers().await {
             let (sender, receiver) = watch::channel(false);
             drop_responses.push(sender);
-            tasks.spawn(run_proxy(listener, config.peer.clone(), receiver));
-        }
-        for (config, address) in cluster.configs.iter_mut().zip(&addresses) {
-            config.advertise_peer = Some(address.clone());
-            for (member, address) in config.initial.iter_mut().zip(&addresses) {
-                member.peer.clone_from(address);
-            }
+            tasks.spawn(run_proxy(listener, target, receiver));
         }
         Self { drop_responses, _tasks: tasks }
     }

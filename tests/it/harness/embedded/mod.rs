@@ -2,6 +2,7 @@
 
 pub mod deaf;
 pub mod events;
+pub mod late;
 
 use crate::harness::records::numbered_records;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
@@ -69,6 +70,22 @@ impl Cluster {
         let mut configs: Vec<Config> = initial_members.iter().map(config).collect();
         configs.iter_mut().for_each(configure);
         Self { servers: configs.iter().map(|_| None).collect(), configs, dir }
+    }
+
+    /// Makes the nodes dial new listeners instead of each other, and returns each listener with the
+    /// address of its node. Must be called before the nodes start.
+    async fn intercept_peers(&mut self) -> Vec<(TcpListener, String)> {
+        let mut listeners = Vec::new();
+        for node in 0..self.configs.len() {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            for config in &mut self.configs {
+                config.initial[node].peer.clone_from(&address);
+            }
+            self.configs[node].advertise_peer = Some(address);
+            listeners.push((listener, self.configs[node].peer.clone()));
+        }
+        listeners
     }
 
     /// Waits until every running node is ready, knows all other nodes, and considers all running nodes alive.
