@@ -1,7 +1,7 @@
 //! The state of a queue survives killed processes, and queues wait for the end of an upgrade.
 
 use super::worker::{HOUR_MS, Worker, each};
-use crate::harness::embedded::Client;
+use crate::harness::embedded::{self, Client, stable_leaders};
 use crate::harness::{Cluster, Options, eventually, on_engines};
 use serde_json::{Value, json};
 
@@ -91,6 +91,29 @@ async fn an_acknowledgement_without_a_quorum_is_unknown_and_can_be_repeated() {
     })
     .await;
     worker.wait_for_counts(json!({"acknowledged_total": 2})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redrive_that_reaches_only_some_partitions_is_not_reported_as_refused() {
+    let mut cluster = embedded::Cluster::start_with(3, stable_leaders).await;
+    let worker = Worker(cluster.client(0));
+    worker.0.create_topic("t", json!({"partitions": 3, "replication_factor": 1})).await;
+    worker.call("PUT queues/q", json!({"topics": ["t"], "lock_ms": HOUR_MS})).await;
+    worker.enqueue(&["dead"]).await;
+    worker.settle("reject", &worker.receive(1).await).await;
+    let topic = worker.0.json("/v1/topics/t").await;
+    let [leader, other] = [0, 1].map(|partition: usize| {
+        let id = topic["partitions"][partition]["replicas"][0].as_u64().unwrap();
+        usize::try_from(id).unwrap() - 1
+    });
+    cluster.stop_node(other).await;
+
+    let worker = Worker(cluster.client(leader));
+    let (status, error) =
+        worker.try_call("POST queues/q/redrive?timeout_ms=1000", Value::Null).await;
+    assert_eq!((status, &error["error_code"]), (504, &json!(50401)), "{error}");
+    assert_eq!(each(&worker.receive(1).await, "value"), json!(["dead"]));
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

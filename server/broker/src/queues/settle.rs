@@ -130,7 +130,24 @@ impl Queues {
                 .await
                 .map(|Redriven(count)| count)
         });
-        calls.buffer_unordered(CALLS_IN_FLIGHT_MAX).collect::<Vec<_>>().await.into_iter().sum()
+        total_redriven(calls.buffer_unordered(CALLS_IN_FLIGHT_MAX).collect().await)
+    }
+}
+
+/// Adds up the redrives of partitions. The result is a refusal only if none can have taken effect.
+fn total_redriven(results: Vec<Result<u64, Error>>) -> Result<u64, Error> {
+    let count: u64 = results.iter().flatten().sum();
+    let errors = results.into_iter().filter_map(Result::err);
+    match errors.max_by_key(|error| error.kind == ErrorKind::OutcomeUnknown) {
+        None => Ok(count),
+        Some(error) if count == 0 => Err(error),
+        Some(error) => {
+            let message = format!(
+                "redrove at least {count} of the dead records; repeat the request for the rest: {}",
+                error.message
+            );
+            Err(Error::new(ErrorKind::OutcomeUnknown, message))
+        }
     }
 }
 
