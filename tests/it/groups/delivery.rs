@@ -6,6 +6,7 @@ use crate::harness::broker::{
     produce, topic_partition, topics,
 };
 use crate::harness::embedded::deaf::PeerProxies;
+use crate::harness::embedded::late::LateCall;
 use crate::harness::embedded::{Cluster, eventually, header};
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
@@ -106,6 +107,36 @@ async fn a_deletion_takes_effect_even_if_its_response_is_lost() {
     .await;
     proxies.heal(coordinator);
     deletion.await.unwrap().unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_that_arrives_after_its_retry_was_not_reported_as_refused() {
+    const MARKER: &str = "the late commit";
+    let (cluster, late) = LateCall::start_cluster().await;
+    create_topic(cluster.broker(0), "t", 1).await;
+    let session_timeout = Some(Duration::from_mins(2));
+    let join = JoinGroup { session_timeout, ..join_request("g", topics(&["t"])) };
+    let mut member = Member::join(cluster.broker(0), join).await;
+    member.poll_until("the partition is assigned", |assigned| assigned.len() == 1).await;
+    let coordinator = coordinator(&cluster, 0, "g").await;
+    member.broker = cluster.broker(coordinator).clone();
+    let other = cluster.client((coordinator + 1) % 3);
+    let body =
+        json!({"offsets": [{"topic": "t", "partition": 0, "offset": 0, "metadata": MARKER}]});
+    let commit = || other.request(Method::PUT, "/v1/groups/g/offsets").json(&body);
+    send_until_status(&[409], commit).await;
+
+    late.hold(MARKER.as_bytes());
+    let status = commit().send().await.unwrap().status();
+    member.leave().await;
+    late.deliver();
+    eventually("the commit takes effect", async || {
+        let view = cluster.client(coordinator).json("/v1/groups/g/offsets").await;
+        (view["offsets"][0]["metadata"] == MARKER).then_some(())
+    })
+    .await;
+    assert_eq!(status, 504);
     cluster.stop().await;
 }
 

@@ -29,6 +29,11 @@ macro_rules! calls {
                 RetrySafety::$retry_safety
             }
 
+            /// A refusal depends on the members, which an earlier attempt may find different.
+            fn rules_out_earlier_attempts(&self, _error: &Error) -> bool {
+                false
+            }
+
             $(fn already_applied(&self, error: &Error) -> Option<Self::Reply> {
                 (error.kind == ErrorKind::$gone).then_some($done)
             })?
