@@ -222,6 +222,8 @@ pub struct CallResponse {
     body: Bytes,
     /// The TLS details of the connection, if it is encrypted.
     tls: Option<TlsInfo>,
+    /// Whether an earlier attempt of the call may have reached a broker.
+    pub(super) is_retry: bool,
 }
 
 impl CallResponse {
@@ -270,7 +272,7 @@ impl CallResponse {
     }
 
     pub(super) fn new(status: StatusCode, headers: HeaderMap, body: Bytes) -> Self {
-        Self { status, headers, body, tls: None }
+        Self { status, headers, body, tls: None, is_retry: false }
     }
 
     /// Attaches the TLS details of the connection that carried the response.

@@ -295,7 +295,10 @@ impl Client {
         let mut previous = None;
         loop {
             let error = match self.send(call, deadline).await {
-                Ok(response) => return Ok(response),
+                Ok(mut response) => {
+                    response.is_retry |= previous.is_some();
+                    return Ok(response);
+                }
                 Err(error) => error.with_previous(previous.take(), call.is_idempotent()),
             };
             let should_retry = error.is_retriable() && !matches!(error, Error::Unreachable { .. });
@@ -327,6 +330,7 @@ impl Client {
         deadline: Instant,
         attempt: Option<&Attempt<'_>>,
     ) -> Result<CallResponse, Error> {
+        let mut is_retry = false;
         loop {
             let mut last_reason = NoResponse::from("no address was given".to_owned());
             let mut any_hung = false;
@@ -346,12 +350,14 @@ impl Client {
                     }
                 };
                 let error = match result {
-                    Ok(response) => {
+                    Ok(mut response) => {
                         self.prefer(&broker);
+                        response.is_retry = is_retry;
                         return Ok(response);
                     }
                     Err(error) => error,
                 };
+                is_retry |= matches!(error, Error::Lost(_));
                 if error.is_broker_specific() {
                     self.demote(&broker);
                 }

@@ -1,5 +1,6 @@
 //! Receives and locks records of a queue.
 
+use super::settle::qualify;
 use super::{Queue, millis};
 use crate::consumer::Record;
 use crate::json_record::JsonRecord;
@@ -117,8 +118,9 @@ impl Queue {
             .repeatable()
             .with_kind(kind);
         let timeout = self.client.timeout() + Duration::from_millis(receive.wait_ms);
-        let ReceiveResponse { records, acks } =
-            self.client.call_within(&call, timeout).await?.json()?;
+        let response = self.client.call_within(&call, timeout).await?;
+        let ReceiveResponse { records, acks } = response.json()?;
+        let acks = acks.into_iter().map(|status| qualify(status, response.is_retry)).collect();
         let job = |JsonJob { topic, receipt, delivery_count, locked_until, record }| {
             Ok(Job { record: record.into_record(topic)?, receipt, delivery_count, locked_until })
         };

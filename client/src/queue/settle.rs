@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+const EXTEND: &str = "/extend";
+
 #[derive(Default, Serialize)]
 struct SettleRequest<'a> {
     receipts: Vec<&'a str>,
@@ -36,7 +38,8 @@ impl Queue {
     /// Finishes up to [`QUEUE_RECORDS_MAX`](crate::api::QUEUE_RECORDS_MAX) records, and returns the status of each.
     ///
     /// Unknown outcomes are retried until the client's timeout expires. An acknowledgement succeeds even after its lock
-    /// has expired, unless the record is dead by then.
+    /// has expired, unless the record is dead by then. If a retry is refused, the status is
+    /// `Unknown`, because an earlier attempt may still take effect.
     ///
     /// # Errors
     /// Fails if no attempt returned statuses. If the error is [transient](Error::is_transient), all outcomes are unknown.
@@ -46,7 +49,7 @@ impl Queue {
 
     /// Returns records for another delivery after `delay`, or else after the queue's back-off.
     ///
-    /// It retries as [`Queue::ack`] does. If an attempt succeeds but its response is lost, the status is `LockLost`.
+    /// It retries as [`Queue::ack`] does. If an attempt succeeds but its response is lost, the status is `Unknown`.
     pub async fn release(
         &self,
         receipts: &[impl AsRef<str>],
@@ -75,7 +78,7 @@ impl Queue {
 
     /// Makes records dead without further deliveries. Their dead letters carry the reason.
     ///
-    /// It retries as [`Queue::ack`] does. If an attempt succeeds but its response is lost, the status is `LockLost`.
+    /// It retries as [`Queue::ack`] does. If an attempt succeeds but its response is lost, the status is `Unknown`.
     pub async fn reject(
         &self,
         receipts: &[impl AsRef<str>],
@@ -84,14 +87,16 @@ impl Queue {
         self.settle("/reject", SettleRequest { reason, ..SettleRequest::new(receipts) }).await
     }
 
-    /// Restarts locks, which then last for `lock`, or else for the queue's `lock_ms`. It retries as [`Queue::ack`] does.
+    /// Restarts locks, which then last for `lock`, or else for the queue's `lock_ms`.
+    ///
+    /// It retries as [`Queue::ack`] does, but a lock that has ended is always `LockLost`.
     pub async fn extend(
         &self,
         receipts: &[impl AsRef<str>],
         lock: Option<Duration>,
     ) -> Result<Vec<ReceiptStatus>, Error> {
         let request = SettleRequest { lock_ms: lock.map(millis), ..SettleRequest::new(receipts) };
-        self.settle("/extend", request).await
+        self.settle(EXTEND, request).await
     }
 
     async fn settle(
@@ -101,14 +106,18 @@ impl Queue {
     ) -> Result<Vec<ReceiptStatus>, Error> {
         let deadline = Instant::now() + self.client.timeout();
         let mut backoff = Backoff::default();
-        let mut statuses = vec![ReceiptStatus::Unknown; request.receipts.len()];
+        let mut statuses = vec![None; request.receipts.len()];
         let mut has_response = false;
         let mut failure = None;
         while !request.receipts.is_empty() {
             let call = self.request(Method::POST, action).json(&request).repeatable();
-            match self.client.send(&call, deadline).await.and_then(|response| response.json()) {
-                Ok(SettleResponse { results }) => {
-                    merge(&mut statuses, &mut request.receipts, &results);
+            let response = self.client.send(&call, deadline).await;
+            match response.and_then(|it| Ok((it.json()?, it.is_retry))) {
+                Ok((SettleResponse { results }, is_retry)) => {
+                    let is_retry = is_retry || has_response || failure.is_some();
+                    // No extension brings a lost lock back, so its refusal is final.
+                    let is_in_doubt = is_retry && action != EXTEND;
+                    merge(&mut statuses, &mut request.receipts, &results, is_in_doubt);
                     has_response = true;
                     failure = None;
                 }
@@ -122,6 +131,7 @@ impl Queue {
             }
             sleep(delay).await;
         }
+        let statuses = statuses.iter().map(|it| it.unwrap_or(ReceiptStatus::Unknown)).collect();
         failure.filter(|_| !has_response).map_or(Ok(statuses), Err)
     }
 }
@@ -132,12 +142,22 @@ pub(super) fn is_permanent(error: &Error) -> bool {
         || error.no_response_cause().is_some_and(NoResponseCause::is_handshake_failure)
 }
 
-/// Stores the `results` for the `pending` receipts, which are those whose status is unknown, and keeps only the receipts
-/// that are still unknown.
-fn merge(statuses: &mut [ReceiptStatus], pending: &mut Vec<&str>, results: &[ReceiptStatus]) {
-    let unknown = statuses.iter_mut().filter(|status| **status == ReceiptStatus::Unknown);
-    for (status, result) in unknown.zip(results) {
-        *status = *result;
+/// Returns what a broker's `status` proves about the whole call. A refusal covers only its own
+/// attempt, so it proves nothing while an earlier one is in doubt.
+pub(super) fn qualify(status: ReceiptStatus, is_in_doubt: bool) -> ReceiptStatus {
+    if is_in_doubt && status == ReceiptStatus::LockLost { ReceiptStatus::Unknown } else { status }
+}
+
+/// Stores the `results` for the `pending` receipts, which are those without a status, and keeps
+/// only the receipts to retry.
+fn merge(
+    statuses: &mut [Option<ReceiptStatus>],
+    pending: &mut Vec<&str>,
+    results: &[ReceiptStatus],
+    is_in_doubt: bool,
+) {
+    for (status, result) in statuses.iter_mut().filter(|it| it.is_none()).zip(results) {
+        *status = (*result != ReceiptStatus::Unknown).then(|| qualify(*result, is_in_doubt));
     }
     let mut results = results.iter();
     pending.retain(|_| results.next().is_none_or(|result| *result == ReceiptStatus::Unknown));
@@ -151,11 +171,14 @@ mod tests {
     fn only_unknown_receipts_are_retried_and_statuses_keep_their_order() {
         let [ok, lost, unknown] =
             [ReceiptStatus::Ok, ReceiptStatus::LockLost, ReceiptStatus::Unknown];
-        let mut statuses = [unknown; 4];
+        let mut statuses = [None; 4];
         let mut pending = vec!["a", "b", "c", "d"];
-        merge(&mut statuses, &mut pending, &[ok, unknown, lost, unknown]);
+        merge(&mut statuses, &mut pending, &[ok, unknown, lost, unknown], false);
         assert_eq!(pending, ["b", "d"]);
-        merge(&mut statuses, &mut pending, &[unknown, ok]);
-        assert_eq!((statuses, pending), ([ok, unknown, lost, ok], vec!["b"]));
+        merge(&mut statuses, &mut pending, &[unknown, ok], true);
+        assert_eq!(pending, ["b"]);
+        merge(&mut statuses, &mut pending, &[lost], true);
+        assert_eq!(statuses, [ok, unknown, lost, ok].map(Some));
+        assert!(pending.is_empty());
     }
 }

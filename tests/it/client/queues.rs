@@ -86,6 +86,30 @@ async fn an_acknowledgement_is_retried_until_its_outcome_is_known() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refused_retry_does_not_deny_that_a_decision_took_effect() {
+    let (site, _, queue) = start_with_declared_queue(1, "a=1").await;
+    let proxy = ResponseDroppingProxy::start(site.address()).await;
+    let servers = [proxy.address.clone(), site.address().to_owned()];
+    // Each new client loses its first response, and then turns to the node itself.
+    let retrying =
+        || Client::new(&servers, DEADLINE).with_probe_timeout(DEADLINE).queue(queue.name());
+    let unknown = [ReceiptStatus::Unknown];
+
+    let receipts = [next_job(&queue).await.receipt];
+    assert_eq!(retrying().give_back(&receipts).await.unwrap(), unknown);
+    let receipts = [next_job(&queue).await.receipt];
+    assert_eq!(retrying().release(&receipts, None).await.unwrap(), unknown);
+    let receipts = [next_job(&queue).await.receipt];
+    assert_eq!(retrying().reject(&receipts, None).await.unwrap(), unknown);
+    assert_eq!(retrying().ack(&receipts).await.unwrap(), unknown);
+    let received = retrying().ack_and_receive(&receipts, Receive::up_to(1)).await.unwrap();
+    assert_eq!(received.acks, unknown);
+
+    assert_eq!(retrying().extend(&receipts, None).await.unwrap(), [ReceiptStatus::LockLost]);
+    assert_eq!(queue.ack(&receipts).await.unwrap(), [ReceiptStatus::LockLost]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_worker_applies_each_decision_and_survives_a_panic() {
     let (_site, _, queue) =
         start_with_declared_queue(1, "a=ack b=release c=panic d=reject e=delay").await;
