@@ -13,6 +13,8 @@
 //! The input may also have the fields that `decode` and queues add, or be the output of `kcat -J`.
 
 pub(crate) mod kcat;
+pub(crate) mod origin;
+pub(crate) mod rpk;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -253,7 +255,7 @@ struct NamedValue<'a> {
 }
 
 /// Returns whether a line looks like the output of [`RecordAsJson`].
-pub(crate) fn is_json_record(line: &[u8]) -> bool {
+fn is_json_record(line: &[u8]) -> bool {
     line.starts_with(br#"{"topic":""#) && parse(line).is_ok()
 }
 

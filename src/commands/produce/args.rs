@@ -44,7 +44,8 @@ Examples:
   ottla produce orders orders.csv --input csv --key-field id --types price=number
   ottla produce orders orders.json --value-schema --key-field id
   echo 'ada:' | ottla produce users --key-separator : --tombstone
-  ottla consume users --no-follow --format json | ottla produce copy --input json")]
+  ottla consume users --no-follow --format json | ottla produce copy --input json
+  rpk topic consume users -o :end | ottla produce users --input rpk")]
 pub(crate) struct ProduceArgs {
     #[command(flatten)]
     pub(super) operands: Operands,
@@ -148,7 +149,12 @@ enum InputArg {
     /// Each line is a value, optionally with a key
     Text,
     /// Records, as `ottla consume --format json` or `kcat -J` prints them
+    #[value(alias = "kcat")]
     Json,
+    /// Records, as `rpk topic consume` prints them
+    Rpk,
+    /// Like rpk, but accept U+FFFD, which rpk prints in place of binary data
+    RpkLossy,
     /// Each JSON value, or each element of a JSON array, is a value
     #[value(aliases = ["json-array", "jsonl", "ndjson"])]
     JsonValues,
@@ -249,14 +255,18 @@ impl ProduceArgs {
         }
         let splits_lines = matches!(keys, KeySource::Separator(_));
         let framing = match self.input {
-            Some(InputArg::Json) if keys == KeySource::None && nulls == NullRules::default() => {
-                return Ok((Framing::JsonLines, Input::Json));
-            }
-            Some(InputArg::Json) => {
-                return Err(usage("with --input json each line has its own key and value").hint(
+            Some(InputArg::Json | InputArg::Rpk | InputArg::RpkLossy)
+                if keys != KeySource::None || nulls != NullRules::default() =>
+            {
+                return Err(usage("with --input json or rpk each record has its own key and value").hint(
                     "omit --key, --key-separator, --key-field, --tombstone and --null-marker, or pass \
                      --input json-values to send each JSON object as a value",
                 ));
+            }
+            Some(InputArg::Json) => return Ok((Framing::JsonLines, Input::Json)),
+            Some(format @ (InputArg::Rpk | InputArg::RpkLossy)) => {
+                let is_lossy = format == InputArg::RpkLossy;
+                return Ok((Framing::JsonLines, Input::Rpk { is_lossy }));
             }
             Some(InputArg::Csv | InputArg::JsonValues) if splits_lines || nulls.empty_value => {
                 return Err(usage("--key-separator and --tombstone apply only to lines")

@@ -1,6 +1,7 @@
 //! Parses an input line into a record. The module does no I/O.
 
-use crate::cli::record::{self, ParsedRecord};
+use crate::cli::record::origin::Origin;
+use crate::cli::record::{self, ParsedRecord, rpk};
 use protocol::canonical;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -13,6 +14,11 @@ pub(super) enum Input {
     Text(KeySource, NullRules),
     /// Records as `ottla consume --format json` prints them.
     Json,
+    /// Records as `rpk topic consume` prints them.
+    Rpk {
+        /// Whether records that may have lost binary data are accepted.
+        is_lossy: bool,
+    },
 }
 
 /// The source of record keys.
@@ -43,9 +49,36 @@ pub(super) struct NullRules {
 type KeyValue<'a> = (Option<Cow<'a, [u8]>>, &'a [u8]);
 
 impl Input {
-    /// Returns whether each line is only a value, without a key.
-    pub(super) fn is_plain(&self) -> bool {
-        matches!(self, Self::Text(KeySource::None, _))
+    /// Returns advice if a line seems to come from a tool that this format is not meant for.
+    pub(super) fn origin_hint(&self, line: &[u8]) -> Option<String> {
+        let origin = Origin::of(line)?;
+        let is_intended = match self {
+            Self::Text(keys, _) => *keys != KeySource::None,
+            Self::Json => matches!(origin, Origin::Ottla | Origin::Kcat),
+            Self::Rpk { .. } => origin == Origin::Rpk,
+        };
+        (!is_intended).then(|| origin.advice())
+    }
+
+    /// Returns a note if the record of a line may not be what the user expects.
+    pub(super) fn note(
+        &self,
+        line: &[u8],
+        record: &ParsedRecord<'_>,
+        is_first: bool,
+    ) -> Option<String> {
+        match self {
+            Self::Rpk { .. } if record.value.is_none() => Some(
+                "records without a value were sent as tombstones; older versions of rpk also omit \
+                 an empty value"
+                    .to_owned(),
+            ),
+            _ if !is_first => None,
+            Self::Text(..) => {
+                Some(format!("plain values were sent, but {}", self.origin_hint(line)?))
+            }
+            Self::Json | Self::Rpk { .. } => self.origin_hint(line),
+        }
     }
 
     /// Returns the flag that fits a line which could not be parsed, if the line suggests another format.
@@ -58,7 +91,7 @@ impl Input {
             Self::Json | Self::Text(KeySource::Field(_) | KeySource::JsonField(_), _) => {
                 csv_hint(line)
             }
-            Self::Text(..) => None,
+            Self::Text(..) | Self::Rpk { .. } => None,
         }
     }
 
@@ -69,7 +102,9 @@ impl Input {
         line: &'a [u8],
     ) -> Result<Option<ParsedRecord<'a>>, String> {
         match self {
-            Self::Json | Self::Text(KeySource::Field(_) | KeySource::JsonField(_), _)
+            Self::Json
+            | Self::Rpk { .. }
+            | Self::Text(KeySource::Field(_) | KeySource::JsonField(_), _)
                 if line.trim_ascii().is_empty() =>
             {
                 Ok(None)
@@ -80,6 +115,7 @@ impl Input {
                 Ok(None)
             }
             Self::Json => record::parse(line).map(Some),
+            Self::Rpk { is_lossy } => rpk::parse(line, *is_lossy).map(Some),
             Self::Text(key_source, nulls) => {
                 let (key, value) = key_source.split(line)?;
                 let is_null = nulls.empty_value && value.is_empty() || nulls.is_marker(value);

@@ -30,7 +30,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position::PartitionChoice;
-use crate::cli::record::{self, ParsedRecord};
+use crate::cli::record::ParsedRecord;
 use crate::cli::stop::ctrl_c;
 use crate::cli::{clock, program};
 use client::Client;
@@ -274,21 +274,19 @@ impl ProduceRunState {
         // Items that were read together share batches, however short the linger period is.
         self.writer.cork();
         for (number, item) in chunk.items() {
-            if number == 1 && self.input.is_plain() && record::is_json_record(item) {
-                self.tally.add_note(
-                    "the input looks like the output of `ottla consume --format json`, but was sent as plain \
-                     values; pass --input json to send it as records",
-                );
-            }
             let record = self.input.parse_line(item).map_err(|reason| {
                 let failure =
                     Failure::new(Exit::Failed, format!("{} {number} {reason}", unit.noun()));
                 let hint = self.input.format_hint(item).filter(|_| !self.has_records);
-                self.with_progress(Failure { hint: hint.map(str::to_owned), ..failure }, unit)
+                let hint = self.input.origin_hint(item).or(hint.map(str::to_owned));
+                self.with_progress(Failure { hint, ..failure }, unit)
             })?;
             let Some(mut record) = record.filter(|it| !self.encoder.skips(item, it)) else {
                 continue;
             };
+            if let Some(note) = self.input.note(item, &record, !self.has_records) {
+                self.tally.add_note(note);
+            }
             let stale_headers = self.encoder.encode(&mut record).await.map_err(|failure| {
                 let message = format!("{} {number} {}", unit.noun(), failure.message);
                 self.with_progress(Failure { message, ..failure }, unit)

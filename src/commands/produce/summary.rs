@@ -78,7 +78,10 @@ impl Tally {
 
     /// Adds a remark on how the input was read, which is printed with the summary.
     pub(super) fn add_note(&mut self, note: impl Into<String>) {
-        self.notes.push(note.into());
+        let note = note.into();
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
     }
 
     /// Prints the final summary.

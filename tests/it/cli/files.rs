@@ -123,6 +123,81 @@ fn produce_reads_every_format_however_it_was_saved() {
 }
 
 #[test]
+fn produce_keeps_every_part_of_the_records_that_rpk_prints() {
+    let mut topic = Topic { demo: start_node(), seen_bytes: 0 };
+    let pretty = r#"{
+  "topic": "orders",
+  "key": "Zoë",
+  "value": "{\"a\": \"\u003c\"}",
+  "headers": [
+    {
+      "key": "via",
+      "value": "web"
+    },
+    {
+      "key": "via",
+      "value": ""
+    }
+  ],
+  "timestamp": 17,
+  "partition": 2,
+  "offset": 5
+}
+"#;
+    let compact = r#"{"topic":"orders","key":"gone","timestamp":18,"partition":2,"offset":6}
+{"topic":"orders","value":"","timestamp":19,"partition":2,"offset":7}
+"#;
+    topic.demo.stdout_of(&["topic", "alter", "t", "-c", "retention.ms=-1"]);
+    let stored = "Zoë={\"a\": \"<\"}\n";
+    topic.assert_stores("--input rpk", pretty, stored);
+    let (code, notes, _) = topic.produce_file("--input rpk", compact.repeat(2));
+    assert_eq!((code, notes.matches("tombstones").count()), (0, 1), "{notes}");
+    let lines = topic.demo.stdout_of(&["consume", "t", "-n", "3", "--format", "json"]);
+    let records = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let parts = records.map(|it| json!([it["timestamp"], it["key"], it["value"], it["headers"]]));
+    let headers = json!([{"name": "via", "value": "web"}, {"name": "via", "value": ""}]);
+    assert_eq!(
+        parts.collect::<Value>(),
+        json!([[17, "Zoë", "{\"a\": \"<\"}", headers], [18, "gone", null, []], [19, null, "", []]])
+    );
+    for content in saved_forms(&pretty.repeat(2)) {
+        topic.assert_stores("--input rpk", content, stored.repeat(2));
+    }
+    topic.assert_stores("--input rpk-lossy", r#"{"value":"\ufffd"}"#, "=\u{fffd}\n");
+}
+
+#[test]
+fn produce_does_not_silently_misread_the_output_of_other_tools() {
+    let mut topic = Topic { demo: start_node(), seen_bytes: 0 };
+    let record = |fields: &str| format!(r#"{{"topic":"t",{fields},"partition":0,"offset":0}}"#);
+    let rpk = |fields: &str| record(&format!(r#"{fields},"timestamp":-1"#));
+    let plain = rpk(r#""value":"v""#);
+    let with_header = rpk(r#""value":"v","headers":[{"key":"a","value":"b"}]"#);
+    let kcat = record(r#""ts":-1,"key":null,"payload":"v""#);
+    let kaf = record(r#""timestamp":"2026-01-01T00:00:00Z","key":"k","payload":{"a":1}"#);
+    let kafkactl = r#"{"Partition":0,"Offset":0,"Value":"/w=="}"#.to_owned();
+    for (format, content, exit, expected) in [
+        ("json", &with_header, 1, "--input rpk"),
+        ("json", &format!("{{}}\n{with_header}"), 1, "--input rpk"),
+        ("json", &plain, 0, "--input rpk"),
+        ("text", &with_header, 0, "--input rpk"),
+        ("text", &kcat, 0, "--input json"),
+        ("rpk", &kcat, 1, "--input json"),
+        ("rpk", &rpk(r#""value":"/w==","value_encoding":"base64""#), 1, "--input json"),
+        ("rpk", &rpk(r#""key":"k","value_size":3"#), 1, "--meta-only"),
+        ("rpk", &rpk(r#""key":"\ufffd""#), 1, "a key with U+FFFD"),
+        ("rpk", &rpk(r#""value":"\u0000\ufffd""#), 1, "a value with U+FFFD"),
+        ("rpk", &rpk(r#""headers":[{"key":"a","value":"\ufffd"}]"#), 1, "a header with U+FFFD"),
+        ("json", &record(r#""key":null,"value":"dGVh""#), 0, "value_encoding"),
+        ("json", &kaf, 1, "kcat -J"),
+        ("json", &kafkactl, 1, "kcat -J"),
+    ] {
+        let (code, stderr, _) = topic.produce_file(&format!("--input {format}"), content);
+        assert!(code == exit && stderr.contains(expected), "{format} {content}: {stderr}");
+    }
+}
+
+#[test]
 fn produce_sends_a_record_while_its_pipe_is_still_open() {
     let demo = start_node();
     for (offset, (format, start, rest, expected)) in [
@@ -130,6 +205,7 @@ fn produce_sends_a_record_while_its_pipe_is_still_open() {
         ("text", gzip("b\n"), "", "b\n"),
         ("json-values", b"[{\"a\": 1}".to_vec(), "]", "{\"a\":1}\n"),
         ("csv", b"a,b\r\n1,2\r\n".to_vec(), "", "{\"a\":\"1\",\"b\":\"2\"}\n"),
+        ("rpk", b"{\n  \"value\": \"c\"\n}\n".to_vec(), "", "c\n"),
     ]
     .into_iter()
     .enumerate()
