@@ -92,6 +92,7 @@ def rules():
     text = re.sub(r"for: \d+[sm]", "for: 1s", text)
     text = re.sub(r"\[(5m|1h)\]", "[15s]", text)
     text = text.replace("ottla_group_lag_seconds > 600", "ottla_group_lag_seconds > 2")
+    text = text.replace("(ottla_queue_oldest_ready_age_seconds) > 600", "(ottla_queue_oldest_ready_age_seconds) > 2")
     with open(path, "w") as file:
         file.write(text)
     return re.findall(r"alert: (\w+)", text)
@@ -288,11 +289,43 @@ def fill_disk():
         os.posix_fallocate(file.fileno(), 0, free - (64 << 20))
 
 
+def neglect_queue():
+    """Of four records, one expires, one dies, one cannot get its dead letter, and one is never received."""
+    for topic in ("jobs", "failed"):
+        ask(HTTP[1], f"/v1/topics/{topic}", {"partitions": 1, "replication_factor": 3}, "PUT")
+    ask(HTTP[1], "/v1/queues/work", {"topics": ["jobs"], "dead_letter_topic": "failed", "lock_ms": 3_600_000}, "PUT")
+    ask(HTTP[1], "/v1/topics/jobs/records", {"records": [{"value": at} for at in range(4)]})
+
+    def receive():
+        records = eventually("a record is received", lambda: ask(HTTP[1], "/v1/queues/work/receive", {"wait_ms": 1000})["records"])
+        return {"receipts": [records[0]["receipt"]]}
+
+    def has_counts(**counts):
+        return counts.items() <= ask(HTTP[1], "/v1/queues/work")["counts"].items()
+
+    held = receive()
+    ask(HTTP[1], "/v1/queues/work/reject", receive())
+    eventually("a record is dead", lambda: has_counts(dead=1))
+    ask(HTTP[1], "/v1/topics/failed", method="DELETE")
+    eventually("all nodes know", lambda: all("failed" not in json.dumps(ask(at, "/v1/topics")) for at in HTTP.values()))
+    ask(HTTP[1], "/v1/queues/work/reject", receive())
+    ask(HTTP[1], "/v1/topics/jobs/partitions/0/trim", {"offset": 1})
+    # The worker may still finish the trimmed record, so it expires only when its lock ends.
+    eventually("the trimmed record stays locked", lambda: has_counts(locked=1, expired_total=0))
+    ask(HTTP[1], "/v1/queues/work/release", held)
+    eventually("a record has expired", lambda: has_counts(expired_total=1, dead=1, dying=1, ready=1))
+
+
 FAULTS = [
     (["OttlaBrokerDown", "OttlaUnderReplicated", "OttlaCoordinatorsUnderReplicated"], *kill_and_restart(3)),
     (["OttlaMetadataWithoutLeader", "OttlaPartitionsWithoutQuorum", "OttlaCoordinatorsWithoutQuorum"], *kill_and_restart(2, 3)),
     (["OttlaClusterDown"], *kill_and_restart(1, 2, 3)),
     (["OttlaGroupBehind"], commit(1), commit(10)),
+    (
+        ["OttlaQueueBehind", "OttlaQueueRecordsDying", "OttlaQueueRecordsExpired", "OttlaQueueDeadLettersFailing"],
+        neglect_queue,
+        lambda: ask(HTTP[1], "/v1/queues/work/reset", {"to": "latest"}),
+    ),
     (["OttlaFewFilesLeft"], limit_files(5), limit_files(5000)),
     (["OttlaShortOfProcessor"], stutter, end_stutter),
     (["OttlaReplicaStopped"], damage, mend),
