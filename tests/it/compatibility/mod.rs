@@ -9,4 +9,5 @@ mod interface;
 mod level_five;
 mod ports;
 mod rust_api;
+mod security;
 mod unfinished;
