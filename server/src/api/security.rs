@@ -27,6 +27,8 @@ pub mod folder {
         ADMIN_PASSWORD, AUTHORITY, CERTIFICATE, ClusterFolder, FirstAdmin, KEY, PUBLIC_CERTIFICATE,
         PUBLIC_CERTIFICATE_KEY, REVOKED,
     };
+    #[doc(hidden)]
+    pub use server_core::security::folder::{CaReplacement, CertificateRecord, Revocation};
 }
 
 // Unlike the aliases in `compat`, this one was released as a documented path.
@@ -84,6 +86,8 @@ pub mod terminal {
 pub mod tls {
     #[doc(hidden)]
     pub use crate::compat::security_tls::*;
+    #[doc(hidden)]
+    pub use server_core::security::tls::BrokerCertificates;
     pub use server_core::security::tls::{
         Tls, TlsRequirement, https_client, provider, until_invalid,
     };

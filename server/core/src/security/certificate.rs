@@ -10,32 +10,34 @@ use jiff::{Span, Timestamp};
 use raft::NodeId;
 use raft::transport::NODE_NAME;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
-    DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
-    PKCS_ECDSA_P256_SHA256, RevokedCertParams, SanType, SerialNumber, SignatureAlgorithm,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SignatureAlgorithm,
     date_time_ymd,
 };
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use sha2::{Digest, Sha256};
 use std::fmt;
 use std::net::IpAddr;
 use uuid::Uuid;
 use x509_parser::extensions::GeneralName;
 use x509_parser::objects::{oid_registry, oid2abbrev};
-use x509_parser::pem::parse_x509_pem;
-use x509_parser::revocation_list::CertificateRevocationList;
+use x509_parser::parse_x509_certificate;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
-use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 /// The scheme of holder URIs.
 const SCHEME: &str = "ottla://";
-/// The prefix of the URI in which a user's certificate states when it was issued, in milliseconds since the Unix epoch.
+/// The prefix of the URI in which a certificate states when it was issued, in milliseconds since the Unix epoch.
 /// `notBefore` cannot serve, because it is backdated for clocks that are behind.
 const ISSUED_PREFIX: &str = "ottla://issued/";
 /// The algorithm of all keys. Every handshake needs a signature, which takes 21 µs with P-256 and 520 µs with P-384.
 static KEY_ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
 /// The validity period of a CA certificate, in years.
-const CA_VALIDITY_YEARS: i32 = 10;
+pub(super) const CA_VALIDITY_YEARS: i32 = 10;
 /// The validity period of a node or user certificate, in years.
 const LEAF_VALIDITY_YEARS: i32 = 1;
+/// The length of the hash that identifies a key.
+const KEY_ID_BYTES: usize = 8;
 /// The loopback names that every node certificate includes.
 const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
@@ -98,7 +100,7 @@ pub fn read(der: &[u8]) -> Result<CertificateInfo, String> {
         names.next().and_then(|name| name.as_str().ok()).unwrap_or_default().to_owned()
     };
     let holder = uri_holder.unwrap_or_else(|| Holder::Other(common_name()));
-    let subject = subject(certificate.subject());
+    let subject = format_name(certificate.subject());
     Ok(CertificateInfo { holder, expires: certificate.validity().not_after.timestamp(), subject })
 }
 
@@ -117,7 +119,8 @@ pub fn issued_at(der: &[u8]) -> Option<i64> {
     })
 }
 
-fn subject(name: &X509Name<'_>) -> String {
+/// Formats a name as in [`CertificateInfo::subject`].
+pub(super) fn format_name(name: &X509Name<'_>) -> String {
     let part = |part: &AttributeTypeAndValue<'_>| {
         let kind = oid2abbrev(part.attr_type(), oid_registry());
         let kind = kind.map_or_else(|_unknown| part.attr_type().to_id_string(), str::to_owned);
@@ -127,14 +130,28 @@ fn subject(name: &X509Name<'_>) -> String {
     parts.into_iter().rev().collect::<Vec<_>>().join(",")
 }
 
-/// Returns the DER contents of the first block in a PEM file.
-fn der_of(pem: &str) -> Result<Vec<u8>, String> {
-    let (_, pem) = parse_x509_pem(pem.as_bytes()).map_err(|error| error.to_string())?;
-    Ok(pem.contents)
+pub(super) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().concat()
+}
+
+/// Returns the id of a public key, which is also the id of the CA that has it.
+pub(super) fn key_id(public_key: &[u8]) -> String {
+    hex(Sha256::digest(public_key).split_at(KEY_ID_BYTES).0)
+}
+
+/// Returns whether Ottla 0.4 or earlier created this CA, which it named after the cluster alone.
+pub(super) fn is_legacy_ca(ca: &CertificateInfo) -> bool {
+    ca.subject.strip_prefix("CN=").is_some_and(|name| name.parse::<Uuid>().is_ok())
+}
+
+/// Returns when a node or user certificate that is issued now expires, in Unix seconds.
+pub(super) fn leaf_expiry() -> i64 {
+    let (year, month, day) = date_after(Span::new().years(LEAF_VALIDITY_YEARS));
+    date_time_ymd(year, month, day).unix_timestamp()
 }
 
 /// Returns the UTC date `after` from today, as year, month and day.
-fn date_after(after: Span) -> (i32, u8, u8) {
+pub(super) fn date_after(after: Span) -> (i32, u8, u8) {
     let day = Timestamp::now().to_zoned(TimeZone::UTC).date().saturating_add(after);
     (day.year().into(), day.month().unsigned_abs(), day.day().unsigned_abs())
 }
@@ -157,7 +174,9 @@ impl fmt::Debug for IssuedCertificate {
 /// The certificate authority (CA) of a cluster.
 pub struct CertificateAuthority {
     cluster: Uuid,
-    issuer: Issuer<'static, KeyPair>,
+    pub(super) issuer: Issuer<'static, KeyPair>,
+    /// The CA's own certificate.
+    pub(super) der: CertificateDer<'static>,
 }
 
 impl CertificateAuthority {
@@ -167,25 +186,36 @@ impl CertificateAuthority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate_for(KEY_ALGORITHM)?;
-        let certificate = params.self_signed(&key)?.pem();
-        let issued = IssuedCertificate { certificate, key: key.serialize_pem() };
-        Ok((Self { cluster, issuer: Issuer::new(params, key) }, issued))
+        // Verifiers find a CA and its revocation list by name, so no two CAs may share one.
+        params
+            .distinguished_name
+            .push(DnType::OrganizationalUnitName, key_id(key.public_key_raw()));
+        let certificate = params.self_signed(&key)?;
+        let issued = IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() };
+        Ok((Self { cluster, issuer: Issuer::new(params, key), der: certificate.into() }, issued))
     }
 
-    /// Loads an existing CA from its certificate and key.
+    /// Loads an existing CA from its key and its certificate, which may be one of a bundle.
     pub fn read(files: &IssuedCertificate) -> Result<Self, String> {
         let invalid = |error: rcgen::Error| format!("invalid CA files: {error}");
         let key = KeyPair::from_pem(&files.key).map_err(invalid)?;
-        let issuer = Issuer::from_ca_cert_pem(&files.certificate, key).map_err(invalid)?;
-        let certificate = der_of(&files.certificate)
-            .map_err(|error| format!("invalid CA certificate: {error}"))?;
-        let Holder::Other(name) = read(&certificate)?.holder else {
+        let has_key = |der: &CertificateDer<'_>| {
+            parse_x509_certificate(der).is_ok_and(|(_, it)| {
+                *it.public_key().subject_public_key.data == *key.public_key_raw()
+            })
+        };
+        let bundle: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(files.certificate.as_bytes()).collect();
+        let bundle = bundle.map_err(|error| format!("invalid CA certificate: {error}"))?;
+        let der = bundle.into_iter().find(has_key).ok_or("no certificate matches the CA's key")?;
+        let issuer = Issuer::from_ca_cert_der(&der, key).map_err(invalid)?;
+        let Holder::Other(name) = read(&der)?.holder else {
             return Err("the certificate belongs to a node or a user, not to a CA".to_owned());
         };
         let cluster = name.parse().map_err(|_other| {
             format!("the certificate belongs to {name:?}, but the CA's name must be its cluster id")
         })?;
-        Ok(Self { cluster, issuer })
+        Ok(Self { cluster, issuer, der })
     }
 
     /// Returns the id of the CA's cluster.
@@ -199,70 +229,39 @@ impl CertificateAuthority {
         node: NodeId,
         hosts: &[String],
     ) -> Result<IssuedCertificate, rcgen::Error> {
-        let holder = Holder::Node(self.cluster, node);
-        let purposes = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let hosts = hosts.iter().map(String::as_str).chain(LOOPBACK_NAMES).chain([NODE_NAME]);
-        self.issue(&format!("node {node}"), &holder, hosts, &purposes)
+        self.issue(&Holder::Node(self.cluster, node), hosts, Timestamp::now().as_millisecond())
     }
 
     /// Issues a client certificate for a user.
     pub fn for_user(&self, user: &UserName) -> Result<IssuedCertificate, rcgen::Error> {
-        let holder = Holder::User(self.cluster, user.clone());
-        let purposes = [ExtendedKeyUsagePurpose::ClientAuth];
-        self.issue(user.as_str(), &holder, std::iter::empty(), &purposes)
+        self.issue(
+            &Holder::User(self.cluster, user.clone()),
+            &[],
+            Timestamp::now().as_millisecond(),
+        )
     }
 
-    /// Returns a certificate revocation list (RFC 5280, section 5) with the entries of `previous_crl` plus `certificate`.
-    pub fn revoke(&self, certificate: &str, previous_crl: Option<&str>) -> Result<String, String> {
-        let certificate = der_of(certificate)?;
-        let (_, certificate) =
-            parse_x509_certificate(&certificate).map_err(|error| error.to_string())?;
-        let existing = previous_crl.map(der_of).transpose()?.unwrap_or_default();
-        let existing = match &*existing {
-            [] => None,
-            der => Some(parse_x509_crl(der).map_err(|error| error.to_string())?.1),
-        };
-        let date = |after: Span| {
-            let (year, month, day) = date_after(after);
-            date_time_ymd(year, month, day)
-        };
-        let revoked = |serial: &[u8], time| RevokedCertParams {
-            serial_number: SerialNumber::from_slice(serial),
-            revocation_time: time,
-            reason_code: None,
-            invalidity_date: None,
-        };
-        let entries =
-            existing.iter().flat_map(CertificateRevocationList::iter_revoked_certificates);
-        let mut revoked_certs: Vec<RevokedCertParams> = entries
-            .filter(|it| it.raw_serial() != certificate.raw_serial())
-            .map(|it| revoked(it.raw_serial(), it.revocation_date.to_datetime()))
-            .collect();
-        revoked_certs.push(revoked(certificate.raw_serial(), date(Span::new())));
-        let list = CertificateRevocationListParams {
-            this_update: date(Span::new()),
-            next_update: date(Span::new().years(CA_VALIDITY_YEARS)),
-            crl_number: SerialNumber::from(u64::try_from(revoked_certs.len()).unwrap_or(u64::MAX)),
-            issuing_distribution_point: None,
-            revoked_certs,
-            key_identifier_method: KeyIdMethod::Sha256,
-        };
-        let signed = list.signed_by(&self.issuer).and_then(|list| list.pem());
-        signed.map_err(|error| error.to_string())
-    }
-
-    fn issue<'a>(
+    /// Issues a certificate that states `issued_ms` as its time of issue.
+    pub(super) fn issue(
         &self,
-        name: &str,
         holder: &Holder,
-        hosts: impl Iterator<Item = &'a str>,
-        purposes: &[ExtendedKeyUsagePurpose],
+        hosts: &[String],
+        issued_ms: i64,
     ) -> Result<IssuedCertificate, rcgen::Error> {
-        let mut params = base_params(name, LEAF_VALIDITY_YEARS);
-        params.subject_alt_names.push(SanType::URI(holder.to_string().try_into()?));
-        if matches!(holder, Holder::User(..)) {
-            let issued = format!("{ISSUED_PREFIX}{}", Timestamp::now().as_millisecond());
-            params.subject_alt_names.push(SanType::URI(issued.try_into()?));
+        let mut hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
+        let mut purposes = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        let name = match holder {
+            Holder::Node(_, node) => {
+                hosts.extend(LOOPBACK_NAMES.into_iter().chain([NODE_NAME]));
+                purposes.insert(0, ExtendedKeyUsagePurpose::ServerAuth);
+                format!("node {node}")
+            }
+            Holder::User(_, user) => user.as_str().to_owned(),
+            Holder::Other(name) => name.clone(),
+        };
+        let mut params = base_params(&name, LEAF_VALIDITY_YEARS);
+        for uri in [holder.to_string(), format!("{ISSUED_PREFIX}{issued_ms}")] {
+            params.subject_alt_names.push(SanType::URI(uri.try_into()?));
         }
         for host in hosts {
             let name = match host.parse::<IpAddr>() {
@@ -274,7 +273,7 @@ impl CertificateAuthority {
             }
         }
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = purposes.to_vec();
+        params.extended_key_usages = purposes;
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate_for(KEY_ALGORITHM)?;
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
@@ -297,6 +296,8 @@ fn base_params(name: &str, years: i32) -> CertificateParams {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use x509_parser::parse_x509_crl;
+    use x509_parser::pem::parse_x509_pem;
 
     fn read_pem(issued: &IssuedCertificate) -> CertificateInfo {
         read(&parse_x509_pem(issued.certificate.as_bytes()).unwrap().1.contents).unwrap()
@@ -323,7 +324,7 @@ mod tests {
         let both = authority.revoke(&issued.certificate, Some(&first)).unwrap();
         let repeated = authority.revoke(&node.certificate, Some(&both)).unwrap();
         for (list, count) in [(first, 1), (both, 2), (repeated, 2)] {
-            let der = der_of(&list).unwrap();
+            let der = parse_x509_pem(list.as_bytes()).unwrap().1.contents;
             let (_, list) = parse_x509_crl(&der).unwrap();
             assert_eq!(list.iter_revoked_certificates().count(), count);
         }

@@ -1,7 +1,11 @@
 //! The directory layout of a secured cluster, as created by `ottla security init`.
 //!
 //! ```text
-//!   DIR/ca.crt, ca.key          the CA certificate and its private key; nodes do not need the key
+//!   DIR/ca.crt, ca.key          the trusted CAs, and the key of the issuing one; nodes need no key
+//!   DIR/ca.crl                  the revocation lists, one for each CA
+//!   DIR/issued/SERIAL.crt       a copy of every issued certificate
+//!   DIR/authorities/ID.crt .key the old and the new CA of every replacement
+//!   DIR/replacement.json        the replacement that is under way
 //!   DIR/admin.password          NAME:PASSWORD of the first administrator
 //!   DIR/node-1/                 all files that node 1 needs
 //!     ca.crt node.crt node.key    the trusted CAs, and the node's certificate and key
@@ -10,16 +14,26 @@
 //!     public.crt public.key       optional: a certificate from another CA, presented to clients
 //! ```
 
-use super::certificate::{CertificateAuthority, IssuedCertificate};
+mod authorities;
+mod files;
+mod issued;
+mod replace;
+mod revoke;
+
+pub use issued::{CertificateRecord, CertificateState};
+pub use replace::CaReplacement;
+pub use revoke::Revocation;
+
+use super::certificate::{CertificateAuthority, Holder};
 use super::scram::Password;
 use super::user::UserName;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use files::{create_private_dir, write_private, write_public};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
@@ -41,6 +55,8 @@ pub const REVOKED: &str = "ca.crl";
 pub const ADMIN_PASSWORD: &str = "admin.password";
 /// The file with the first administrator's name and password verifiers.
 const ADMIN_FILE: &str = "admin.json";
+/// The start of the names of a user's certificate and key files.
+const USER_PREFIX: &str = "user-";
 /// The user name of the first administrator.
 const ADMIN_NAME: &str = "admin";
 
@@ -93,7 +109,7 @@ impl ClusterFolder {
         let admin = FirstAdmin { name, password: Password::of(&password) };
         write_private(&path.join(ADMIN_FILE), &serde_json::to_string(&admin).expect("plain data"))?;
         // Written last, because its presence indicates that the other files exist.
-        fs::write(path.join(AUTHORITY), issued.certificate)?;
+        write_public(&path.join(AUTHORITY), &issued.certificate)?;
         Ok(Self { path: path.to_owned(), admin })
     }
 
@@ -103,101 +119,61 @@ impl ClusterFolder {
         Ok(Self { admin: FirstAdmin::read(path)?.ok_or_else(missing)?, path: path.to_owned() })
     }
 
-    fn load_ca(&self) -> io::Result<CertificateAuthority> {
-        let issued = IssuedCertificate {
-            certificate: read(&self.path.join(AUTHORITY))?,
-            key: read(&self.path.join(CA_KEY))?,
-        };
-        CertificateAuthority::read(&issued).map_err(io::Error::other)
+    /// Returns the id of the directory's cluster.
+    #[doc(hidden)]
+    pub fn cluster(&self) -> io::Result<Uuid> {
+        Ok(self.load_ca()?.signer.cluster())
     }
 
     /// Creates the directory of a node, or renews its certificate. Returns the path of that directory.
     pub fn issue_node(&self, node: NodeId, hosts: &[String]) -> io::Result<PathBuf> {
-        let issued = self.load_ca()?.for_node(node, hosts).map_err(io::Error::other)?;
+        let _lock = self.lock()?;
+        let holder = Holder::Node(self.cluster()?, node);
         let folder = self.path.join(format!("node-{node}"));
         create_private_dir(&folder)?;
-        fs::copy(self.path.join(AUTHORITY), folder.join(AUTHORITY))?;
-        write_private(
-            &folder.join(ADMIN_FILE),
-            &serde_json::to_string(&self.admin).expect("plain data"),
-        )?;
-        if self.path.join(REVOKED).exists() {
-            fs::copy(self.path.join(REVOKED), folder.join(REVOKED))?;
+        write_public(&folder.join(AUTHORITY), &files::read(&self.path.join(AUTHORITY))?)?;
+        write_private(&folder.join(ADMIN_FILE), &serde_json::to_string(&self.admin)?)?;
+        if !self.lists(&[])?.is_empty() {
+            write_private(&folder.join(REVOKED), &files::read(&self.path.join(REVOKED))?)?;
         }
-        write_private(&folder.join(KEY), &issued.key)?;
-        write_private(&folder.join(CERTIFICATE), &issued.certificate)?;
+        self.issue(&holder, hosts, &folder.join(CERTIFICATE))?;
         Ok(folder)
-    }
-
-    /// Revokes the current certificate of a node, and returns the path of the revocation list.
-    pub fn revoke_node(&self, node: NodeId) -> io::Result<PathBuf> {
-        self.revoke(&self.path.join(format!("node-{node}")).join(CERTIFICATE))
-    }
-
-    /// Revokes the current certificate of a user, and returns the path of the revocation list.
-    pub fn revoke_user(&self, user: &UserName) -> io::Result<PathBuf> {
-        self.revoke(&self.user_file(user, "crt"))
-    }
-
-    /// Adds a certificate to the revocation list, and copies the list into each node's directory.
-    fn revoke(&self, certificate: &Path) -> io::Result<PathBuf> {
-        let crl_path = self.path.join(REVOKED);
-        let previous_crl = crl_path.exists().then(|| read(&crl_path)).transpose()?;
-        let revoked = self.load_ca()?.revoke(&read(certificate)?, previous_crl.as_deref());
-        let revoked = revoked.map_err(io::Error::other)?;
-        write_private(&crl_path, &revoked)?;
-        for entry in fs::read_dir(&self.path)? {
-            let folder = entry?.path();
-            if folder.join(CERTIFICATE).exists() {
-                write_private(&folder.join(REVOKED), &revoked)?;
-            }
-        }
-        Ok(crl_path)
-    }
-
-    fn user_file(&self, user: &UserName, extension: &str) -> PathBuf {
-        self.path.join(format!("user-{}.{extension}", user.as_str().replace('/', "_")))
     }
 
     /// Issues a certificate for a user, and returns the paths of the certificate and its key.
     pub fn issue_user(&self, user: &UserName) -> io::Result<(PathBuf, PathBuf)> {
-        let issued = self.load_ca()?.for_user(user).map_err(io::Error::other)?;
-        let certificate = self.user_file(user, "crt");
-        let key = self.user_file(user, "key");
-        write_private(&key, &issued.key)?;
-        write_private(&certificate, &issued.certificate)?;
+        let _lock = self.lock()?;
+        let certificate =
+            self.path.join(format!("{USER_PREFIX}{}.crt", user.as_str().replace('/', "_")));
+        self.issue(&Holder::User(self.cluster()?, user.clone()), &[], &certificate)?;
+        let key = certificate.with_extension("key");
         Ok((certificate, key))
     }
-}
 
-fn create_private_dir(path: &Path) -> io::Result<()> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
-        .map_err(|error| with_path(path, &error))
-}
+    /// Excludes other commands, and completes a renewal that a crash interrupted.
+    fn lock(&self) -> io::Result<File> {
+        let lock = files::lock(&self.path)?;
+        for path in self.holder_files()? {
+            files::repair_pair(&path)?;
+        }
+        Ok(lock)
+    }
 
-/// Atomically writes a file that only its owner can read.
-fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    let temp_path = path.with_extension("unfinished");
-    let write = || {
-        let mut file = OpenOptions::new();
-        let mut file = file.write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
-        file.set_permissions(fs::Permissions::from_mode(0o600))?;
-        writeln!(file, "{}", text.trim_end())?;
-        file.sync_all()?;
-        fs::rename(&temp_path, path)
-    };
-    write().map_err(|error: io::Error| with_path(path, &error))
-}
+    fn node_dirs(&self) -> io::Result<Vec<PathBuf>> {
+        let mut dirs = files::entries(&self.path)?;
+        dirs.retain(|dir| dir.join(CERTIFICATE).exists());
+        Ok(dirs)
+    }
 
-fn read(path: &Path) -> io::Result<String> {
-    textfile::read_pem(path).map_err(|error| with_path(path, &error))
-}
-
-fn with_path(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+    /// Returns the files with the latest certificate of each user and node.
+    fn holder_files(&self) -> io::Result<Vec<PathBuf>> {
+        let mut paths = files::certificate_files(&self.path)?;
+        paths.retain(|it| {
+            it.file_name().is_some_and(|name| name.to_string_lossy().starts_with(USER_PREFIX))
+        });
+        paths.extend(self.node_dirs()?.iter().map(|dir| dir.join(CERTIFICATE)));
+        Ok(paths)
+    }
 }
 
 #[cfg(test)]
@@ -205,6 +181,8 @@ mod tests {
     use super::*;
     use crate::security::tls::TlsRequirement;
     use crate::security::{Mechanism, Tls};
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn a_cluster_folder_has_node_and_user_credentials_and_is_owner_only() {

@@ -9,6 +9,10 @@
 //!   token        API tokens for programs
 //!   jwt          JWTs from an identity provider
 //!   certificate  issuing and parsing node and user certificates
+//!   x509         the serial number, issuer and key of any certificate
+//!   revocation   revocation lists
+//!   trust        which certificates a node accepts
+//!   expiry       when the certificates in a node's files expire
 //!   mapping      user names for certificates from external CAs
 //!   folder       the directory layout of a secured cluster
 //!   tls          loading a node's TLS files, and reloading them when they change
@@ -17,11 +21,13 @@
 //! ```
 
 pub mod certificate;
+mod expiry;
 pub mod filter;
 pub mod folder;
 pub mod jwt;
 mod mapping;
 pub mod quota;
+mod revocation;
 pub mod rights;
 pub mod rule;
 pub mod scram;
@@ -29,7 +35,9 @@ mod server_certificates;
 pub mod terminal;
 pub mod tls;
 mod token;
+mod trust;
 mod user;
+mod x509;
 
 pub use mapping::NameMapping;
 pub use rights::Permissions;

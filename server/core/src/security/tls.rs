@@ -1,30 +1,41 @@
 //! A node's certificate, key and trusted CAs, and the TLS configuration built from them. The files are reloaded when
 //! they change, and new connections use the new configuration.
 
+mod clients;
+mod reload;
+mod status;
+
+pub use reload::PendingFiles;
+pub use status::{BrokerCertificates, TlsReport};
+
 use super::certificate::{self, Holder};
+use super::expiry::{CertificateExpiry, expiries};
 use super::folder::{
     AUTHORITY, CERTIFICATE, KEY, PUBLIC_CERTIFICATE, PUBLIC_CERTIFICATE_KEY, REVOKED,
 };
 use super::mapping::NameMapping;
 use super::quota::{Bucket, Rate};
+use super::revocation::RevocationList;
 use super::server_certificates::{ServerCertificates, has_name, read_chain, with_key};
+use super::trust::TrustStore;
 use super::user::UserName;
+use super::x509::Certificate;
 use crate::tasks::in_background;
+use clients::ConnectedClients;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raft::NodeId;
 use raft::transport::{NODE_NAME, PeerTls, Secured};
 use reqwest::Url;
 use reqwest::redirect::Policy;
-use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::ResolvesServerCert;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
-use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
+use rustls::{CipherSuite, ClientConfig, ServerConfig, SupportedProtocolVersion};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -68,13 +79,24 @@ pub struct Tls {
     names: NameMapping,
     current: watch::Sender<Arc<CurrentTlsConfig>>,
     handshakes: Mutex<Bucket>,
+    /// Why the last reload did not take the files into use.
+    refusal: Mutex<Option<String>>,
+    clients: ConnectedClients,
 }
 
 /// The TLS configuration for new connections.
 #[derive(Debug)]
 struct CurrentTlsConfig {
     files: TlsFileContents,
-    expires: i64,
+    /// The node's certificate and its intermediate CAs.
+    chain: Vec<Certificate>,
+    trust: TrustStore,
+    /// The number of distinct entries in the revocation lists.
+    revocations: usize,
+    /// The issuers of the revocation lists that are in force although the file no longer has them.
+    lost_lists: BTreeSet<String>,
+    /// The expiries of all certificates, the earliest first.
+    expiries: Vec<CertificateExpiry>,
     /// Checks the certificates of clients.
     client_verifier: Arc<dyn ClientCertVerifier>,
     http: Arc<ServerConfig>,
@@ -87,13 +109,23 @@ impl Tls {
     /// Loads the TLS files from a node's directory.
     pub fn load(folder: &Path, node: NodeId, required: TlsRequirement) -> io::Result<Self> {
         let files = read_files(folder)?;
-        let (cluster, current) = CurrentTlsConfig::of(files, node, required)
+        let (cluster, current) = CurrentTlsConfig::of(files, node, required, &[])
             .map_err(|reason| invalid_files(folder, &reason))?;
         let current = watch::Sender::new(Arc::new(current));
         let folder = folder.to_owned();
         let names = NameMapping::default();
         let handshakes = Mutex::new(Bucket::full(INLINE_HANDSHAKE_RATE, Instant::now()));
-        Ok(Self { folder, node, cluster, required, names, current, handshakes })
+        Ok(Self {
+            folder,
+            node,
+            cluster,
+            required,
+            names,
+            current,
+            handshakes,
+            refusal: Mutex::default(),
+            clients: ConnectedClients::default(),
+        })
     }
 
     /// Sets the rules that map certificates from external CAs to user names.
@@ -112,28 +144,10 @@ impl Tls {
         self.required == TlsRequirement::Nothing
     }
 
-    /// Returns the earliest expiry of the node's certificates, in seconds since the Unix epoch.
+    /// Returns the earliest expiry of the node's certificates, their intermediate CAs and the
+    /// trusted CAs, in seconds since the Unix epoch.
     pub fn expires(&self) -> i64 {
-        self.current().expires
-    }
-
-    /// Reloads the files and returns whether they changed. If a file is invalid, the previous configuration stays in
-    /// use.
-    pub fn reload(&self) -> io::Result<bool> {
-        let files = read_files(&self.folder)?;
-        if files == self.current().files {
-            return Ok(false);
-        }
-        let loaded =
-            CurrentTlsConfig::of(files, self.node, self.required).and_then(|(cluster, current)| {
-                let is_same_cluster = cluster == self.cluster;
-                let reason =
-                    || format!("the certificate is for cluster {cluster}, not {}", self.cluster);
-                if is_same_cluster { Ok(current) } else { Err(reason()) }
-            });
-        self.current
-            .send_replace(Arc::new(loaded.map_err(|reason| invalid_files(&self.folder, &reason))?));
-        Ok(true)
+        self.current().expiries.first().map_or(0, |expiry| expiry.expires)
     }
 
     /// Returns the TLS acceptor for HTTP clients.
@@ -181,7 +195,11 @@ pub async fn until_invalid(tls: Option<&Tls>, chain: Vec<CertificateDer<'static>
     let Some((tls, (leaf, issuers))) = tls.zip(chain.split_first()) else {
         return std::future::pending().await;
     };
-    let expires = certificate::read(leaf).map_or(0, |leaf| leaf.expires);
+    let _counted = tls.clients.count(leaf);
+    let expiries: Vec<u64> = chain
+        .iter()
+        .filter_map(|der| certificate::read(der).ok()?.expires.try_into().ok())
+        .collect();
     let mut current = tls.current.subscribe();
     loop {
         let verifier = Arc::clone(&current.borrow_and_update().client_verifier);
@@ -189,7 +207,9 @@ pub async fn until_invalid(tls: Option<&Tls>, chain: Vec<CertificateDer<'static>
         if let Err(error) = verifier.verify_client_cert(leaf, issuers, now) {
             return error.to_string();
         }
-        let remaining = u64::try_from(expires).unwrap_or(0).saturating_sub(now.as_secs());
+        // The chain is valid, so it does not depend on any certificate that has already expired.
+        let remaining =
+            expiries.iter().filter_map(|it| it.checked_sub(now.as_secs())).min().unwrap_or(0);
         drop(tokio::time::timeout(Duration::from_secs(remaining + 1), current.changed()).await);
     }
 }
@@ -222,10 +242,12 @@ impl PeerTls for Tls {
 }
 
 impl CurrentTlsConfig {
+    /// Builds the configuration. `previous_lists` are the revocation lists in force until now.
     fn of(
         files: TlsFileContents,
         node: NodeId,
         required: TlsRequirement,
+        previous_lists: &[RevocationList],
     ) -> Result<(Uuid, Self), String> {
         let [ca, certificate, key, revoked, public, public_key] = &files;
         let node_key = with_key(read_chain(CERTIFICATE, certificate)?, KEY, key, &provider())?;
@@ -249,26 +271,21 @@ impl CurrentTlsConfig {
                 "{CERTIFICATE} lacks the subject alternative name DNS:{NODE_NAME}, so other nodes cannot connect"
             );
         }
-        let (public, expires) = if public.is_empty() {
-            (None, info.expires)
+        let (public, public_chain) = if public.is_empty() {
+            (None, Vec::new())
         } else {
             let chain = read_chain(PUBLIC_CERTIFICATE, public)?;
-            let public = with_key(chain, PUBLIC_CERTIFICATE_KEY, public_key, &provider())?;
-            let expires = certificate::read(public.end_entity_cert().map_err(error_text)?)?.expires;
-            (Some(public), expires.min(info.expires))
+            let key = with_key(chain, PUBLIC_CERTIFICATE_KEY, public_key, &provider())?;
+            (Some(key), Certificate::all_in(PUBLIC_CERTIFICATE, public)?)
         };
         let for_clients = Arc::new(ServerCertificates { node: Arc::clone(&node_key), public });
         let node_key = Arc::new(SingleCertAndKey::from(node_key));
-        let mut roots = RootCertStore::empty();
-        for root in read_chain(AUTHORITY, ca)? {
-            roots.add(root).map_err(|error| format!("{AUTHORITY}: {error}"))?;
-        }
-        let revoked: Result<Vec<CertificateRevocationListDer<'static>>, _> =
-            CertificateRevocationListDer::pem_slice_iter(revoked).collect();
-        let revoked = revoked.map_err(|error| format!("{REVOKED}: {error}"))?;
-        let trust = TrustStore { roots: Arc::new(roots), revoked };
-        let client_verifier = trust.client_verifier(required)?;
-        let peers = trust.client_verifier(TlsRequirement::Certificate)?;
+        let chain = Certificate::all_in(CERTIFICATE, certificate)?;
+        let (trust, lost_lists) = read_trust(ca, revoked, previous_lists)?;
+        let entries: BTreeSet<_> = trust.lists.iter().flat_map(|it| it.entries.keys()).collect();
+        let revocations = entries.len();
+        let client_verifier = trust.client_verifier(required == TlsRequirement::Certificate);
+        let peers = trust.client_verifier(true);
         let client_facing = |protocols: &[&[u8]]| {
             let mut config = server_config(
                 Arc::clone(&client_verifier),
@@ -281,10 +298,15 @@ impl CurrentTlsConfig {
         let outbound = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .map_err(error_text)?
-            .with_webpki_verifier(trust.server_verifier()?)
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(trust.clone()))
             .with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&node_key));
         let current = Self {
-            expires,
+            expiries: expiries(&chain, &public_chain, &trust.authorities),
+            chain,
+            trust,
+            revocations,
+            lost_lists,
             http: client_facing(&[b"h2", b"http/1.1"])?,
             kafka: client_facing(&[])?,
             peers: Arc::new(server_config(peers, node_key, &[&TLS13])?),
@@ -296,42 +318,28 @@ impl CurrentTlsConfig {
     }
 }
 
-/// The trusted CAs and their revocation lists.
-struct TrustStore {
-    roots: Arc<RootCertStore>,
-    /// The certificate revocation lists.
-    revoked: Vec<CertificateRevocationListDer<'static>>,
-}
-
-impl TrustStore {
-    /// Returns the verifier for the server certificates of other nodes.
-    fn server_verifier(&self) -> Result<Arc<WebPkiServerVerifier>, String> {
-        let roots = Arc::clone(&self.roots);
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider())
-            .with_crls(self.revoked.clone())
-            .allow_unknown_revocation_status()
-            .only_check_end_entity_revocation();
-        verifier.build().map_err(|error| error.to_string())
+/// Parses the trusted CAs and the revocation lists. A missing or outdated file must not readmit
+/// anyone, so the previous lists of trusted CAs stay until they are superseded. Also returns the
+/// issuers of the lists that stay for this reason.
+fn read_trust(
+    ca: &[u8],
+    revoked: &[u8],
+    previous_lists: &[RevocationList],
+) -> Result<(TrustStore, BTreeSet<String>), String> {
+    let authorities = Certificate::all_in(AUTHORITY, ca)?;
+    let mut lists = RevocationList::all_in(revoked, &authorities)
+        .map_err(|error| format!("{REVOKED}: {error}"))?;
+    let mut lost = BTreeSet::new();
+    for previous in previous_lists.iter().filter(|list| !list.entries.is_empty()) {
+        if authorities.iter().any(|ca| previous.is_signed_by(ca))
+            && !lists.iter().any(|list| list.supersedes(previous))
+        {
+            lost.insert(previous.issuer.clone());
+            lists.push(previous.clone());
+        }
     }
-
-    /// Returns the verifier for client certificates on incoming connections.
-    fn client_verifier(
-        &self,
-        required: TlsRequirement,
-    ) -> Result<Arc<dyn ClientCertVerifier>, String> {
-        let roots = Arc::clone(&self.roots);
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
-            .with_crls(self.revoked.clone())
-            .allow_unknown_revocation_status()
-            .only_check_end_entity_revocation();
-        let verifier = match required {
-            TlsRequirement::Nothing | TlsRequirement::Encryption => {
-                verifier.allow_unauthenticated()
-            }
-            TlsRequirement::Certificate => verifier,
-        };
-        verifier.build().map_err(|error| error.to_string())
-    }
+    let trust = TrustStore::new(authorities, lists, provider());
+    Ok((trust.map_err(|error| format!("{AUTHORITY}: {error}"))?, lost))
 }
 
 fn server_config(
@@ -409,23 +417,26 @@ fn error_text(error: rustls::Error) -> String {
 }
 
 fn read_files(folder: &Path) -> io::Result<TlsFileContents> {
-    let [authority, certificate, key, revoked, public, public_key] = FILES.map(|name| {
-        let path = folder.join(name);
-        match textfile::read_pem(&path).map(String::into_bytes) {
-            Err(error) if OPTIONAL.contains(&name) && error.kind() == io::ErrorKind::NotFound => {
-                Ok(Vec::new())
-            }
-            read => read.map_err(|error| {
-                let is_malformed = error.kind() == io::ErrorKind::InvalidData;
-                let remedy = if is_malformed { "" } else { "; create it with ottla security init" };
-                let message = format!("{}: {error}{remedy}", path.display());
-                io::Error::new(io::ErrorKind::InvalidInput, message)
-            }),
-        }
-    });
+    let [authority, certificate, key, revoked, public, public_key] =
+        FILES.map(|name| read_file(folder, name));
     check_private(&folder.join(KEY))?;
     check_private(&folder.join(PUBLIC_CERTIFICATE_KEY))?;
     Ok([authority?, certificate?, key?, revoked?, public?, public_key?])
+}
+
+fn read_file(folder: &Path, name: &str) -> io::Result<Vec<u8>> {
+    let path = folder.join(name);
+    match textfile::read_pem(&path).map(String::into_bytes) {
+        Err(error) if OPTIONAL.contains(&name) && error.kind() == io::ErrorKind::NotFound => {
+            Ok(Vec::new())
+        }
+        read => read.map_err(|error| {
+            let is_malformed = error.kind() == io::ErrorKind::InvalidData;
+            let remedy = if is_malformed { "" } else { "; create it with ottla security init" };
+            let message = format!("{}: {error}{remedy}", path.display());
+            io::Error::new(io::ErrorKind::InvalidInput, message)
+        }),
+    }
 }
 
 /// Rejects a secret file that is accessible to users other than its owner. A file that root owns may also be readable by

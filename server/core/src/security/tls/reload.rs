@@ -1,0 +1,136 @@
+//! Decides whether a running node takes changed TLS files into use.
+//!
+//! - A valid revocation list always applies, whatever is wrong with the other files.
+//! - The other files apply together, unless they would make this node reject its own certificate
+//!   or a peer's, or make a peer reject this node's. They are examined again at every reload, so
+//!   they apply as soon as the peers are ready.
+
+use super::status::TlsReport;
+use super::{
+    CurrentTlsConfig, Tls, TlsFileContents, invalid_files, provider, read_file, read_files,
+};
+use crate::security::folder::{AUTHORITY, CERTIFICATE, REVOKED};
+use crate::security::trust::{TrustStore, explain};
+use crate::security::x509::Certificate;
+use std::io;
+use std::sync::Arc;
+
+/// A node's files, read but not yet in use.
+#[derive(Debug)]
+pub struct PendingFiles {
+    /// The configuration in use, with the revocation lists on disk.
+    fallback: Arc<CurrentTlsConfig>,
+    /// The configuration from all files on disk, or why they are invalid.
+    candidate: Result<Arc<CurrentTlsConfig>, String>,
+}
+
+impl Tls {
+    /// Reloads the files and returns whether they changed. If a file is invalid, or the files
+    /// reject the node's own certificate, only the revocation list is reloaded.
+    pub fn reload(&self) -> io::Result<bool> {
+        self.apply(self.read_pending(), &[])
+    }
+
+    /// Reads the files without taking them into use.
+    #[doc(hidden)]
+    pub fn read_pending(&self) -> PendingFiles {
+        let current = self.current();
+        let with_new_lists = read_file(&self.folder, REVOKED).and_then(|lists| {
+            let [ca, certificate, key, _, public, public_key] = current.files.clone();
+            self.configure([ca, certificate, key, lists, public, public_key], &current)
+        });
+        // The candidate reads the same list, and reports what is wrong with it.
+        let fallback = with_new_lists.unwrap_or(current);
+        let candidate = read_files(&self.folder).and_then(|files| self.configure(files, &fallback));
+        PendingFiles { fallback, candidate: candidate.map_err(|error| error.to_string()) }
+    }
+
+    /// Takes as much of `pending` into use as is safe with these peers. Returns whether anything
+    /// changed, or why files were refused.
+    #[doc(hidden)]
+    pub fn apply(&self, pending: PendingFiles, peers: &[TlsReport]) -> io::Result<bool> {
+        let (next, refusal) = match pending.check(peers) {
+            Ok(candidate) => (candidate, None),
+            Err(reason) => (pending.fallback, Some(reason)),
+        };
+        let has_changed = !Arc::ptr_eq(&next, &self.current());
+        if has_changed {
+            self.current.send_replace(next);
+        }
+        self.refusal.lock().clone_from(&refusal);
+        refusal.map_or(Ok(has_changed), |it| Err(io::Error::new(io::ErrorKind::InvalidInput, it)))
+    }
+
+    fn configure(
+        &self,
+        files: TlsFileContents,
+        previous: &Arc<CurrentTlsConfig>,
+    ) -> io::Result<Arc<CurrentTlsConfig>> {
+        if files == previous.files {
+            return Ok(Arc::clone(previous));
+        }
+        let reason =
+            match CurrentTlsConfig::of(files, self.node, self.required, &previous.trust.lists) {
+                Ok((cluster, config)) if cluster == self.cluster => return Ok(Arc::new(config)),
+                Ok((cluster, _)) => {
+                    format!("the certificate is for cluster {cluster}, not {}", self.cluster)
+                }
+                Err(reason) => reason,
+            };
+        Err(invalid_files(&self.folder, &reason))
+    }
+}
+
+impl PendingFiles {
+    /// Returns whether the decision depends on the reports of the other nodes.
+    pub fn affects_peers(&self) -> bool {
+        self.candidate.as_ref().is_ok_and(|candidate| {
+            candidate.chain != self.fallback.chain
+                || candidate.trust.authorities != self.fallback.trust.authorities
+        })
+    }
+
+    /// Returns what would be wrong if the node started with these files.
+    pub fn restart_problems(&self, peers: &[TlsReport]) -> Vec<String> {
+        self.check(peers).map_or_else(|reason| vec![reason], |candidate| candidate.problems())
+    }
+
+    /// Returns the candidate, unless it breaks something that works with the fallback.
+    fn check(&self, peers: &[TlsReport]) -> Result<Arc<CurrentTlsConfig>, String> {
+        let candidate = self.candidate.clone()?;
+        // A node whose certificate is already rejected has nothing to lose.
+        if !self.affects_peers() || self.fallback.own_rejection().is_some() {
+            return Ok(candidate);
+        }
+        let rejection = candidate
+            .own_rejection()
+            .or_else(|| peers.iter().find_map(|peer| self.conflict(&candidate, peer)));
+        rejection.map_or(Ok(candidate), Err)
+    }
+
+    /// Returns why `candidate` would disconnect this node from a peer.
+    fn conflict(&self, candidate: &CurrentTlsConfig, peer: &TlsReport) -> Option<String> {
+        let parse = |ders: &[Vec<u8>]| -> Option<Vec<Certificate>> {
+            ders.iter().map(|der| Certificate::from_der(der).ok()).collect()
+        };
+        let node = peer.status.broker;
+        let chain = parse(&peer.chain)?;
+        let trust = TrustStore::new(parse(&peer.authorities)?, Vec::new(), provider()).ok()?;
+        // A peer that is revoked or cut off anyway must not be able to hold back a change.
+        self.fallback.trust.check_node(&chain).ok()?;
+        trust.check_node(&self.fallback.chain).ok()?;
+        if let Err(error) = candidate.trust.check_node(&chain) {
+            return Some(format!(
+                "{AUTHORITY} would reject the certificate of node {node} ({}); keep the old CA in \
+                 it until every node has a new certificate",
+                explain(&error)
+            ));
+        }
+        let error = trust.check_node(&candidate.chain).err()?;
+        Some(format!(
+            "node {node} would reject {CERTIFICATE} ({}); every node needs a new CA in its \
+             {AUTHORITY} first",
+            explain(&error)
+        ))
+    }
+}
