@@ -174,12 +174,18 @@ impl Server {
         if let Some(tier) = tier {
             broker.tiering().set_store(tier);
         }
+        if let Some(tls) = &security.tls {
+            broker.cluster().set_tls(Arc::clone(tls));
+        }
         let listeners = kafka_listeners.into_iter().map(|it| (it.name, it.listener)).collect();
         let tasks =
             serve_clients(&config, &broker, http, listeners, security.tls.as_ref(), registry);
         let reload = Arc::default();
         if let Some(tls) = security.tls {
-            tasks.spawn("certificate", node_security::reload_loop(tls, Arc::clone(&reload)));
+            tasks.spawn(
+                "certificate",
+                node_security::reload_loop(broker.clone(), tls, Arc::clone(&reload)),
+            );
         }
         tasks.spawn("contact", connectivity::watch(broker.clone(), unsaved, suspicion));
         tracing::info!(

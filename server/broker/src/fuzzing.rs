@@ -1,7 +1,8 @@
 //! The broker's entry points for the fuzzer: the codecs of the inter-broker calls.
 
 use super::cluster::{
-    AwaitReconciliation, Change, GetBlockers, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
+    AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetInSync,
+    GetReplicaEnds, GetStatus, Probe, Register,
 };
 use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
@@ -120,4 +121,6 @@ pub const CALLS: &[Row] = &[
     codec::<EndCopied>(),
     codec::<GetTransactionHistory>(),
     codec::<GetHeldBack>(),
+    codec::<GetCertificates>(),
+    codec::<CheckTlsFiles>(),
 ];

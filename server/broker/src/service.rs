@@ -2,10 +2,10 @@
 //! it.
 
 use super::BrokerComponents;
-use super::cluster::ReadProbe;
 use super::cluster::{
     AwaitReconciliation, Change, GetBlockers, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
 };
+use super::cluster::{CheckTlsFiles, GetCertificates, ReadProbe};
 use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
@@ -150,6 +150,8 @@ impl PeerService {
             Change::KIND => raw.serve::<Change>(cluster).await,
             GetStatus::KIND => raw.serve::<GetStatus>(cluster).await,
             GetBlockers::KIND => raw.serve::<GetBlockers>(cluster).await,
+            GetCertificates::KIND => raw.serve::<GetCertificates>(cluster).await,
+            CheckTlsFiles::KIND => raw.serve::<CheckTlsFiles>(cluster).await,
             GetInSync::KIND => raw.serve::<GetInSync>(cluster).await,
             GetReplicaEnds::KIND => raw.serve::<GetReplicaEnds>(cluster).await,
             Probe::KIND => raw.serve::<Probe>(cluster).await,

@@ -2,13 +2,13 @@
 
 use raft::NodeId;
 use raft::transport::PeerTls;
-use server_broker::{ClusterBootstrap, LoginPolicy, is_secure_url};
+use server_broker::{Broker, ClusterBootstrap, LoginPolicy, is_secure_url};
 use server_core::config::Config;
 use server_core::security::Tls;
 use server_core::security::folder::FirstAdmin;
 use server_core::security::jwt::ExpectedClaims;
-use server_core::security::tls::TlsRequirement;
-use server_core::tasks::blocking;
+use server_core::security::tls::{BrokerCertificates, TlsRequirement};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +17,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 /// The interval between checks for changed certificate files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
-/// The remaining validity, in seconds, below which a certificate expiry warning is logged.
-const EXPIRY_WARNING_SECONDS: i64 = 30 * 86_400;
-/// The number of final days during which the warning is repeated daily.
+/// The number of final days during which an expiry warning is repeated daily.
 const DAILY_WARNING_DAYS: i64 = 7;
 
 /// The security configuration of a node. It is empty for an unsecured node.
@@ -83,21 +81,20 @@ impl NodeSecurity {
 }
 
 /// Reloads changed certificate files and warns when a certificate is about to expire. Runs until the node stops.
-pub(super) async fn reload_loop(tls: Arc<Tls>, reload: Arc<Notify>) {
+pub(super) async fn reload_loop(broker: Broker, tls: Arc<Tls>, reload: Arc<Notify>) {
     let mut ticker = interval(RELOAD_INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last_error = None;
-    let mut warned_days = None;
+    let mut logged = BTreeSet::new();
     loop {
         tokio::select! {
             _ = ticker.tick() => {}
             () = reload.notified() => {}
         }
-        let reloader = Arc::clone(&tls);
-        let result = blocking(move || reloader.reload()).await;
-        match result.unwrap_or(Ok(false)) {
+        match broker.cluster().reload_certificates().await {
             Ok(true) => {
-                (last_error, warned_days) = (None, None);
+                last_error = None;
+                logged.clear();
                 tracing::info!("the certificate was reloaded and applies to new connections");
             }
             Ok(false) => last_error = None,
@@ -111,21 +108,36 @@ pub(super) async fn reload_loop(tls: Arc<Tls>, reload: Arc<Notify>) {
                 last_error = Some(reason);
             }
         }
-        let remaining = tls.expires() - jiff::Timestamp::now().as_second();
+        logged = log_findings(&tls.report().status, &logged);
+    }
+}
+
+/// Logs the findings that are not among those `logged` before, and returns all current ones.
+fn log_findings(status: &BrokerCertificates, logged: &BTreeSet<String>) -> BTreeSet<String> {
+    let mut findings = BTreeSet::new();
+    let mut is_new =
+        |finding: &str| findings.insert(finding.to_owned()) && !logged.contains(finding);
+    for problem in status.problems.iter().filter(|it| is_new(it)) {
+        tracing::error!("{problem}");
+    }
+    for warning in status.warnings.iter().filter(|it| is_new(it)) {
+        tracing::warn!("{warning}");
+    }
+    for expiry in status.expiries.iter().filter(|expiry| expiry.is_due()) {
+        let (certificate, remedy, days) = (&expiry.certificate, &expiry.remedy, expiry.days());
         // Warn once initially, then daily during the last week.
-        let days = remaining.div_euclid(86_400);
-        if remaining < EXPIRY_WARNING_SECONDS
-            && warned_days.is_none_or(|last| days < DAILY_WARNING_DAYS && days != last)
-        {
-            warned_days = Some(days);
-            let remedy = "renew it with ottla security issue";
-            if remaining > 0 {
-                tracing::warn!(days, "the node's certificate expires soon: {remedy}");
-            } else {
-                tracing::error!(
-                    "the node's certificate has expired, so clients that verify it cannot connect: {remedy}"
-                );
-            }
+        if !is_new(&format!("{certificate} {}", days.min(DAILY_WARNING_DAYS))) {
+            continue;
+        }
+        if days >= 0 {
+            tracing::warn!(days, "{certificate} expires soon: {remedy}");
+        } else if expiry.is_in_chain {
+            tracing::error!(
+                "{certificate} has expired, so clients that verify it cannot connect: {remedy}"
+            );
+        } else {
+            tracing::warn!("{certificate} has expired: {remedy}");
         }
     }
+    findings
 }

@@ -14,6 +14,7 @@
 //!     ├── rebuild ── replaces replicas whose logs are damaged
 //!     ├── redundancy ── coordinators get three replicas once there are three brokers
 //!     ├── safety ── whether a broker can be stopped
+//!     ├── certificates ── the TLS files of every broker, and whether new ones are safe to load
 //!     ├── restart ── whether this node has caught up after a start, and when it may stop
 //!     ├── probe ── fresh evidence of which brokers are up
 //!     ├── recovery ── groups that lost their quorum permanently
@@ -35,6 +36,7 @@ mod balance;
 mod blocked;
 mod calls;
 mod capacity;
+mod certificates;
 mod changes;
 mod claims;
 mod clocks;
@@ -66,6 +68,7 @@ pub use blocked::BLOCKING_AGE_MS;
 pub(super) use blocked::GetBlockers;
 pub(super) use calls::{AwaitReconciliation, Change, GetReplicaEnds, GetStatus, Probe, Register};
 pub use capacity::{connections_max, descriptor_limit};
+pub(super) use certificates::{CheckTlsFiles, GetCertificates};
 pub(super) use in_sync::GetInSync;
 pub(super) use membership::VOTERS_MAX;
 pub use queue_plans::QUEUE_TOPICS_MAX;
@@ -87,10 +90,10 @@ use raft::{Group, GroupHealth, NodeId};
 use server_core::config::{Config, LiveConfig};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Listeners, Registration, Settings, Software, Topic};
-use server_core::security::{Password, UserName};
+use server_core::security::{Password, Tls, UserName};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -109,6 +112,8 @@ pub struct Cluster {
     membership: NodeMembershipState,
     /// The unused producer IDs of the most recently reserved block.
     producer_ids: Mutex<Range<i64>>,
+    /// The TLS files of a secured node.
+    tls: OnceLock<Arc<Tls>>,
 }
 
 /// The state of the metadata group's replicas.
@@ -206,6 +211,7 @@ impl Cluster {
             lagging: LaggingReplicas::default(),
             membership,
             producer_ids: Mutex::new(0..0),
+            tls: OnceLock::new(),
         }
     }
 

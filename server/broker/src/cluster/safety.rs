@@ -7,6 +7,8 @@
 //! - its broker responds, is not shutting down, and has disk space for records;
 //! - it is neither stopped nor damaged, and has reached the end that the leader's log had during the request;
 //! - its broker can reach the other replicas that count.
+//!
+//! A broker is also unsafe to stop while its TLS files would not let it return as it is.
 
 use super::Cluster;
 use super::probe::Survey;
@@ -70,6 +72,8 @@ impl Cluster {
             let message = format!("there is no broker {broker}");
             return Err(Error::new(ErrorKind::UnknownBroker, message));
         }
+        // This comes first, so that the evidence about the replicas is as recent as possible.
+        let faulty_files = self.certificate_obstacles(broker).await;
         let others: Vec<NodeId> =
             image.brokers().map(|it| it.id).filter(|id| *id != broker).collect();
         let (status, survey) =
@@ -100,6 +104,10 @@ impl Cluster {
             let reason = format!("the metadata could not be confirmed: {}", error.message);
             in_the_way.push(reason.clone());
             reasons.push(reason);
+        }
+        if !faulty_files.is_empty() {
+            in_the_way.push(format!("the TLS files of broker {broker} are faulty"));
+            reasons.extend(faulty_files);
         }
         let safe = in_the_way.is_empty();
         Ok((StopView { broker: broker.0, safe, in_the_way, unavailable }, reasons))

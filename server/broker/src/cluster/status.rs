@@ -3,11 +3,12 @@
 
 use super::blocked::{BLOCKING_AGE_MS, Blocker};
 use super::calls::{GetStatus, GroupStatus, NodeStatus};
+use super::certificates::add_to_health;
 use super::membership::desired_voter_count;
 use super::{Cluster, capacity, redundancy};
 use crate::replicas::describe_disk;
 use crate::routing::{NotServed, Serve, Target};
-use futures::future::{join, join_all};
+use futures::future::{join_all, join3};
 use protocol::api::{HealthView, PartitionView, SettingView, TopicView};
 use protocol::{PartitionId, TopicName};
 use raft::{Group, GroupId, NodeId, ReplicaProgress, Role};
@@ -152,8 +153,10 @@ impl Cluster {
     /// Returns the health of the cluster, with a warning about transactions that are at least `blocking_age_ms` old.
     #[doc(hidden)]
     pub async fn health_with(&self, blocking_age_ms: u64) -> HealthView {
-        let (mut health, blockers) =
-            join(self.replication_health(), self.blockers(blocking_age_ms)).await;
+        let (mut health, blockers, certificates) =
+            join3(self.replication_health(), self.blockers(blocking_age_ms), self.certificates())
+                .await;
+        add_to_health(&mut health, certificates);
         health.warnings.extend(blocked_warning(&blockers));
         health
     }

@@ -1,4 +1,5 @@
-//! `GET /v1/cluster`, `/v1/brokers` and `/v1/cluster/health`; `POST /v1/cluster/finalize`.
+//! `GET /v1/cluster`, `/v1/brokers`, `/v1/cluster/health` and `/v1/cluster/certificates`;
+//! `POST /v1/cluster/finalize`.
 
 use super::topic::TimeParams;
 use crate::extract::QueryParams;
@@ -11,6 +12,7 @@ use protocol::api::{BrokerView, ClusterView, HealthView};
 use serde::{Deserialize, Serialize};
 use server_broker::BLOCKING_AGE_MS;
 use server_core::error::Error;
+use server_core::security::tls::BrokerCertificates;
 use utoipa::{IntoParams, ToSchema};
 
 /// All brokers of the cluster.
@@ -83,4 +85,22 @@ pub(super) async fn health(
     health.reasons.extend(tier_health::reasons(&tiers));
     health.healthy = health.reasons.is_empty();
     Json(health)
+}
+
+/// The certificates that the brokers use.
+#[derive(Serialize, ToSchema)]
+pub(super) struct ClusterCertificates {
+    /// The secured brokers that responded.
+    brokers: Vec<BrokerCertificates>,
+}
+
+/// Returns the certificates that the brokers use.
+///
+/// Queries every broker. One that is down, unsecured or older than version 0.5 is left out.
+#[utoipa::path(
+    get, path = "/v1/cluster/certificates", tag = "cluster",
+    responses((status = 200, description = "The certificates by broker", body = ClusterCertificates))
+)]
+pub(super) async fn certificates(State(state): State<HttpState>) -> Json<ClusterCertificates> {
+    Json(ClusterCertificates { brokers: state.broker.cluster().certificates().await })
 }

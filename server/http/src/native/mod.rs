@@ -53,6 +53,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(broker::safe_to_stop))
         .routes(routes!(moves::list, moves::begin, moves::call_off))
         .routes(routes!(cluster::health))
+        .routes(routes!(cluster::certificates))
         .routes(routes!(topic_health::topic_health))
         .routes(routes!(activity::events))
         .routes(routes!(activity::activity))

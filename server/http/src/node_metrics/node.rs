@@ -40,14 +40,19 @@ impl Collector for NodeMetrics {
     }
 }
 
-/// Encodes the node's version and the expiry time of its certificate.
+/// Encodes the node's version and the state of its certificates.
 fn identity(out: &mut DescriptorEncoder<'_>, tls: Option<&Tls>) -> Result<(), fmt::Error> {
     let help = "Always 1; the label holds the version of this node";
     let mut family = out.encode_descriptor("build_info", help, None, MetricType::Gauge)?;
     let version = env!("CARGO_PKG_VERSION");
     ConstGauge::new(1_i64).encode(family.encode_family(&[("version", version)])?)?;
     let Some(tls) = tls else { return Ok(()) };
-    let help = "Expiry time of the node's certificate, in seconds since the Unix epoch";
+    let status = tls.report().status;
+    let problems = status.problems.len() + usize::from(status.refusal.is_some());
+    let help = "Faults in the node's TLS files, including changes that it refuses to load";
+    gauge(out, "certificate_problems", help, to_u64(problems))?;
+    let help =
+        "Earliest expiry of the node's certificates and CAs, in seconds since the Unix epoch";
     let gauge = ConstGauge::new(tls.expires());
     let name = "certificate_expires_seconds";
     gauge.encode(out.encode_descriptor(name, help, None, gauge.metric_type())?)
