@@ -303,7 +303,9 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
         Command::Recover(command) => {
             or_interrupt(commands::recover::run(command, client, output)).await
         }
-        Command::Security(command) => commands::security::run(command, output),
+        Command::Security(command) => {
+            or_interrupt(commands::security::run(command, client, output)).await
+        }
         Command::User(command) => {
             or_interrupt(commands::user::run_user(command, client, output)).await
         }

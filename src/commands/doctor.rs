@@ -2,7 +2,7 @@
 
 mod access;
 
-use super::{bundle, kernel};
+use super::{bundle, kernel, security};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -401,8 +401,24 @@ async fn check_handshakes(view: &ClusterView, client: &Client) -> Vec<Finding> {
         );
         findings.push(Finding::new("clock", found));
     }
-    findings.extend(earliest_expiry.map(|(days, broker)| check_validity(days, broker)));
+    if let Some((days, broker)) = earliest_expiry {
+        let chain = check_chains(client, days).await;
+        findings.push(chain.unwrap_or_else(|| check_validity(days, broker)));
+    }
     findings
+}
+
+/// Reports the certificate or CA that expires first, if it has fewer days left than the
+/// certificates that the handshakes showed. Brokers before version 0.5 do not report theirs.
+async fn check_chains(client: &Client, handshake_days: i64) -> Option<Finding> {
+    let brokers = security::broker_certificates(client).await.ok()?;
+    let earliest = brokers.iter().filter_map(|it| Some((it.broker, it.expiries.first()?)));
+    let (broker, expiry) = earliest.min_by_key(|(_, expiry)| expiry.expires)?;
+    if expiry.days() >= handshake_days {
+        return None;
+    }
+    let finding = Finding::new("certificates", format!("broker {broker}: {}", expiry.describe()));
+    Some(if expiry.is_due() { finding.with_advice(Level::Note, &expiry.remedy) } else { finding })
 }
 
 fn check_validity(days: i64, broker: u64) -> Finding {

@@ -1,14 +1,21 @@
 //! `ottla security`: creates the certificates and the first administrator of a secured cluster.
 
+mod list;
+mod replace_ca;
+mod revoke;
+
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::program;
 use clap::{Args, Subcommand};
+use client::{Call, Client};
+use jiff::Timestamp;
 use raft::NodeId;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use server::security::UserName;
 use server::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
+use server::security::tls::BrokerCertificates;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use uuid::Uuid;
@@ -20,8 +27,12 @@ pub(crate) enum SecurityCommand {
     Init(InitArgs),
     /// Issue or renew a certificate for a node or a user
     Issue(IssueArgs),
-    /// Revoke the certificate of a node or a user
-    Revoke(IssueArgs),
+    /// Revoke all certificates of a node or a user, or a single certificate
+    Revoke(revoke::RevokeArgs),
+    /// List the trusted CAs and the issued certificates
+    List(list::ListArgs),
+    /// Replace the CA of a running cluster, in three steps
+    ReplaceCa(replace_ca::ReplaceCaArgs),
 }
 
 /// A node id and the host names for its certificate.
@@ -52,7 +63,7 @@ pub(crate) struct InitArgs {
     /// A node id and the node's host names or IP addresses, joined by +; repeatable
     #[arg(long = "node", value_name = "ID=HOST", required = true)]
     nodes: Vec<NodeNames>,
-    /// The id of an existing cluster, as shown by `ottla cluster info`
+    /// The id of an existing unsecured cluster, as shown by `ottla cluster info`
     #[arg(long, value_name = "ID")]
     cluster: Option<Uuid>,
 }
@@ -88,7 +99,11 @@ struct SecurityInitSummary {
 }
 
 /// Runs an `ottla security` subcommand.
-pub(crate) fn run(command: SecurityCommand, output: &mut Output) -> Result<Exit, Failure> {
+pub(crate) async fn run(
+    command: SecurityCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
     match command {
         SecurityCommand::Init(args) => {
             let cluster = args.cluster.unwrap_or_else(Uuid::new_v4);
@@ -101,19 +116,17 @@ pub(crate) fn run(command: SecurityCommand, output: &mut Output) -> Result<Exit,
                 folder: args.folder,
             };
             output.result(&summary, next_steps)?;
+            if args.cluster.is_some() {
+                output.warn(
+                    "if this cluster is already secured, it keeps its passwords, so the new \
+                     admin.password will not work. To replace its CA, run `ottla security \
+                     replace-ca start` on its existing directory instead",
+                );
+            }
         }
-        SecurityCommand::Revoke(IssueArgs { folder, whom: subject }) => {
-            let folder = ClusterFolder::open(&folder).map_err(io_failure)?;
-            let crl_path = match (subject.node, subject.user) {
-                (Some(node), _) => folder.revoke_node(node.id),
-                (None, user) => folder.revoke_user(&parse_user_name(&user.unwrap_or_default())?),
-            };
-            let crl_path = crl_path.map_err(io_failure)?;
-            output.result(&crl_path, |crl_path| {
-                let crl_path = crl_path.display();
-                format!("{crl_path}: copy it into the security directory of every node; the nodes load it automatically")
-            })?;
-        }
+        SecurityCommand::Revoke(args) => revoke::run(args, output)?,
+        SecurityCommand::List(args) => list::run(&args, output)?,
+        SecurityCommand::ReplaceCa(args) => Box::pin(replace_ca::run(args, client, output)).await?,
         SecurityCommand::Issue(IssueArgs { folder, whom: subject }) => {
             let folder = ClusterFolder::open(&folder).map_err(io_failure)?;
             let paths = match (subject.node, subject.user) {
@@ -131,9 +144,33 @@ pub(crate) fn run(command: SecurityCommand, output: &mut Output) -> Result<Exit,
                 summary.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("\n")
             };
             output.result(&paths, lines)?;
+            if let Some(expires) = folder.early_ca_expiry().map_err(io_failure)? {
+                output.warn(format!(
+                    "the CA is valid only until {}, and so is this certificate; run `ottla \
+                     security replace-ca start`",
+                    format_date(expires)
+                ));
+            }
         }
     }
     Ok(Exit::Done)
+}
+
+/// Returns the certificates of the brokers that report them.
+pub(super) async fn broker_certificates(
+    client: &Client,
+) -> Result<Vec<BrokerCertificates>, client::Error> {
+    #[derive(Deserialize)]
+    struct Response {
+        brokers: Vec<BrokerCertificates>,
+    }
+    let response: Response = client.call(&Call::get("/v1/cluster/certificates")).await?.json()?;
+    Ok(response.brokers)
+}
+
+/// Formats seconds since the Unix epoch as a UTC date.
+fn format_date(seconds: i64) -> String {
+    Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX).strftime("%F").to_string()
 }
 
 fn parse_user_name(user: &str) -> Result<UserName, Failure> {
