@@ -4,6 +4,8 @@
 //! not check the dates of a trusted CA.
 
 use super::deployment::{Binary, release_dir};
+use crate::security::life_cycle::folder::{Folder, verdict};
+use crate::security::life_cycle::pki::{Identity, holder};
 use server::security::folder::ClusterFolder;
 use std::fs;
 use std::path::Path;
@@ -66,4 +68,66 @@ fn an_earlier_directory_still_issues_and_revokes() {
     let folder = ClusterFolder::open(dir.path()).unwrap();
     folder.issue_node(raft::NodeId(3), &[]).unwrap();
     folder.revoke_node(raft::NodeId(2)).unwrap();
+}
+
+fn earlier_folder() -> Folder {
+    let folder = Folder::empty();
+    unpack(folder.path());
+    folder
+}
+
+/// Returns an unexpired certificate that the CA in `dir` issued long ago without a record.
+fn unrecorded(folder: &Folder, dir: &str, name: &str) -> String {
+    let [certificate, key] = ["crt", "key"].map(|it| folder.read(&format!("{dir}/ca.{it}")));
+    Identity { certificate, key }.sign(&holder(CLUSTER.parse().unwrap(), name)).certificate
+}
+
+#[tokio::test]
+async fn a_revocation_ends_the_certificates_that_an_earlier_release_did_not_record() {
+    let folder = earlier_folder();
+    assert!(folder.run("list").contains("may be incomplete"));
+    for (kind, name, file) in [("user", "shop", "user-shop.crt"), ("node", "2", "node-2/node.crt")]
+    {
+        let certificate = unrecorded(&folder, ".", &format!("{kind}/{name}"));
+        assert_eq!(verdict(&folder.load(), &certificate), "accepted");
+        folder.run(&format!("issue --{kind} {name}"));
+        let warning = folder.run(&format!("revoke --{kind} {name}"));
+        assert!(warning.contains("may lack the serial numbers"), "{warning}");
+        assert_eq!(verdict(&folder.load(), &certificate), "Revoked");
+        folder.run(&format!("revoke --certificate overwritten/{name}.crt"));
+        assert_eq!(folder.listed(name, "state"), ["revoked"; 3]);
+        folder.run(&format!("issue --{kind} {name}"));
+        assert_eq!(verdict(&folder.load(), &folder.read(file)), "accepted");
+    }
+    assert_eq!(folder.listed("gone", "state"), ["revoked"]);
+}
+
+#[tokio::test]
+async fn the_list_of_an_earlier_ca_does_not_reject_a_second_ca_with_its_subject() {
+    let folder = earlier_folder();
+    let certificate = unrecorded(&folder, "second", "user/shop");
+    let second = folder.read("second/ca.crt");
+    for trusted in [folder.read("ca.crt") + &second, second] {
+        folder.write("node-1/ca.crt", &trusted);
+        assert_eq!(verdict(&folder.load(), &certificate), "accepted");
+    }
+    folder.run("revoke --user shop");
+    assert_eq!(verdict(&folder.load(), &certificate), "Revoked");
+}
+
+#[tokio::test]
+async fn the_ca_of_an_earlier_release_is_replaced() {
+    let folder = earlier_folder();
+    let old = unrecorded(&folder, ".", "user/shop");
+    folder.run("replace-ca start --offline");
+    folder.run("replace-ca switch --offline");
+    let issued = [old, folder.issue_user("shop"), folder.read("node-2/node.crt")];
+    assert_eq!(issued.each_ref().map(|it| verdict(&folder.load(), it)), ["accepted"; 3]);
+    folder.run("replace-ca finish --offline");
+    assert_eq!(
+        issued.map(|it| verdict(&folder.load(), &it)),
+        ["UnknownIssuer", "accepted", "accepted"]
+    );
+    assert_eq!(folder.listed("gone", "state"), ["revoked"]);
+    assert_eq!(folder.run("list"), "", "the record is complete");
 }

@@ -4,5 +4,6 @@ pub mod access_control;
 pub mod authorization;
 pub mod certificates;
 pub mod files;
+pub mod life_cycle;
 pub mod peer_port;
 pub mod secured;
