@@ -6,7 +6,7 @@
 #end
 #if secure
 # Three brokers, each with its own volume, that require TLS and a login. Create the Secret ottla-tls before you apply this
-# file. It holds ca.crt, admin.json, and node-ID.crt and node-ID.key for each node id.
+# file. It holds ca.crt, admin.json, and node-ID.crt and node-ID.key for each node id, and ca.crl after a revocation.
 #end
 # docs/operate/kubernetes.md describes the setup, scaling, and how to replace a lost volume.
 apiVersion: v1

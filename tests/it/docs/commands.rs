@@ -186,6 +186,7 @@ fn the_security_examples_work() {
     let setup = "echo a-new-password > new";
     let pages = [
         "docs/operate/security.md",
+        "docs/operate/certificates.md",
         "docs/operate/authentication.md",
         "docs/operate/authorization.md",
         "docs/operate/quotas.md",
