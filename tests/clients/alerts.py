@@ -278,6 +278,10 @@ def age_certificate():
     os.replace(f"{own}.new", f"{own}.crt")
 
 
+def remove_authority():
+    os.remove(f"{FOLDER}/node-1/ca.crt")
+
+
 def renew_certificate():
     words = ["security", "issue", FOLDER, "--node", "1=127.0.0.1"]
     subprocess.run([OTTLA, *words], check=True, stdout=subprocess.DEVNULL)
@@ -333,6 +337,7 @@ FAULTS = [
 ]
 if HAS_OPENSSL:
     FAULTS.append((["OttlaCertificateExpires"], age_certificate, renew_certificate))
+    FAULTS.append((["OttlaCertificateRejected"], remove_authority, renew_certificate))
 if IS_ROOT:
     FAULTS.append((["OttlaDiskLow", "OttlaDiskFillsUp"], fill_disk, lambda: os.remove(f"{WORK}/node-1/filler")))
 if IS_ROOT and shutil.which("strace"):

@@ -208,4 +208,10 @@ groups:
         expr: ottla_certificate_expires_seconds - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
-          summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
+          summary: A certificate or CA of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
+      - alert: OttlaCertificateRejected
+        expr: ottla_certificate_problems > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The TLS files of {{ $labels.instance }} are faulty. Run `ottla cluster health` before restarting it.

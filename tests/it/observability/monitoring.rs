@@ -25,9 +25,12 @@ async fn alert_and_dashboard_metrics_exist_and_every_alert_is_documented() {
         .collect();
     // Prometheus cannot compute quantiles of a histogram that lacks the `+Inf` bucket.
     assert!(metrics.contains("le=\"+Inf\"") && !metrics.contains("e308"), "{metrics}");
-    // These metrics exist only on nodes that have a certificate or have served a Kafka request, respectively.
-    let conditional =
-        ["ottla_certificate_expires_seconds", "ottla_kafka_request_duration_seconds_bucket"];
+    // These metrics exist only on nodes that have a certificate or have served a Kafka request.
+    let conditional = [
+        "ottla_certificate_expires_seconds",
+        "ottla_certificate_problems",
+        "ottla_kafka_request_duration_seconds_bucket",
+    ];
     let names = Regex::new("(ottla|process)_[a-z_]+").unwrap();
     let alerts = stdout_at(&cluster.nodes[0].http, &["generate", "alerts"]).await;
     let dashboard = stdout_at(&cluster.nodes[0].http, &["generate", "dashboard"]).await;
