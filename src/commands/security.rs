@@ -146,8 +146,8 @@ pub(crate) async fn run(
             output.result(&paths, lines)?;
             if let Some(expires) = folder.early_ca_expiry().map_err(io_failure)? {
                 output.warn(format!(
-                    "the CA is valid only until {}, and so is this certificate; run `ottla \
-                     security replace-ca start`",
+                    "the CA is valid only until {}, and most clients reject its certificates after \
+                     that; run `ottla security replace-ca start`",
                     format_date(expires)
                 ));
             }

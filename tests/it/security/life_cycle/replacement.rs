@@ -91,11 +91,11 @@ async fn the_ca_is_replaced_twice_under_load_and_revocations_stay_in_force() {
     copy_dir(&installed, folder.path());
     folder.server = Some(cluster.nodes[0].http.clone());
     let (sender, written) = watch::channel(0);
-    let stop = CancellationToken::new();
+    let stopping = CancellationToken::new();
     let writer = tokio::spawn({
-        let (path, servers, stop) =
-            (folder.path().to_owned(), cluster.http_addresses(), stop.clone());
-        async move { write_records(&path, &servers, sender, stop).await }
+        let (path, servers, stopping) =
+            (folder.path().to_owned(), cluster.http_addresses(), stopping.clone());
+        async move { write_records(&path, &servers, sender, stopping).await }
     });
     let mut site = Site { cluster, installed, folder, written };
     let mut rejected = vec![site.folder.issue_user("before")];
@@ -132,7 +132,7 @@ async fn the_ca_is_replaced_twice_under_load_and_revocations_stay_in_force() {
         site.assert_access(&rejected, false).await;
         site.assert_access(std::slice::from_ref(&shop), true).await;
     }
-    stop.cancel();
+    stopping.cancel();
     writer.await.unwrap();
 
     let Site { mut cluster, installed, folder, written } = site;

@@ -80,3 +80,23 @@ async fn a_node_that_starts_with_a_certificate_that_its_files_reject_says_so() {
     let metrics = node.send(&node.cluster.client, "GET /metrics", Value::Null).await;
     assert!(metrics.text().await.unwrap().contains("\nottla_certificate_problems 1\n"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_get_a_new_ca_together_with_its_certificates_do_not_wait_for_each_other() {
+    let (cluster, path) = start_secured(3).await;
+    let id = ClusterFolder::open(&path).unwrap().cluster().unwrap();
+    let new = Folder::empty();
+    new.run(&format!("init --cluster {id} --node 2 --node 3"));
+    let both = new.read("ca.crt") + &fs::read_to_string(path.join("ca.crt")).unwrap();
+    for file in ["node-2/node.key", "node-2/node.crt", "node-3/node.key", "node-3/node.crt"] {
+        fs::copy(new.file(file), path.join(file)).unwrap();
+    }
+    for index in 0..3 {
+        fs::write(path.join(format!("node-{}/ca.crt", index + 1)), &both).unwrap();
+        cluster.reload_certificates(index, 0).await;
+    }
+    for index in 0..3 {
+        cluster.reload_certificates(index, 1).await;
+    }
+    wait_for_report(&cluster, "/v1/cluster/health", "healthy", "true").await;
+}

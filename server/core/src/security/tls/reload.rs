@@ -4,6 +4,8 @@
 //! - The other files apply together, unless they would make this node reject its own certificate
 //!   or a peer's, or make a peer reject this node's. They are examined again at every reload, so
 //!   they apply as soon as the peers are ready.
+//! - Meanwhile the trusted CAs apply alone if they pass the same check. Otherwise nodes that get a
+//!   new CA together with its certificates would each wait for the others to trust it.
 
 use super::status::TlsReport;
 use super::{
@@ -20,13 +22,15 @@ use std::sync::Arc;
 pub struct PendingFiles {
     /// The configuration in use, with the revocation lists on disk.
     fallback: Arc<CurrentTlsConfig>,
+    /// The same with the trusted CAs on disk, unless they are invalid.
+    with_new_cas: Option<Arc<CurrentTlsConfig>>,
     /// The configuration from all files on disk, or why they are invalid.
     candidate: Result<Arc<CurrentTlsConfig>, String>,
 }
 
 impl Tls {
     /// Reloads the files and returns whether they changed. If a file is invalid, or the files
-    /// reject the node's own certificate, only the revocation list is reloaded.
+    /// reject the node's own certificate, that certificate is not loaded, but revocations are.
     pub fn reload(&self) -> io::Result<bool> {
         self.apply(self.read_pending(), &[])
     }
@@ -42,7 +46,16 @@ impl Tls {
         // The candidate reads the same list, and reports what is wrong with it.
         let fallback = with_new_lists.unwrap_or(current);
         let candidate = read_files(&self.folder).and_then(|files| self.configure(files, &fallback));
-        PendingFiles { fallback, candidate: candidate.map_err(|error| error.to_string()) }
+        let with_new_cas = candidate.as_ref().ok().and_then(|candidate| {
+            let [ca, ..] = candidate.files.clone();
+            let [_, certificate, key, lists, public, public_key] = fallback.files.clone();
+            self.configure([ca, certificate, key, lists, public, public_key], &fallback).ok()
+        });
+        PendingFiles {
+            fallback,
+            with_new_cas,
+            candidate: candidate.map_err(|error| error.to_string()),
+        }
     }
 
     /// Takes as much of `pending` into use as is safe with these peers. Returns whether anything
@@ -51,7 +64,11 @@ impl Tls {
     pub fn apply(&self, pending: PendingFiles, peers: &[TlsReport]) -> io::Result<bool> {
         let (next, refusal) = match pending.check(peers) {
             Ok(candidate) => (candidate, None),
-            Err(reason) => (pending.fallback, Some(reason)),
+            Err(reason) => {
+                let partial = pending.with_new_cas.clone();
+                let partial = partial.filter(|config| pending.rejection(config, peers).is_none());
+                (partial.unwrap_or(pending.fallback), Some(reason))
+            }
         };
         let has_changed = !Arc::ptr_eq(&next, &self.current());
         if has_changed {
@@ -102,10 +119,12 @@ impl PendingFiles {
         if !self.affects_peers() || self.fallback.own_rejection().is_some() {
             return Ok(candidate);
         }
-        let rejection = candidate
-            .own_rejection()
-            .or_else(|| peers.iter().find_map(|peer| self.conflict(&candidate, peer)));
-        rejection.map_or(Ok(candidate), Err)
+        self.rejection(&candidate, peers).map_or(Ok(candidate), Err)
+    }
+
+    /// Returns why this node or a peer would reject a certificate under `config`.
+    fn rejection(&self, config: &CurrentTlsConfig, peers: &[TlsReport]) -> Option<String> {
+        config.own_rejection().or_else(|| peers.iter().find_map(|peer| self.conflict(config, peer)))
     }
 
     /// Returns why `candidate` would disconnect this node from a peer.
