@@ -12,8 +12,7 @@ use std::borrow::Cow;
 struct Envelope {
     #[serde(rename = "topic")]
     _topic: Option<IgnoredAny>,
-    #[serde(rename = "offset")]
-    _offset: Option<IgnoredAny>,
+    offset: Option<IgnoredAny>,
     partition: Option<u32>,
     /// The timestamp, or -1 if there is none.
     timestamp: Option<i64>,
@@ -57,6 +56,10 @@ pub(crate) fn parse(json: &[u8], is_lossy: bool) -> Result<ParsedRecord<'static>
         .map_err(|error| format!("is not a record as `rpk topic consume` prints it: {error}"))?;
     if envelope.value_size.is_some() {
         return Err("lacks its value; run rpk without --meta-only".to_owned());
+    }
+    // Any object without a value would otherwise delete its key.
+    if envelope.value.is_none() && envelope.offset.is_none() {
+        return Err("has neither a value nor an offset, so rpk has not printed it".to_owned());
     }
     if !is_lossy && let Some(part) = envelope.replaced_part() {
         return Err(format!(

@@ -182,6 +182,7 @@ fn produce_does_not_silently_misread_the_output_of_other_tools() {
         ("json", &plain, 0, "--input rpk"),
         ("text", &with_header, 0, "--input rpk"),
         ("text", &kcat, 0, "--input json"),
+        ("rpk", &r#"{"key":"k"}"#.to_owned(), 1, "neither a value nor an offset"),
         ("rpk", &kcat, 1, "--input json"),
         ("rpk", &rpk(r#""value":"/w==","value_encoding":"base64""#), 1, "--input json"),
         ("rpk", &rpk(r#""key":"k","value_size":3"#), 1, "--meta-only"),
