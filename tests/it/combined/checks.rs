@@ -19,6 +19,7 @@ impl World {
         for at in self.model.logs.keys().copied().collect::<Vec<_>>() {
             self.check_epochs(at).await;
         }
+        self.sample_reads(self.source_subject()).await;
         self.check_sessions().await;
         self.check_schemas(&self.source).await;
         if self.has(Feature::Queues) {
@@ -115,10 +116,10 @@ impl World {
                 vec![OffsetForLeaderTopic { topic: at.0.to_owned(), partitions: vec![partition] }];
             let request = Request { topics, ..Default::default() };
             agree("a leader reports the end of an epoch", async || {
-                connections.rotate_left(1);
                 let response = connections[0].call(3, &request).await;
                 let end = &response.topics[0].partitions[0];
                 if end.error_code != 0 {
+                    connections.rotate_left(1);
                     return Err(format!("{end:?}"));
                 }
                 assert!(
@@ -156,7 +157,7 @@ impl World {
         }
     }
 
-    async fn partition_view(&self, at: At) -> Value {
+    pub async fn partition_view(&self, at: At) -> Value {
         let (topic, partition) = at;
         self.source.get(&format!("/v1/topics/{topic}")).await["partitions"][partition].take()
     }

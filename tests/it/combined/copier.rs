@@ -3,7 +3,7 @@
 
 use super::Feature;
 use super::model::Write;
-use super::world::{INPUTS, OUTPUT, World, agree};
+use super::world::{INPUTS, OUTPUT, World, agree, is_input};
 use super::writers::as_json;
 use rand::RngExt;
 use serde_json::{Value, json};
@@ -51,8 +51,28 @@ impl World {
         }
     }
 
-    /// Lets a new process take over while the old one holds a poll.
+    /// Stops the node that has delivered a poll after the poll is committed. The node then reports
+    /// the response as lost, which must not make the coordinator deliver it again.
+    pub async fn stop_copiers_node(&mut self) {
+        self.produce_anywhere().await;
+        let node = self.any_node();
+        self.copy_through(node, 3).await;
+        self.restart_as(&[node], true).await;
+        self.copy_through((node + 1) % 3, 500).await;
+    }
+
+    /// Replaces the copier twice, once with each kind of member id.
     pub async fn replace_copier(&mut self) {
+        for _ in 0..2 {
+            self.stop_copier().await;
+            self.copier.has_fixed_id ^= true;
+            self.take_over().await;
+        }
+    }
+
+    /// Lets a new process take over while the old one holds a poll.
+    async fn take_over(&mut self) {
+        self.produce_anywhere().await;
         let node = self.any_node();
         let Some(stale) = self.poll(node, 3).await else { return };
         self.note("the copier is replaced");
@@ -72,7 +92,7 @@ impl World {
         agree("the copier catches up", async || {
             let node = self.any_node();
             self.copy_through(node, 500).await;
-            for (at, log) in self.model.logs.iter().filter(|(at, _)| **at != OUTPUT) {
+            for (at, log) in self.model.logs.iter().filter(|(at, _)| is_input(**at)) {
                 if let Some(write) = log.required().find(|write| write.output.is_none()) {
                     return Err(format!("{write:?} of {at:?} is not copied"));
                 }
@@ -160,6 +180,7 @@ impl World {
         ));
         if status != 200 {
             assert!(status < 500, "{receipt}");
+            self.model.log(OUTPUT).refused.extend(outputs.iter().map(|write| write.timestamp));
             return false;
         }
         for (input, output) in inputs.iter().zip(&outputs) {

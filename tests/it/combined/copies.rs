@@ -3,7 +3,9 @@
 use super::Feature;
 use super::copier::COPIER;
 use super::model::{At, Log, Page, Write};
-use super::world::{INPUTS, OUTPUT, World, agree, read_whole_partition};
+use super::readers::Subject;
+use super::rewrites::Rewrite;
+use super::world::{OUTPUT, TOPICS, World, agree, read_whole_partition};
 use crate::copies::site::Site;
 use rand::RngExt;
 use rand::seq::IteratorRandom;
@@ -28,7 +30,10 @@ impl World {
     /// Returns a time between two records of one transaction in one partition.
     fn time_in_transaction(&mut self) -> Option<i64> {
         let logs = self.model.logs.values().filter(|log| !log.cleanup.is_compacted);
-        let pairs = logs.flat_map(|log| log.required().zip(log.required().skip(1)));
+        let pairs = logs.flat_map(|log| {
+            let bounded = || log.required().filter(|write| write.offset >= log.discarded_below());
+            bounded().zip(bounded().skip(1))
+        });
         let inside =
             pairs.filter(|(a, b)| a.transaction.is_some() && a.transaction == b.transaction);
         inside.map(|(_, second)| second.timestamp).choose(&mut self.rng)
@@ -44,15 +49,15 @@ impl World {
             .choose(&mut self.rng)
     }
 
-    async fn restore(&mut self, until: Option<i64>) {
+    pub async fn restore(&mut self, until: Option<i64>) {
         self.note(format!("restore until {until:?}"));
         let (target, dir) = self.restored.as_ref().unwrap();
-        for topic in [INPUTS[0], INPUTS[1], OUTPUT.0, "dead"] {
+        for topic in TOPICS.into_iter().chain(["dead"]) {
             target.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
         }
         let flag = until.map(|until| format!("--until {until}")).unwrap_or_default();
         target.run_ok(&format!("backup restore {} {flag}", dir.path().display())).await;
-        self.check_copy(target, until).await;
+        self.check_copy(target, Rewrite::Restore, until).await;
         if self.has(Feature::Queues) {
             self.drain_copied_queue(target, until.is_none() && !self.model.has_open_transaction())
                 .await;
@@ -64,7 +69,7 @@ impl World {
         self.note("mirror");
         let target = self.mirrored.as_ref().unwrap();
         target.run_ok(&self.source.mirror_command("--once --follow-trims")).await;
-        self.check_copy(target, None).await;
+        self.check_copy(target, Rewrite::Mirror, None).await;
     }
 
     /// Fails over. No transaction may be open.
@@ -73,7 +78,7 @@ impl World {
         self.note("promote");
         let target = self.mirrored.as_ref().unwrap();
         target.run_ok(&format!("mirror promote --from {}", self.source.address())).await;
-        self.check_copy(target, None).await;
+        self.check_copy(target, Rewrite::Mirror, None).await;
         if self.has(Feature::Queues) {
             self.drain_copied_queue(target, true).await;
         }
@@ -94,7 +99,7 @@ impl World {
         self.note("migrate");
         let target = self.migrated.as_ref().unwrap();
         target.run_ok(&self.source.migration_command("--once --follow-trims")).await;
-        self.check_copy(target, None).await;
+        self.check_copy(target, Rewrite::Migration, None).await;
     }
 
     /// Ends the migration. No transaction may be open.
@@ -111,11 +116,11 @@ impl World {
             if output.code == 0 { Ok(()) } else { Err(output.stderr) }
         })
         .await;
-        let topics = [INPUTS[0], INPUTS[1], OUTPUT.0].join("|");
+        let topics = TOPICS.join("|");
         let verified =
             target.run(&self.source.migration_command(&format!("verify --topics {topics}"))).await;
         assert_eq!(verified.code, 0, "{verified:?}");
-        self.check_copy(target, None).await;
+        self.check_copy(target, Rewrite::Migration, None).await;
         for (at, log) in &self.model.logs {
             for (group, offset) in &log.offsets {
                 assert_eq!(
@@ -130,7 +135,20 @@ impl World {
         }
     }
 
-    async fn check_copy(&self, target: &Site, until: Option<i64>) {
+    /// Reads each copy in every way, with every consumer.
+    pub async fn read_copies(&self) {
+        for (site, copy) in [
+            (self.restored.as_ref().map(|(site, _)| site), Rewrite::Restore),
+            (self.mirrored.as_ref(), Rewrite::Mirror),
+            (self.migrated.as_ref(), Rewrite::Migration),
+        ] {
+            if let Some(site) = site {
+                self.read_everything(Subject { site, copy: Some(copy) }).await;
+            }
+        }
+    }
+
+    async fn check_copy(&self, target: &Site, copy: Rewrite, until: Option<i64>) {
         let is_complete = until.is_none() && !self.model.has_open_transaction();
         for (at, log) in &self.model.logs {
             agree(&format!("the copy of {at:?}"), async || {
@@ -150,6 +168,7 @@ impl World {
             })
             .await;
         }
+        self.sample_reads(Subject { site: target, copy: Some(copy) }).await;
         self.check_copied_offsets(target).await;
         self.check_schemas(target).await;
     }
@@ -182,11 +201,15 @@ fn apply_tombstones(page: &mut Page) {
     });
 }
 
-/// Compaction removes the boundaries of transactions, so a compacted log is exempt.
+/// Compaction removes the boundaries of transactions, and a discard those of earlier ones. These
+/// transactions are exempt.
 fn assert_whole_transactions(at: At, log: &Log, page: &Page) {
     let offsets = page.offsets();
     let shown = log.writes.iter().filter(|write| offsets.contains(&write.offset));
-    let shown: BTreeSet<u64> = shown.filter_map(|write| write.transaction).collect();
+    let mut shown: BTreeSet<u64> = shown.filter_map(|write| write.transaction).collect();
+    for write in log.writes.iter().take_while(|write| write.offset < log.discarded_below()) {
+        shown.retain(|transaction| Some(*transaction) != write.transaction);
+    }
     let is_missing = |write: &&Write| {
         let is_shown = write.transaction.is_some_and(|it| shown.contains(&it));
         is_shown && write.offset >= page.start && !offsets.contains(&write.offset)

@@ -5,25 +5,33 @@
 //! features and the random choices, but not the timing of the processes.
 //!
 //! `COMBINED_SEEDS=FIRST..END` chooses the seeds, and `COMBINED_FEATURES=queues,trims` the features. Seed 0 has all of them.
+//! `COMBINED_TRACE=1` prints each step as it happens.
+//!
 //! To add a feature, give it a [`Feature`], a row in [`STEPS`], and a prediction in the model.
+//! If it rewrites or relocates a log, also add it to [`rewrites`].
 
+mod archive;
 mod checks;
+mod consumers;
 mod copier;
 mod copies;
 mod model;
 mod operations;
 mod queue;
+mod readers;
+mod rewrites;
 mod schemas;
 mod world;
 mod writers;
 
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
+use rewrites::Coverage;
 use std::collections::BTreeSet;
-use world::World;
+use world::{ARCHIVE, World};
 
-const STEPS_PER_SEED: usize = 90;
+const STEPS_PER_SEED: usize = 110;
 /// Enough transactions for their headers and markers to exceed the bound on the size of a compacted log.
 const RESIDUE_TRANSACTIONS: usize = 400;
 
@@ -84,11 +92,14 @@ enum Step {
     CommitOffset,
     Copy,
     ReplaceCopier,
+    StopCopiersNode,
     Receive,
     Settle,
     Redrive,
     ResetQueue,
     Trim,
+    Repack,
+    Discard,
     AddPartition,
     Recreate,
     Move,
@@ -111,11 +122,14 @@ const STEPS: &[(Step, u32, &[Feature])] = &[
     (Step::CommitOffset, 4, &[Feature::Groups]),
     (Step::Copy, 10, &[Feature::Groups, Feature::Transactions]),
     (Step::ReplaceCopier, 3, &[Feature::Groups, Feature::Transactions]),
+    (Step::StopCopiersNode, 2, &[Feature::Groups, Feature::Transactions, Feature::Restarts]),
     (Step::Receive, 8, &[Feature::Queues]),
     (Step::Settle, 8, &[Feature::Queues]),
     (Step::Redrive, 2, &[Feature::Queues]),
     (Step::ResetQueue, 1, &[Feature::Queues]),
     (Step::Trim, 4, &[Feature::Trims]),
+    (Step::Repack, 2, &[Feature::Queues, Feature::Transactions]),
+    (Step::Discard, 1, &[Feature::Tiering]),
     (Step::AddPartition, 1, &[Feature::AddedPartitions]),
     (Step::Recreate, 1, &[Feature::RecreatedTopics]),
     (Step::Move, 3, &[Feature::Moves]),
@@ -132,20 +146,26 @@ const STEPS: &[(Step, u32, &[Feature])] = &[
 async fn users_see_what_the_model_predicts() {
     let seeds = std::env::var("COMBINED_SEEDS").unwrap_or_else(|_| "0..1".to_owned());
     let (first, end) = seeds.split_once("..").expect("COMBINED_SEEDS=FIRST..END");
+    let coverage = Coverage::default();
     for seed in first.parse().unwrap()..end.parse().unwrap() {
-        Box::pin(run_seed(seed)).await;
+        Box::pin(run_seed(seed, coverage.clone())).await;
+    }
+    let unmet = coverage.report();
+    if first == "0" && std::env::var_os("COMBINED_FEATURES").is_none() {
+        assert!(unmet.is_empty(), "no consumer has read a log after {unmet:?}");
     }
 }
 
-async fn run_seed(seed: u64) {
+async fn run_seed(seed: u64, coverage: Coverage) {
     let mut rng = StdRng::seed_from_u64(seed);
     let features = choose_features(seed, &mut rng);
     let is_possible = |needed: &[Feature]| needed.iter().all(|it| features.contains(it));
     let steps: Vec<_> = STEPS.iter().filter(|(_, _, needed)| is_possible(needed)).collect();
-    let plan: Vec<Step> = (0..STEPS_PER_SEED)
-        .map(|_| steps.choose_weighted(&mut rng, |it| it.1).unwrap().0)
-        .collect();
-    let mut world = World::start(seed, rng, features).await;
+    // Every possible step occurs at least once.
+    let mut plan: Vec<Step> = steps.iter().map(|it| it.0).collect();
+    plan.resize_with(STEPS_PER_SEED, || steps.choose_weighted(&mut rng, |it| it.1).unwrap().0);
+    plan.shuffle(&mut rng);
+    let mut world = World::start(seed, rng, features, coverage).await;
     for step in plan {
         Box::pin(world.take(step)).await;
     }
@@ -178,11 +198,14 @@ impl World {
             Step::CommitOffset => self.commit_offset().await,
             Step::Copy => self.copy().await,
             Step::ReplaceCopier => self.replace_copier().await,
+            Step::StopCopiersNode => self.stop_copiers_node().await,
             Step::Receive => self.receive().await,
             Step::Settle => self.settle().await,
             Step::Redrive => self.redrive().await,
             Step::ResetQueue => self.reset_queue().await,
             Step::Trim => self.trim().await,
+            Step::Repack => self.repack().await,
+            Step::Discard => self.discard().await,
             Step::AddPartition => self.add_partition().await,
             Step::Recreate => self.recreate().await,
             Step::Move => self.move_replica().await,
@@ -211,6 +234,7 @@ impl World {
         }
         if self.has(Feature::Backups) {
             self.back_up_and_restore().await;
+            self.restore(None).await;
         }
         if self.has(Feature::Mirrors) {
             self.promote().await;
@@ -218,14 +242,25 @@ impl World {
         if self.has(Feature::Migrations) {
             self.cut_over().await;
         }
+        self.read_copies().await;
         if self.has(Feature::Queues) {
+            self.drain_archive_queue().await;
             self.drain_queue().await;
             self.check_letters().await;
         }
         if self.has(Feature::Compaction) && self.has(Feature::Transactions) {
             self.churn(RESIDUE_TRANSACTIONS).await;
         }
+        // The random moves and trims may have met only partitions that retention had emptied.
+        self.fill_archive().await;
+        if self.has(Feature::Moves) {
+            self.move_partition(ARCHIVE).await;
+        }
+        if self.has(Feature::Trims) {
+            self.trim_partition(ARCHIVE).await;
+        }
         self.check_sizes().await;
         self.check().await;
+        self.read_everything(self.source_subject()).await;
     }
 }

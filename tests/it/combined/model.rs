@@ -3,6 +3,7 @@
 use crate::harness::records::now_ms;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// An upper bound on what a record's batch and marker add to its value.
@@ -68,7 +69,13 @@ pub struct Cleanup {
 pub struct Log {
     pub cleanup: Cleanup,
     pub writes: Vec<Write>,
+    /// The timestamps of the records in refused transactions, whose offsets nobody was told.
+    pub refused: BTreeSet<i64>,
     pub trimmed: u64,
+    /// The offsets that were lost in the tier. A copy may still have them.
+    pub discarded: Vec<Range<u64>>,
+    /// For each node that has got its replica in a move, the end of the records at that time.
+    pub moved_below: BTreeMap<u64, u64>,
     /// The committed offset of each group.
     pub offsets: BTreeMap<&'static str, u64>,
     /// The highest high watermark that was seen in each leader epoch.
@@ -123,10 +130,19 @@ impl Log {
         stable.filter(|write| write.fate == Fate::Committed)
     }
 
-    /// Returns the writes that neither compaction nor retention may have removed.
+    /// Returns the writes that neither compaction, retention nor a discard may have removed.
     pub fn required(&self) -> impl Iterator<Item = &Write> {
         self.readable()
             .filter(|write| !self.may_be_compacted(write) && !self.may_have_expired(write))
+            .filter(|write| !self.is_discarded(write))
+    }
+
+    pub fn discarded_below(&self) -> u64 {
+        self.discarded.iter().map(|offsets| offsets.end).max().unwrap_or(0)
+    }
+
+    pub fn is_discarded(&self, write: &Write) -> bool {
+        self.discarded.iter().any(|offsets| offsets.contains(&write.offset))
     }
 
     pub fn may_be_compacted(&self, write: &Write) -> bool {
@@ -148,13 +164,19 @@ impl Log {
         self.writes.iter_mut().find(|write| record["offset"] == write.offset).unwrap()
     }
 
-    pub fn assert_readable(&self, at: At, record: &Value) {
+    /// Returns the write at the offset of `record`. Panics if they differ.
+    pub fn write_of(&self, at: At, record: &Value) -> &Write {
         let write = self.writes.iter().find(|write| record["offset"] == write.offset);
         let write = write.unwrap_or_else(|| panic!("{at:?}: nobody has written {record}"));
         let is_equal = record["key"] == write.key
             && record["value"].as_str() == write.value.as_deref()
             && record["timestamp"] == write.timestamp;
         assert!(is_equal, "{at:?}: {record} differs from {write:?}");
+        write
+    }
+
+    pub fn assert_readable(&self, at: At, record: &Value) {
+        let write = self.write_of(at, record);
         let is_readable = self.readable().any(|it| it.offset == write.offset);
         assert!(is_readable, "{at:?}: a committed read has returned {write:?}");
     }
@@ -163,6 +185,9 @@ impl Log {
     pub fn check_complete(&self, page: &Page, end: u64) -> Result<(), String> {
         let offsets = page.offsets();
         for write in self.readable().filter(|it| it.offset < end && !offsets.contains(&it.offset)) {
+            if self.is_discarded(write) {
+                continue;
+            }
             let has_expired = write.offset < page.start && self.may_have_expired(write);
             if !has_expired && !self.may_be_compacted(write) {
                 return Err(format!("{write:?} is missing from {offsets:?}"));

@@ -1,8 +1,9 @@
 //! What operators do to topics and nodes.
 
 use super::Feature;
-use super::model::{Cleanup, Log};
-use super::world::{INPUTS, OUTPUT, World};
+use super::consumers::Read;
+use super::model::{At, Cleanup, Log};
+use super::world::{ARCHIVE, INPUTS, OUTPUT, World};
 use crate::harness::eventually;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -15,7 +16,8 @@ const RETENTION_AGE: Duration = Duration::from_secs(15);
 impl World {
     pub async fn create(&mut self, topic: &'static str) {
         let is_compacted = topic == "table" && self.has(Feature::Compaction);
-        let has_retention = topic == "events" || (topic == "table" && self.rng.random_bool(0.25));
+        // Retention may remove records before they are repacked, and seed 0 has to meet packs.
+        let has_retention = topic == "events" || (topic == "table" && self.seed() % 4 == 1);
         let cleanup = Cleanup {
             is_compacted,
             bytes: (has_retention && self.has(Feature::RetentionBySize)).then_some(RETENTION_BYTES),
@@ -42,8 +44,11 @@ impl World {
             config["local.retention.ms"] = "1".into();
             config["segment.ms"] = "200".into();
         }
+        if topic == ARCHIVE.0 {
+            config["segment.ms"] = "1".into();
+        }
         self.note(format!("create {topic} with {config}"));
-        let partitions = if topic == OUTPUT.0 { 1 } else { 2 };
+        let partitions = if INPUTS.contains(&topic) { 2 } else { 1 };
         let body = json!({ "partitions": partitions, "replication_factor": 3, "config": config });
         let created = self.call(&format!("PUT topics/{topic}"), body).await;
         self.wait_on_every_node(topic, |view| view["id"] == created["id"]).await;
@@ -112,7 +117,11 @@ impl World {
     }
 
     pub async fn trim(&mut self) {
-        let at = self.any_input();
+        let at = if self.rng.random_bool(0.2) { ARCHIVE } else { self.any_input() };
+        self.trim_partition(at).await;
+    }
+
+    pub async fn trim_partition(&mut self, at: At) {
         let log = self.model.log(at);
         let Some(offset) = log.writes.choose(&mut self.rng).map(|write| write.offset) else {
             return;
@@ -129,11 +138,16 @@ impl World {
         .await;
     }
 
-    /// Replaces the leader's replica with one on the node that has none.
     pub async fn move_replica(&mut self) {
         let moves_registry = self.has(Feature::Schemas) && self.rng.random_bool(0.3);
-        let (topic, partition) =
-            if moves_registry { ("_schemas", 0) } else { self.any_partition() };
+        let at = if moves_registry { ("_schemas", 0) } else { self.any_partition() };
+        self.move_partition(at).await;
+    }
+
+    /// Replaces the leader's replica with one on the node that has none, and reads from that node.
+    pub async fn move_partition(&mut self, at: At) {
+        let (topic, partition) = at;
+        let before = self.partition_view(at).await["replicas"].take();
         let cluster = &self.source.cluster;
         let leader = cluster.nodes[cluster.leader(topic, partition).await].id;
         let replicas: Vec<u64> =
@@ -147,6 +161,17 @@ impl World {
                 && view["leader"].as_u64().is_some_and(|id| id != leader)
         })
         .await;
+        let Some(log) = self.model.logs.get_mut(&at) else { return };
+        let is_new = |id: &u64| !before.as_array().unwrap().contains(&json!(id));
+        let newcomer = replicas.into_iter().find(is_new).unwrap();
+        log.moved_below.insert(newcomer, log.writes.last().map_or(0, |last| last.offset + 1));
+        self.source.cluster.wait_until_in_sync(topic).await;
+        for read in self.plan_reads(self.source_subject(), at).await {
+            if read.follower.is_some() {
+                let read = Read { follower: Some(newcomer), ..read };
+                self.check_read(self.source_subject(), &read).await;
+            }
+        }
     }
 
     pub async fn restart(&mut self) {
@@ -160,6 +185,10 @@ impl World {
 
     pub async fn restart_nodes(&mut self, nodes: &[usize]) {
         let is_graceful = nodes.len() == 1 && self.rng.random();
+        self.restart_as(nodes, is_graceful).await;
+    }
+
+    pub async fn restart_as(&mut self, nodes: &[usize], is_graceful: bool) {
         self.note(format!("{} the nodes at {nodes:?}", if is_graceful { "stop" } else { "kill" }));
         let cluster = &mut self.source.cluster;
         for node in nodes {

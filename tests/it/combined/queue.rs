@@ -1,8 +1,9 @@
 //! The workers of a queue that reads both inputs.
 
 use super::Feature;
+use super::archive::ARCHIVE_QUEUE;
 use super::model::{At, Fate, Job, Log, Write};
-use super::world::{INPUTS, OUTPUT, World, agree, read_whole_partition};
+use super::world::{ARCHIVE, INPUTS, World, agree, is_input, read_whole_partition};
 use crate::copies::site::Site;
 use crate::harness::records::now_ms;
 use crate::queues::worker::HOUR_MS;
@@ -13,11 +14,13 @@ use std::ops::RangeInclusive;
 pub const QUEUE: &str = "jobs";
 
 impl World {
-    /// Creates the queue, or adds a recreated topic to it. Its locks and delays outlast the run.
+    /// Creates the queues, or adds a recreated topic again. Their locks and delays outlast the run.
     pub async fn declare_queue(&mut self) {
         self.call("PUT topics/dead", json!({ "partitions": 1 })).await;
         let settings = json!({ "topics": INPUTS, "lock_ms": HOUR_MS, "deliveries_max": 100, "order_by_key": self.has(Feature::OrderByKey), "dead_letter_topic": "dead" });
         self.call(&format!("PUT queues/{QUEUE}"), settings).await;
+        let settings = json!({ "topics": [ARCHIVE.0], "lock_ms": HOUR_MS });
+        self.call(&format!("PUT queues/{ARCHIVE_QUEUE}"), settings).await;
     }
 
     pub async fn receive(&mut self) {
@@ -197,7 +200,7 @@ impl World {
                     break;
                 }
             }
-            for (at, log) in model.logs.iter().filter(|(at, _)| is_complete && **at != OUTPUT) {
+            for (at, log) in model.logs.iter().filter(|(at, _)| is_complete && is_input(**at)) {
                 if let Some(write) =
                     log.required().find(|it| matches!(it.job, Job::Ready | Job::Locked { .. }))
                 {
@@ -213,7 +216,7 @@ impl World {
     pub async fn check_migrated_queue(&self, target: &Site) {
         agree("the migrated queue skips no job", async || {
             let view = target.get(&format!("/v1/queues/{QUEUE}")).await;
-            for (at, log) in self.model.logs.iter().filter(|(at, _)| **at != OUTPUT) {
+            for (at, log) in self.model.logs.iter().filter(|(at, _)| is_input(**at)) {
                 let mut rows = view["partitions"].as_array().unwrap().iter();
                 let row = rows.find(|row| row["topic"] == at.0 && row["partition"] == at.1);
                 let start = row.ok_or("a partition is missing")?["start_offset"].as_u64().unwrap();
@@ -234,7 +237,7 @@ impl World {
             for (at, offset, receipt) in self.locked_jobs() {
                 self.settle_job(at, offset, &receipt, Job::Acknowledged).await;
             }
-            for (at, log) in self.model.logs.iter().filter(|(at, _)| **at != OUTPUT) {
+            for (at, log) in self.model.logs.iter().filter(|(at, _)| is_input(**at)) {
                 if let Some(write) = log.required().find(|write| write.job == Job::Ready) {
                     return Err(format!("{write:?} of {at:?} is not delivered"));
                 }
@@ -250,7 +253,7 @@ impl World {
             let dead =
                 self.source.get(&format!("/v1/queues/{QUEUE}/dead?max=1000")).await["records"]
                     .take();
-            for (at, log) in self.model.logs.iter().filter(|(at, _)| **at != OUTPUT) {
+            for (at, log) in self.model.logs.iter().filter(|(at, _)| is_input(**at)) {
                 let is_partition = |it: &&Value| it["topic"] == at.0 && it["partition"] == at.1;
                 let mut partitions = view["partitions"].as_array().unwrap().iter();
                 let partition =

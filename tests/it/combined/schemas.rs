@@ -2,7 +2,7 @@
 //! Transactions, queues, compaction and copies therefore all handle records that depend on the registry.
 
 use super::Feature;
-use super::world::{INPUTS, OUTPUT, World};
+use super::world::{INPUTS, TOPICS, World};
 use crate::copies::site::Site;
 use rand::RngExt;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ impl World {
         let text = json!({"type": "string", "title": self.writers.tick().to_string()}).to_string();
         let id = self.model.schemas.len() + 1;
         self.note(format!("register schema {id}"));
-        for topic in [INPUTS[0], INPUTS[1], OUTPUT.0] {
+        for topic in TOPICS {
             if self.rng.random_bool(0.3) {
                 self.source.send(&format!("DELETE /subjects/{topic}-value"), Value::Null).await;
             }

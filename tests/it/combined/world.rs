@@ -3,13 +3,15 @@
 use super::Feature;
 use super::copier::Copier;
 use super::model::{At, Model, Page};
+use super::rewrites::Coverage;
 use super::writers::Writers;
 use crate::copies::site::Site;
 use crate::harness::eventually;
 use crate::kafka::fetch_sessions::SessionReader;
-use rand::RngExt;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -19,6 +21,9 @@ use tempfile::TempDir;
 pub const INPUTS: [&str; 2] = ["events", "table"];
 /// The topic that the copier writes. Other transactions write to it too.
 pub const OUTPUT: At = ("output", 0);
+/// The topic that is repacked and loses objects. See [`super::archive`].
+pub const ARCHIVE: At = ("archive", 0);
+pub const TOPICS: [&str; 4] = [OUTPUT.0, INPUTS[0], INPUTS[1], ARCHIVE.0];
 /// The smallest size of a segment.
 pub const SEGMENT_BYTES: u64 = 65_536;
 /// The number of steps that a failure prints.
@@ -28,6 +33,9 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub struct World {
     pub rng: StdRng,
+    /// The choices of consumers. They depend on timing, which must not change the other choices.
+    pub reader_rng: Mutex<StdRng>,
+    pub coverage: Coverage,
     pub source: Site,
     /// The target of restores, and the location of the backups.
     pub restored: Option<(Site, TempDir)>,
@@ -35,7 +43,7 @@ pub struct World {
     /// The target of a mirror that reads the Kafka protocol.
     pub migrated: Option<Site>,
     /// The location of the source and of the mirror. The other targets have none.
-    _tier: TempDir,
+    pub tier: TempDir,
     pub model: Model,
     pub writers: Writers,
     pub copier: Copier,
@@ -53,12 +61,17 @@ struct History {
 }
 
 impl World {
-    pub(super) async fn start(seed: u64, mut rng: StdRng, features: BTreeSet<Feature>) -> Self {
+    pub(super) async fn start(
+        seed: u64,
+        mut rng: StdRng,
+        features: BTreeSet<Feature>,
+        coverage: Coverage,
+    ) -> Self {
         let nodes = if features.contains(&Feature::Moves) { 4 } else { 3 };
         let segment_bytes = format!("--segment-bytes={SEGMENT_BYTES}");
         let tier = tempfile::tempdir().unwrap();
         let location = format!("--tier-location={}", tier.path().display());
-        let mut flags = vec![segment_bytes.as_str(), &location];
+        let mut flags = vec![segment_bytes.as_str(), &location, "--rack=rack-{id}"];
         if features.contains(&Feature::Pacing) {
             flags.push("--force-pacing");
         }
@@ -68,7 +81,9 @@ impl World {
             restored: None,
             mirrored: None,
             migrated: None,
-            _tier: tier,
+            tier,
+            reader_rng: Mutex::new(StdRng::seed_from_u64(seed)),
+            coverage,
             model: Model::default(),
             writers: Writers::new(),
             copier: Copier::new(rng.random()),
@@ -88,7 +103,7 @@ impl World {
         if world.has(Feature::Schemas) {
             world.register_schema().await;
         }
-        for topic in [OUTPUT.0, INPUTS[0], INPUTS[1]] {
+        for topic in TOPICS {
             world.create(topic).await;
         }
         if world.has(Feature::Queues) {
@@ -101,10 +116,18 @@ impl World {
         self.history.features.contains(&feature)
     }
 
+    pub fn seed(&self) -> u64 {
+        self.history.seed
+    }
+
     /// Adds a line to the history.
     pub fn note(&mut self, step: impl std::fmt::Display) {
         let seconds = self.history.started_at.elapsed().as_secs_f32();
-        self.history.steps.push(format!("{seconds:6.1} s  {step}"));
+        let line = format!("{seconds:6.1} s  {step}");
+        if std::env::var_os("COMBINED_TRACE").is_some() {
+            eprintln!("{line}");
+        }
+        self.history.steps.push(line);
     }
 
     pub fn any_node(&mut self) -> usize {
@@ -116,7 +139,7 @@ impl World {
     }
 
     pub fn any_input(&mut self) -> At {
-        *self.model.logs.keys().filter(|at| **at != OUTPUT).choose(&mut self.rng).unwrap()
+        *self.model.logs.keys().filter(|at| is_input(**at)).choose(&mut self.rng).unwrap()
     }
 
     /// Sends a request such as `GET topics` to one node, and repeats it unchanged while its error is retriable.
@@ -153,6 +176,10 @@ impl World {
         assert!(status < 300, "{line} {body}: {status} {response}");
         response
     }
+}
+
+pub fn is_input(at: At) -> bool {
+    INPUTS.contains(&at.0)
 }
 
 /// Reads all committed records of a partition, or returns `None` if the site does not have it.

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-const PRODUCERS: usize = 3;
+pub const PRODUCERS: usize = 3;
 const KEYS: u32 = 5;
 pub struct Writers {
     /// A logical clock in milliseconds. It numbers the records, requests and transactions.
@@ -113,6 +113,10 @@ impl World {
 
     pub async fn produce_anywhere(&mut self) {
         let at = self.any_input();
+        self.produce_to(at).await;
+    }
+
+    pub async fn produce_to(&mut self, at: At) {
         let batch = self.draft_batch(at);
         self.produce_batch(at, batch).await;
     }
@@ -146,11 +150,15 @@ impl World {
         let at = if self.rng.random_bool(0.15) { OUTPUT } else { self.any_input() };
         // Several batches let a point in time fall inside the transaction.
         for _ in 0..self.rng.random_range(1..3) {
-            let batch = self.draft_batch(at);
-            let summary = summary(&batch);
-            let first = self.write_batch(producer, at, batch).await;
-            self.note(format!("producer {producer} writes {summary} to {at:?} at {first}"));
+            self.write_to(producer, at).await;
         }
+    }
+
+    pub async fn write_to(&mut self, producer: usize, at: At) {
+        let batch = self.draft_batch(at);
+        let summary = summary(&batch);
+        let first = self.write_batch(producer, at, batch).await;
+        self.note(format!("producer {producer} writes {summary} to {at:?} at {first}"));
     }
 
     async fn write_batch(&mut self, producer: usize, at: At, mut batch: Vec<Write>) -> u64 {
@@ -211,8 +219,9 @@ impl World {
     pub async fn churn(&mut self, transactions: usize) {
         let at = ("table", 0);
         self.note(format!("producer {PRODUCERS} commits {transactions} transactions to {at:?}"));
-        for _ in 0..transactions {
-            let batch = vec![self.writers.draft("hot", 0)];
+        for number in 0..transactions {
+            // The first record outlives the others, so that packs have a record of a transaction.
+            let batch = vec![self.writers.draft(if number == 0 { "cold" } else { "hot" }, 0)];
             self.write_batch(PRODUCERS, at, batch).await;
             self.end(PRODUCERS, Fate::Committed).await;
         }

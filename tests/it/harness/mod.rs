@@ -76,7 +76,7 @@ pub struct Options {
     pub nodes: usize,
     /// `segment` or `sled`.
     pub engine: &'static str,
-    /// Additional flags for every node.
+    /// Additional flags for every node. `{id}` in a flag stands for the id of the node.
     pub flags: Vec<String>,
 }
 
@@ -194,7 +194,7 @@ impl Cluster {
                 format!("--join={}", self.nodes[0].peer)
             })
             .args(["--engine", self.options.engine])
-            .args(&self.options.flags)
+            .args(self.options.flags.iter().map(|it| it.replace("{id}", &node.id.to_string())))
             // Disable replica balancing unless a test enables it with a flag.
             .env("OTTLA_BALANCE_EVERY_MS", "0")
             .stdin(Stdio::null());
