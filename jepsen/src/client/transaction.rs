@@ -21,6 +21,11 @@ impl Client {
         [Key(0), Key(2)].map(|key| locate(&self.topic, key).0)
     }
 
+    /// Returns the topic and partition of a key of the `transactions` workload.
+    pub(crate) fn transaction_partition(&self, key: Key) -> (String, u32) {
+        locate(&self.topic, key)
+    }
+
     /// Returns a transactional client with its own connections, if this client uses the Kafka protocol.
     pub fn transaction_client(&self, source: Option<IpAddr>) -> Option<TransactionClient> {
         Some(self.kafka.as_ref()?.transaction_client(source, self.nodes()))

@@ -118,7 +118,10 @@ async fn run_in(
         client.close().await?;
     }
     recorder.finish()?;
-    let tally = tally.lock();
+    let mut tally = tally.lock();
+    for failure in context.cluster.logs.failed_checks()? {
+        tally.add_violation(failure);
+    }
     Ok(Report { summary: tally.summary(), violations: tally.violations(), ineffective })
 }
 

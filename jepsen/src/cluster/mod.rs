@@ -2,13 +2,14 @@
 
 mod admin;
 mod bucket;
+mod invariants;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Mutex;
@@ -20,6 +21,7 @@ pub use bucket::TIER_LOCATION;
 pub use crate::compat::cluster::*;
 pub(crate) use admin::{error_chain, scheme};
 pub(crate) use bucket::Bucket;
+use invariants::NodeLogs;
 
 use crate::environment::{
     Environment, GUEST_FIRST, Host, Janitor, Launch, Links, ProcessState, Server, Site,
@@ -76,6 +78,8 @@ pub struct Cluster {
     /// The slot for guests: temporary nodes that a fault adds to the cluster, one at a time.
     guest: Node,
     guest_count: AtomicU8,
+    /// Whether each node starts in a rack of its own instead of [`RACK`].
+    has_separate_racks: AtomicBool,
     /// The network links between all hosts.
     pub links: Arc<Links>,
     /// The admin client that observes the cluster.
@@ -88,6 +92,7 @@ pub struct Cluster {
     pub security: Security,
     /// The location of tiered storage, if the nodes have one.
     pub(crate) bucket: Option<Arc<Bucket>>,
+    pub(crate) logs: NodeLogs,
 }
 
 impl Cluster {
@@ -121,9 +126,11 @@ impl Cluster {
         let security =
             if product.is_closed { init_security(&product, &nodes)? } else { Security::default() };
         Ok(Self {
+            logs: NodeLogs::from_now(nodes.iter().map(|node| node.site.log.clone())),
             nodes,
             guest,
             guest_count: AtomicU8::new(0),
+            has_separate_racks: AtomicBool::new(false),
             links: Arc::clone(&environment.links),
             admin: Admin::new(addresses, source, &security)?,
             security,
@@ -188,7 +195,7 @@ impl Cluster {
         let mut push_flag =
             |flag: &str, value: String| arguments.extend([format!("--{flag}"), value]);
         push_flag("node-id", id.to_string());
-        push_flag("rack", RACK.to_owned());
+        push_flag("rack", self.rack_of(id.into()));
         push_flag("data", site.data.display().to_string());
         push_flag("http", site.http_bind.to_string());
         push_flag("peer", site.peer_bind.to_string());
@@ -223,6 +230,20 @@ impl Cluster {
             variables: [self.product.variables.as_slice(), variables.as_slice()].concat(),
             namespace: site.namespace.clone(),
             log: site.log.clone(),
+        }
+    }
+
+    /// Gives each node its own rack from its next start on. A leader redirects a Kafka consumer
+    /// only to a follower in another rack.
+    pub(crate) fn separate_racks(&self) {
+        self.has_separate_racks.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn rack_of(&self, id: u64) -> String {
+        if self.has_separate_racks.load(Ordering::Relaxed) {
+            format!("{RACK}-{id}")
+        } else {
+            RACK.to_owned()
         }
     }
 

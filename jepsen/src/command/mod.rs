@@ -11,6 +11,7 @@ pub(crate) mod soak;
 
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 /// The exit code for an inconclusive result, including a failure of the harness itself.
@@ -27,13 +28,23 @@ pub(crate) fn report_failure(error: impl Display) -> ExitCode {
     ExitCode::from(EXIT_UNKNOWN)
 }
 
+/// Returns the build profile of this program. Only its directory tells `checked` from `dev`.
+fn profile() -> &'static str {
+    let is_checked =
+        |program: PathBuf| program.parent().is_some_and(|dir| dir.ends_with("checked"));
+    if !cfg!(debug_assertions) {
+        "release"
+    } else if std::env::current_exe().is_ok_and(is_checked) {
+        "checked"
+    } else {
+        "dev"
+    }
+}
+
 /// Prepares a cargo subcommand that uses the same build profile as this program.
 fn cargo(subcommand: &str) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.arg(subcommand);
-    if !cfg!(debug_assertions) {
-        command.arg("--release");
-    }
+    command.args([subcommand, "--profile", profile()]);
     // `cargo run` sets variables that describe this package. Remove them, or build scripts that read them would rerun,
     // both now and in the next ordinary build.
     for (name, _) in std::env::vars_os() {

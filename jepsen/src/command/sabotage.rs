@@ -14,7 +14,7 @@ use rand::RngExt;
 
 use super::check::Format;
 use super::run::parse_seconds;
-use super::{build_server, print_line, report_failure};
+use super::{build_server, print_line, profile, report_failure};
 
 /// The target directory for the server with planted bugs, so that it never overwrites the regular build.
 const TARGET_DIR: &str = "target/sabotage";
@@ -161,6 +161,6 @@ fn build() -> io::Result<PathBuf> {
     let shared = std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned());
     let build_dir = format!("build.build-dir={shared:?}");
     build_server(&["--features", "sabotage", "--target-dir", TARGET_DIR, "--config", &build_dir])?;
-    let profile = if cfg!(debug_assertions) { "debug" } else { "release" };
-    Ok(PathBuf::from(TARGET_DIR).join(profile).join("ottla"))
+    let dir = if profile() == "dev" { "debug" } else { profile() };
+    Ok(PathBuf::from(TARGET_DIR).join(dir).join("ottla"))
 }

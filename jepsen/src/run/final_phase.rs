@@ -2,18 +2,24 @@
 //! the disks, restart all nodes, and read everything again.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::dump::{DumpedReplica, dump};
 use super::final_reader::FinalReader;
 use super::progress::print_progress;
+use super::real_readers;
 use super::tiering::{check_bucket, check_evicted};
+use crate::client::Client;
 use crate::cluster::{Cluster, name_of};
 use crate::environment::ProcessState;
 use crate::fault::InjectionError;
+use crate::history::transaction::FinalState;
 use crate::timeouts::ScaledDeadline;
-use crate::workload::{Workload, drain_queue, read_transaction_topics, resolve_schemas};
+use crate::workload::{
+    Workload, drain_queue, read_final_state, reread_transaction_topics, resolve_schemas,
+};
 
 /// How long the cluster may take to recover.
 pub(super) const HEAL_TIMEOUT: Duration = Duration::from_mins(1);
@@ -24,6 +30,10 @@ pub(super) const DEGRADED_HEAL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct FinalPhase {
     pub(super) cluster: Arc<Cluster>,
     pub(super) reader: FinalReader,
+    pub(super) kafka: Client,
+    /// The address from which clients connect.
+    pub(super) source: Option<IpAddr>,
+    pub(super) seed: u64,
     pub(super) workload: Workload,
     /// How long the cluster may take to recover.
     pub(super) timeout: Duration,
@@ -53,9 +63,18 @@ impl FinalPhase {
             &self.reader.recorder,
             "final phase: restarting all nodes and reading again",
         );
+        let has_transactions = self.workload == Workload::Transactions;
+        if has_transactions {
+            self.cluster.separate_racks();
+        }
         self.heal().await?;
         self.reader.read_all(1).await?;
-        self.read_extra_topics().await?;
+        if has_transactions {
+            let state = self.read_transactions().await.map_err(InjectionError::Lasting)?;
+            self.read_with_real_clients(&state).await?;
+        } else {
+            self.read_extra_topics().await?;
+        }
         if let Some(bucket) = &self.cluster.bucket {
             let mut deadline = ScaledDeadline::after(self.timeout);
             let checked = deadline.until(async || check_bucket(&self.cluster, bucket).await);
@@ -69,7 +88,7 @@ impl FinalPhase {
         let client = &self.reader.client;
         let recorder = &self.reader.recorder;
         let result = match self.workload {
-            Workload::Transactions => read_transaction_topics(client, recorder).await,
+            Workload::Transactions => self.read_transactions().await.map(drop),
             Workload::Queues => Box::pin(drain_queue(client, recorder)).await,
             Workload::Schemas => Box::pin(resolve_schemas(client, recorder)).await,
             Workload::Log
@@ -79,6 +98,37 @@ impl FinalPhase {
             | Workload::Topics => Ok(()),
         };
         result.map_err(InjectionError::Lasting)
+    }
+
+    async fn read_transactions(&self) -> Result<FinalState, String> {
+        let recorder = &self.reader.recorder;
+        let state = read_final_state(&self.reader.client, recorder).await?;
+        let kafka = self.kafka.transaction_client(self.source).expect("it is a Kafka client");
+        Box::pin(reread_transaction_topics(kafka, self.seed, recorder)).await?;
+        Ok(state)
+    }
+
+    async fn read_with_real_clients(&self, state: &FinalState) -> Result<(), InjectionError> {
+        let recorder = &self.reader.recorder;
+        let programs = real_readers::programs();
+        if programs.is_empty() {
+            print_progress(
+                recorder,
+                "final phase: no real clients; see tests/clients/with-readers",
+            );
+        }
+        for program in programs {
+            let reads = real_readers::plan(&self.cluster, &self.kafka, state, self.seed).await;
+            let reads = reads.map_err(InjectionError::Lasting)?;
+            let records = real_readers::check(&program, &self.cluster, &reads).await?;
+            let name = program.file_name().unwrap_or_default().display();
+            let reads = reads.len();
+            print_progress(
+                recorder,
+                format_args!("final phase: {name} agrees in {reads} reads of {records} records"),
+            );
+        }
+        Ok(())
     }
 
     async fn heal(&self) -> Result<(), InjectionError> {

@@ -20,6 +20,7 @@ mod goals;
 mod observer;
 mod profile;
 mod progress;
+mod real_readers;
 mod scenario;
 pub mod schedule;
 mod tiering;
@@ -216,6 +217,9 @@ async fn run_in(settings: &Settings, mut environment: Environment) -> io::Result
             values,
             final_recorder,
         ),
+        kafka,
+        source,
+        seed: settings.seed,
         workload: settings.workload,
         timeout: if failures.is_empty() { HEAL_TIMEOUT } else { DEGRADED_HEAL_TIMEOUT },
     };
@@ -225,6 +229,7 @@ async fn run_in(settings: &Settings, mut environment: Environment) -> io::Result
         Err(other) => failures.push(other.to_string()),
     }
     drop(monitors);
+    failures.extend(cluster.logs.failed_checks()?);
     recorder.finish()?;
     Ok(RunOutcome { history, tally: recorder.tally(OpKind::Send), lasting: failures })
 }

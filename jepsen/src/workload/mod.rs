@@ -20,7 +20,10 @@ pub(crate) use pace::seeded_rng;
 pub use queues::{QueueClient, create_queue, drain_queue};
 pub use schemas::resolve_schemas;
 pub use tiering::enable_tiering;
-pub use transactions::{create_transaction_topics, read_transaction_topics};
+pub(crate) use transactions::{FETCH_BYTES, FINAL_RNG_STREAM, read_final_state};
+pub use transactions::{
+    create_transaction_topics, read_transaction_topics, reread_transaction_topics,
+};
 
 #[doc(hidden)]
 pub use crate::compat::workload::*;

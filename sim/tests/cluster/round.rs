@@ -13,7 +13,7 @@ use jepsen::recorder::Recorder;
 use jepsen::run::FinalReader;
 use jepsen::workload::{
     Load, LoadConfig, Workload, create_queue, create_transaction_topics, drain_queue,
-    enable_tiering, read_transaction_topics, resolve_schemas,
+    enable_tiering, read_transaction_topics, reread_transaction_topics, resolve_schemas,
 };
 use protocol::TopicName;
 use raft::NodeId;
@@ -178,14 +178,14 @@ impl Round {
             cluster.wait_evicted().await;
         }
         reader.read_all(0).await.unwrap();
-        self.read_extra_topics(&http, &recorder).await;
+        self.read_extra_topics(&http, &kafka, &recorder).await;
         self.compare_disks(&topic, cluster, &mut reader);
         if self.ends_with_blackout {
             cluster.lose_quorum().await;
             cluster.blackout();
             cluster.settle().await;
             reader.read_all(1).await.unwrap();
-            self.read_extra_topics(&http, &recorder).await;
+            self.read_extra_topics(&http, &kafka, &recorder).await;
         }
         recorder.finish().unwrap();
         totals.add(&check_history(&cluster.trace));
@@ -219,9 +219,13 @@ impl Round {
     }
 
     /// Records the final state of the topics that the workload has besides the round's own.
-    async fn read_extra_topics(&self, http: &Client, recorder: &Arc<Recorder>) {
+    async fn read_extra_topics(&self, http: &Client, kafka: &Client, recorder: &Arc<Recorder>) {
         if self.config.workload == Workload::Transactions {
             read_transaction_topics(http, recorder).await.unwrap();
+            let consumer = kafka.transaction_client(None).unwrap();
+            Box::pin(reread_transaction_topics(consumer, self.config.seed, recorder))
+                .await
+                .unwrap();
         } else if self.config.workload == Workload::Queues {
             drain_queue(http, recorder).await.unwrap();
         } else if self.config.workload == Workload::Schemas {

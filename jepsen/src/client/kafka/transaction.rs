@@ -338,11 +338,21 @@ impl TransactionClient {
 
     /// Reads committed records.
     pub async fn read_committed(&mut self, key: Key, from: u64) -> Result<Page, Failure> {
+        self.read_page(key, from, PAGE_BYTES).await
+    }
+
+    /// Reads committed records with one fetch of at most `bytes_max` bytes, or of one batch.
+    pub(crate) async fn read_page(
+        &mut self,
+        key: Key,
+        from: u64,
+        bytes_max: i32,
+    ) -> Result<Page, Failure> {
         let (topic, partition) = self.locate(key);
         let partitions = vec![fetch::Partition {
             partition,
             fetch_offset: from.cast_signed(),
-            partition_max_bytes: PAGE_BYTES,
+            partition_max_bytes: bytes_max,
             ..Default::default()
         }];
         let topics = vec![fetch::Topic { topic, partitions, ..Default::default() }];
@@ -384,7 +394,7 @@ fn fill_page(
                 Some(Decision::Abort) => {
                     skipped.remove(&batch.producer_id());
                 }
-                None if !skipped.contains(&batch.producer_id()) => {
+                None if !batch.is_transactional() || !skipped.contains(&batch.producer_id()) => {
                     for record in &batch.decode(BYTES_MAX)? {
                         let record = record?;
                         let value = String::from_utf8_lossy(record.value.unwrap_or_default());

@@ -24,7 +24,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-pub use final_state::{create_transaction_topics, read_transaction_topics};
+pub(crate) use final_state::{FETCH_BYTES, FINAL_RNG_STREAM, read_final_state};
+pub use final_state::{
+    create_transaction_topics, read_transaction_topics, reread_transaction_topics,
+};
 
 use super::pace::{OperationSchedule, seeded_rng};
 use crate::client::{Client, Failure, TransactionClient, TransactionRecord};

@@ -15,7 +15,8 @@ use protocol::{PartitionId, TopicName};
 use raft::NodeId;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use server::broker::{MoveRequest, PartitionMove};
+use server::broker::{MoveRequest, PartitionMove, QueueEdit};
+use server::coordinator::GroupName;
 use simulation::Termination;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -59,16 +60,19 @@ pub enum TransactionDrill {
     OpenRewrite,
     /// Transactions commit while the link between their coordinator and a partition is cut.
     CutLink,
+    /// A consumer gets the commits that follow an abort whose marker a repack has removed.
+    RepackedAbort,
 }
 
 impl TransactionDrill {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::LateWrite,
         Self::HalfMarked,
         Self::LateMarker,
         Self::MissedMarker,
         Self::OpenRewrite,
         Self::CutLink,
+        Self::RepackedAbort,
     ];
 
     const fn name(self) -> &'static str {
@@ -79,6 +83,7 @@ impl TransactionDrill {
             Self::MissedMarker => "missed-marker",
             Self::OpenRewrite => "open-rewrite",
             Self::CutLink => "cut-link",
+            Self::RepackedAbort => "repacked-abort",
         }
     }
 
@@ -172,6 +177,7 @@ impl Cluster {
             TransactionDrill::MissedMarker => self.miss_marker(scene).await,
             TransactionDrill::OpenRewrite => scene.rewrite_while_open().await,
             TransactionDrill::CutLink => self.commit_across_cut(scene).await,
+            TransactionDrill::RepackedAbort => self.repack_abort(scene, &topic).await,
         }
         self.settle().await;
         self.delete_topic(&topic).await;
@@ -268,6 +274,38 @@ impl Cluster {
         for (from, to) in link {
             self.wires.cut(from, to, false);
         }
+    }
+
+    /// Aborts a transaction between two commits, in a topic that is repacked for a queue.
+    async fn repack_abort(&self, scene: &mut Scene, topic: &TopicName) {
+        let (_, broker) = self.brokers().next().unwrap();
+        if !broker.cluster().metadata().has_level(4) {
+            return;
+        }
+        let admin = self.kafka_client(topic.as_str());
+        // Each batch gets its own segment, so a repack frees more than it writes.
+        for (name, value) in [
+            ("cleanup.policy", "delete"),
+            ("retention.ms", "-1"),
+            ("segment.ms", "1"),
+            ("message.timestamp.type", "LogAppendTime"),
+        ] {
+            admin.set(scene.remote.0.try_into().unwrap(), name, value).await.unwrap();
+        }
+        for (id, decision) in [(FIRST, Decision::Abort), (SECOND, Decision::Commit)] {
+            sleep(DELIVERY_TIME).await;
+            scene.write(&[REMOTE], id).await;
+            sleep(DELIVERY_TIME).await;
+            scene.end(decision).await;
+        }
+        let queue = GroupName::new(topic.as_str()).unwrap();
+        let edit =
+            QueueEdit { creates: true, subscribe: [topic.clone()].into(), ..QueueEdit::default() };
+        broker.queues().edit(&queue, edit, Instant::now() + CHANGE_TIMEOUT).await.unwrap();
+        sleep(BACKGROUND_TIME).await;
+        let records = scene.committed(REMOTE).await;
+        assert_eq!(records, [INITIAL, SECOND], "a repacked abort hides a later commit");
+        broker.queues().delete(&queue, Instant::now() + CHANGE_TIMEOUT).await.unwrap();
     }
 
     pub(super) fn cut_outbound(&self, node: NodeId, is_cut: bool) {
