@@ -120,7 +120,11 @@ async fn new_replica_does_not_vote_as_its_previous_incarnation() {
     for (incarnation, is_rejected) in [(0_u32, true), (1, false)] {
         let request = [&incarnation.to_le_bytes()[..], &vote_request].concat();
         let response = probe.call(VOTE, group, request.into()).await.unwrap();
-        assert_eq!(response[0] == REJECTED, is_rejected, "replica {incarnation}: {response:?}");
+        assert_eq!(
+            response[0] == REJECTED,
+            is_rejected,
+            "the vote of incarnation {incarnation}: {response:?}"
+        );
     }
 }
 

@@ -88,7 +88,11 @@ async fn offsets_advance_although_every_backup_meets_an_open_transaction() {
         source.run_ok(&format!("backup create {path}")).await;
         target.run_ok(&format!("backup restore {path}")).await;
         assert_eq!(target.visible("t", 0).await, output);
-        assert_eq!(offset(&target, "copier").await, Some(position));
+        assert_eq!(
+            offset(&target, "copier").await,
+            Some(position),
+            "the offset does not match the output"
+        );
         unrelated.abort().await;
     }
 }

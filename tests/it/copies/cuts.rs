@@ -159,7 +159,7 @@ async fn a_transaction_of_several_requests_is_hidden_until_another_mirror_comple
     drop(mirror);
     target.cluster.terminate(0).await;
     target.cluster.start_node(0);
-    assert_eq!(target.visible("t", 0).await, "");
+    assert_eq!(target.visible("t", 0).await, "", "a part of a transaction is visible");
     let stderr = target.run_ok("consume t --no-follow").await.stderr;
     assert!(stderr.contains("has copied only part of a transaction at offset 0"), "{stderr}");
 

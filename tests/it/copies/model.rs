@@ -370,7 +370,7 @@ impl Model {
             );
             assert!(
                 rejected.iter().all(|topic| reports_topic(output, topic, "not match its source")),
-                "{rejected:?}: {output:?}"
+                "{rejected:?} are foreign, but not reported: {output:?}"
             );
         }
         for topic in TOPICS {

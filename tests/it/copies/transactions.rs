@@ -41,7 +41,7 @@ async fn assert_offsets(site: &Site, offsets: &[u64], end: u64) {
     let page = site.get("/v1/topics/t/partitions/0/records?offset=0&isolation=uncommitted").await;
     let records = page["records"].as_array().unwrap();
     let found: Vec<u64> = records.iter().map(|it| it["offset"].as_u64().unwrap()).collect();
-    assert_eq!(found, offsets, "{page}");
+    assert_eq!(found, offsets, "the copy has other records: {page}");
     assert_eq!([&page["high_watermark"], &page["last_stable_offset"]], [end, end], "{page}");
 }
 

@@ -42,7 +42,7 @@ async fn a_mirror_keeps_records_out_of_a_cluster_with_other_schemas() {
     source.produce("plain", 0, "a=1").await;
     register(&target, "other", r#""string""#).await;
     let output = target.run(&source.mirror_command("--once")).await;
-    assert_eq!(target.partition("t", 0).await.end, 0);
+    assert_eq!(target.partition("t", 0).await.end, 0, "records are copied without their schemas");
     assert!(
         output.code != 0 && output.stderr.contains("schemas that the target lacks"),
         "{output:?}"

@@ -80,7 +80,8 @@ async fn a_member_that_is_replaced_while_its_offsets_wait_is_fenced() {
     let (_, response) = replaced.receive::<Request>(V2.offsets).await;
     assert_eq!(
         ErrorCode(response.topics[0].partitions[0].error_code),
-        ErrorCode::FENCED_INSTANCE_ID
+        ErrorCode::FENCED_INSTANCE_ID,
+        "the replaced member is not fenced"
     );
     assert_eq!(successor.group_offset("g", true).await, (ErrorCode::NONE, -1));
 }
