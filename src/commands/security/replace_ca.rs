@@ -25,7 +25,7 @@ pub(crate) struct ReplaceCaArgs {
     /// The directory that `ottla security init` created
     #[arg(default_value = "ottla-security")]
     folder: PathBuf,
-    /// Do not ask the cluster whether it is ready for the step
+    /// Skip the checks that query the cluster
     #[arg(long)]
     offline: bool,
     /// Finish even if that locks out users who still depend on the old CA

@@ -14,7 +14,7 @@ async fn connect(site: &Site) -> Session {
     Session::connect(std::slice::from_ref(&site.cluster.nodes[0].kafka)).await
 }
 
-/// Checks what a consumer of `t` gets from every offset, with small and large fetches. Values that
+/// Checks the committed reads of `t` from every offset, with small and large fetches. Values that
 /// only fill segments are ignored.
 async fn assert_committed(site: &Site, committed: &[(u64, &str)]) {
     let mut session = connect(site).await;

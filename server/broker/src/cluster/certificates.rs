@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 /// The time a broker has to respond to [`GetCertificates`].
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same before new files are loaded, when overlooking a slow broker could disconnect it.
+/// The timeout before a reload. It is longer, because a reload could disconnect a skipped broker.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time a broker has to respond to [`CheckTlsFiles`], which includes its own queries.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(7);

@@ -138,7 +138,7 @@ impl PartitionTransactions {
     /// Returns the index of aborts as of now, or `None` if no transaction was ever aborted.
     #[doc(hidden)]
     pub fn aborts(&self) -> Option<AbortIndex> {
-        // Every committed read asks, and most logs have no aborts.
+        // Fast path: every committed read calls this, and most logs have no aborts.
         if self.applied.lock().aborts_end == 0 {
             return None;
         }

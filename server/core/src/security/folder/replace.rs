@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::{fs, io};
 
-/// The file that exists while a replacement is under way.
+/// The marker file of a CA replacement in progress.
 const REPLACEMENT_FILE: &str = "replacement.json";
 
 /// A replacement of the CA that is under way.

@@ -22,7 +22,7 @@ use std::sync::Arc;
 pub struct PendingFiles {
     /// The configuration in use, with the revocation lists on disk.
     fallback: Arc<CurrentTlsConfig>,
-    /// The same with the trusted CAs on disk, unless they are invalid.
+    /// The fallback with the trusted CAs on disk, unless they are invalid.
     with_new_cas: Option<Arc<CurrentTlsConfig>>,
     /// The configuration from all files on disk, or why they are invalid.
     candidate: Result<Arc<CurrentTlsConfig>, String>,
@@ -43,7 +43,7 @@ impl Tls {
             let [ca, certificate, key, _, public, public_key] = current.files.clone();
             self.configure([ca, certificate, key, lists, public, public_key], &current)
         });
-        // The candidate reads the same list, and reports what is wrong with it.
+        // An invalid list is ignored here, because loading the candidate reports the error.
         let fallback = with_new_lists.unwrap_or(current);
         let candidate = read_files(&self.folder).and_then(|files| self.configure(files, &fallback));
         let with_new_cas = candidate.as_ref().ok().and_then(|candidate| {

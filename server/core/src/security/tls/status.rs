@@ -88,7 +88,7 @@ impl CurrentTlsConfig {
     /// Returns why a node with the same files would reject this node.
     pub(super) fn own_rejection(&self) -> Option<String> {
         let error = self.trust.check_node(&self.chain).err()?;
-        // A cluster of one node works without the name that peers ask for.
+        // A cluster of one node works without the DNS name that peers verify.
         if matches!(
             error,
             Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })
