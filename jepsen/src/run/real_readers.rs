@@ -170,8 +170,9 @@ impl Read<'_> {
                 return Err(format!("has skipped record {id} at offset {offset}"));
             }
         }
-        let committed: BTreeSet<RecordId> = self.log.records.iter().map(|(_, id)| *id).collect();
-        match others.into_iter().find(|(_, id)| self.is_committed || committed.contains(id)) {
+        // The id does not identify an aborted record: the retry of an HTTP transaction aborts the
+        // earlier attempt, and commits the same records at other offsets.
+        match others.into_iter().find(|(offset, _)| self.is_committed || *offset < self.from) {
             Some((offset, id)) => Err(format!("has wrongly got record {id} at offset {offset}")),
             None => Ok(()),
         }
@@ -208,6 +209,8 @@ mod tests {
             };
             assert_eq!(read.compare(&[second, last]), Ok(()));
             assert_eq!(read.compare(&[second, aborted, last]).is_err(), is_committed);
+            let first_attempt = (aborted.0, last.1);
+            assert_eq!(read.compare(&[second, first_attempt, last]).is_err(), is_committed);
             assert!(read.compare(&[second]).unwrap_err().contains("skipped record 7.0"));
             assert!(read.compare(&[second, second, last]).is_err());
             assert!(read.compare(&[first, second, last]).is_err());
