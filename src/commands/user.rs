@@ -10,6 +10,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use client::{AccessDecision, AccessRule, Client, UserUpdate};
 use copy::acl::{format_acl, validate_acl};
 use protocol::api::UserView;
+use protocol::levels::DELETED_USERS_LEVEL;
 use server::security::rule::CLUSTER;
 use server::security::{Operation, ResourceKind, UserName};
 use std::path::PathBuf;
@@ -243,7 +244,7 @@ pub(crate) async fn run_user(
 
 async fn delete(name: &str, client: &Client, output: &mut Output) -> Result<(), Failure> {
     // Query the cluster first, because a user who deletes their own account loses access.
-    let revokes_certificates = client.cluster().await?.feature_level >= 2;
+    let revokes_certificates = client.cluster().await?.feature_level >= DELETED_USERS_LEVEL;
     client.remove_user(name).await?;
     output.deleted(&[&format!("user {name}")])?;
     output.note(if revokes_certificates {

@@ -11,7 +11,7 @@ use crate::transfer::schemas;
 use crate::transfer::source::SourceTopic;
 use client::{PartitionId, TopicName};
 use protocol::api::InventoryTopic;
-use server_core::config::REGISTRY_LEVEL;
+use protocol::levels::REGISTRY_LEVEL;
 use server_core::registry;
 use std::num::NonZeroU64;
 use uuid::Uuid;

@@ -12,7 +12,8 @@ use crate::held_back;
 use crate::text::first_names;
 use futures::{StreamExt, TryStreamExt, stream};
 use planted::planted;
-use protocol::api::{COPIED_TRANSACTIONS_LEVEL, HeldPartition};
+use protocol::api::HeldPartition;
+use protocol::levels::COPIED_TRANSACTIONS_LEVEL;
 
 /// The end of one partition of a backup or a copy.
 #[derive(Debug, Clone)]

@@ -30,7 +30,8 @@ use client::Client;
 use client::queue::{QueueOffset, QueueSpec};
 use futures::{StreamExt, stream};
 use protocol::api::{ProgressStatus, QueuePartitionView, QueueView};
-use server_core::queue::{QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL, SettingChanges, names};
+use protocol::levels::{QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL};
+use server_core::queue::{SettingChanges, names};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How a queue that exists in the target is treated.

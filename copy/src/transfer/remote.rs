@@ -10,14 +10,16 @@ use client::{Backoff, Call, Client, OffsetRange, PartitionId, TopicName};
 use futures::{StreamExt, TryStreamExt, stream};
 use planted::planted;
 use protocol::api::{
-    COPIED_TRANSACTIONS_LEVEL, CompactionMark, Inventory, InventoryTopic, PartitionEnds,
-    PartitionHistory, PartitionView, TopicView, TransactionHistory,
+    CompactionMark, Inventory, InventoryTopic, PartitionEnds, PartitionHistory, PartitionView,
+    TopicView, TransactionHistory,
 };
 use protocol::batch::RecordBatch;
+use protocol::levels::{
+    COPIED_TRANSACTIONS_LEVEL, COPIES_LEVEL, QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL, REGISTRY_LEVEL,
+    TIERING_LEVEL,
+};
 use reqwest::Method;
 use serde::Deserialize;
-use server_core::config::{REGISTRY_LEVEL, TIERING_LEVEL};
-use server_core::queue::{QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -117,7 +119,7 @@ impl RemoteCluster {
     /// Returns whether the cluster is at feature level 2 or higher, which adds topic origins, partition histories and
     /// bulk offset requests.
     pub(crate) fn supports_copies(&self) -> bool {
-        self.feature_level.load(Ordering::Relaxed) >= 2
+        self.feature_level.load(Ordering::Relaxed) >= COPIES_LEVEL
     }
 
     /// Returns whether the cluster's feature level includes queues.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use protocol::api::{ClusterView, QueuePartitionView, QueueView, ReceiptStatus};
+use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use reqwest::Method;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -22,8 +23,6 @@ const LOCK_MS: u64 = 1500;
 const BACKOFF_MS: u64 = 20;
 /// How long a receive waits for a record.
 pub(super) const WAIT_MS: u16 = 200;
-/// The feature level that has schedules and uncounted releases.
-const SCHEDULES_LEVEL: u32 = 4;
 /// A `min.insync.replicas` that no partition reaches. A size limit would not stop dead letters, which may exceed it.
 const IN_SYNC_UNREACHABLE: &str = "6";
 
@@ -113,7 +112,7 @@ impl Client {
     /// Returns whether the cluster has schedules and uncounted releases.
     pub(crate) async fn has_schedules(&self, node: u8) -> Result<bool, Failure> {
         let view: ClusterView = send(self.request_to(Method::GET, node, "cluster")).await?;
-        Ok(view.feature_level >= SCHEDULES_LEVEL)
+        Ok(view.feature_level >= QUEUE_EXTENSIONS_LEVEL)
     }
 
     /// Appends jobs as one batch, and returns their places. `due_ms` has the delivery times of the scheduled ones.

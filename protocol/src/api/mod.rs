@@ -12,6 +12,7 @@ mod topic;
 mod transaction;
 mod user;
 
+pub use crate::levels::COPIED_TRANSACTIONS_LEVEL;
 pub use activity::{
     ActivitySample, EventView, GroupLagView, LagSample, NodeActivity, TopicActivity,
 };
@@ -34,8 +35,7 @@ pub use queue::{
     ReceiptStatus,
 };
 pub use spans::{
-    CHAINED_TRANSACTIONS_MAX, COPIED_TRANSACTIONS_LEVEL, CopyCut, TransactionHistory,
-    TransactionSpan, TransactionSpans,
+    CHAINED_TRANSACTIONS_MAX, CopyCut, TransactionHistory, TransactionSpan, TransactionSpans,
 };
 pub use topic::{PartitionView, SettingView, TopicSummary, TopicView};
 pub use transaction::{

@@ -4,8 +4,6 @@ use crate::batch::RecordBatch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The feature level from which a cluster serves and stores the boundaries of copied transactions.
-pub const COPIED_TRANSACTIONS_LEVEL: u32 = 4;
 /// The number of overlapping transactions that a copy shows together, when the last of them is complete.
 ///
 /// Busy producers can overlap forever, so a longer chain does not wait for its end. The result of applying a log depends on

@@ -29,6 +29,7 @@ pub use file::SettingsFile;
 pub use listener::KafkaListener;
 pub use live::{ClusterSettings, LIVE, LiveConfig, check_live};
 pub use plain_value::plain_value;
+pub use protocol::levels::FEATURE_LEVEL;
 pub use sample::sample;
 pub use tier::TierConfig;
 pub use topic_settings::TopicSettings;
@@ -388,13 +389,6 @@ fn milliseconds(text: &str) -> Result<Duration, String> {
     units::milliseconds(text).map(Duration::from_millis)
 }
 
-/// The highest feature level that this build supports. It is raised with the first replicated command, format or value
-/// that the previous release cannot read.
-pub const FEATURE_LEVEL: u32 = 5;
-/// The feature level of the built-in schema registry and its topic settings.
-pub const REGISTRY_LEVEL: u32 = 5;
-/// The feature level of tiered storage and its topic settings.
-pub const TIERING_LEVEL: u32 = 5;
 /// The maximum decompressed size of a stored batch when the node reads its records.
 pub const DECOMPRESSED_BATCH_BYTES_MAX: usize = 128 << 20;
 

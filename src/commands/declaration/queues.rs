@@ -7,8 +7,9 @@ use crate::commands::queue::parse_name;
 use client::queue::{QueueOffset, QueueSpec};
 use client::{Client, Error};
 use copy::transfer::queue_plan::{QueueStep, setting_changes};
+use protocol::levels::QUEUES_LEVEL;
 use server::metadata::Settings;
-use server::queue::{QUEUES_LEVEL, names};
+use server::queue::names;
 use std::collections::BTreeSet;
 
 /// Returns one step for each declared queue that differs. A queue loses its unlisted topics only with `prune`.

@@ -4,8 +4,8 @@ use crate::cli::duration;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use client::Client;
+use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use protocol::timestamp;
-use server::queue::QUEUE_EXTENSIONS_LEVEL;
 use std::time::Duration;
 
 /// The delivery time of the records, if they have one.

@@ -21,8 +21,8 @@ use clap::Subcommand;
 use client::{Client, TopicName};
 use protocol::ErrorKind;
 use protocol::api::QueueSummary;
+use protocol::levels::QUEUES_LEVEL;
 use server::coordinator::GroupName;
-use server::queue::QUEUES_LEVEL;
 
 /// The subcommands of `ottla queue`.
 #[derive(Debug, Subcommand)]

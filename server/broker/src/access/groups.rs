@@ -3,6 +3,7 @@
 
 use super::principal::Principal;
 use protocol::api::{GroupView, MemberView};
+use protocol::levels::PATTERN_SUBSCRIPTIONS_LEVEL;
 use server_core::coordinator::Subscription;
 use server_core::error::Error;
 use server_core::metadata::{Image, Queue};
@@ -21,7 +22,7 @@ impl Principal {
         if let Subscription::Manual(partitions) = subscription {
             return self.check_partitions(Operation::Read, partitions);
         }
-        if subscription.pattern().is_some() && !image.has_level(2) {
+        if subscription.pattern().is_some() && !image.has_level(PATTERN_SUBSCRIPTIONS_LEVEL) {
             self.check_topic(Operation::Read, "*")?;
         }
         self.check_topics(Operation::Read, subscription.named().into_iter().flatten())

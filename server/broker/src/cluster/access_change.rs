@@ -1,5 +1,6 @@
 //! Changes to users, tokens, ACLs and quotas.
 
+use protocol::levels::DELETED_USERS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::metadata::{Command, Image, UserChange};
 use server_core::security::quota::{Quota, QuotaOwner};
@@ -42,7 +43,7 @@ impl AccessChange {
     /// Returns the metadata command that applies this change.
     pub(super) fn command(&self, image: &Image) -> Command {
         match self.clone() {
-            Self::SetUser { name, change: None } if image.has_level(2) => {
+            Self::SetUser { name, change: None } if image.has_level(DELETED_USERS_LEVEL) => {
                 Command::DeleteUser { name, at_ms: jiff::Timestamp::now().as_millisecond() }
             }
             Self::SetUser { name, change } => {

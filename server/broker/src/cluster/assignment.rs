@@ -1,6 +1,7 @@
 //! Replica assignments that a client chooses for new partitions.
 
 use super::request::{REPLICATION_FACTORS, count};
+use protocol::levels::MANUAL_ASSIGNMENT_LEVEL;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
@@ -50,7 +51,7 @@ impl ReplicaAssignment {
     #[doc(hidden)]
     pub fn check(&self, image: &Image, partitions: Range<u32>, factor: u32) -> Result<(), Error> {
         image
-            .require_level(2, "a manual replica assignment")
+            .require_level(MANUAL_ASSIGNMENT_LEVEL, "a manual replica assignment")
             .map_err(|message| Error::new(ErrorKind::InvalidSettings, message))?;
         if self.0.len() != partitions.len() {
             let listed = self.0.len();

@@ -6,6 +6,7 @@ use super::Cluster;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use futures::future::join_all;
 use protocol::TopicPartition;
+use protocol::levels::BLOCKERS_LEVEL;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::metadata::{Image, METADATA_GROUP};
@@ -17,8 +18,6 @@ use tokio::time::Instant;
 /// The age from which a transaction blocks its partitions. It is half of the default timeout of Kafka's producers, so
 /// that the transaction of a crashed producer is reported before it is aborted.
 pub const BLOCKING_AGE_MS: u64 = 30_000;
-/// The first feature level whose brokers serve [`GetBlockers`].
-const BLOCKERS_LEVEL: u32 = 4;
 /// The time a broker has to respond.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 

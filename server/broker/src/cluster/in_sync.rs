@@ -7,6 +7,7 @@ use super::{Cluster, GetStatus};
 use crate::routing::{Call, Leaders, NotServed, RetrySafety, Serve, Target, plain_messages};
 use futures::future::join_all;
 use parking_lot::Mutex;
+use protocol::levels::IN_SYNC_REPORTS_LEVEL;
 use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use server_core::metadata::{METADATA_GROUP, Placement};
@@ -94,7 +95,7 @@ impl Cluster {
             return None;
         }
         let deadline = Instant::now() + REPORT_TIMEOUT;
-        if self.image().has_level(2) {
+        if self.image().has_level(IN_SYNC_REPORTS_LEVEL) {
             let call = GetInSync { groups };
             return self
                 .router

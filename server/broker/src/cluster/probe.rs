@@ -7,6 +7,7 @@ use super::Cluster;
 use super::calls::{GetStatus, Probe, ProbeResponse};
 use crate::routing::{NotServed, Serve, Target};
 use futures::future::join_all;
+use protocol::levels::PROBE_LEVEL;
 use raft::NodeId;
 use server_core::metadata::{Image, METADATA_GROUP};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +18,6 @@ use tokio::time::Instant;
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time a broker has to respond to a [`Probe`], which includes its own pings.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The first feature level whose brokers serve [`Probe`].
-const PROBE_LEVEL: u32 = 2;
 
 /// The reports of the brokers that responded to a survey.
 #[derive(Debug, Default)]

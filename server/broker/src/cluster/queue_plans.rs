@@ -2,11 +2,12 @@
 
 use super::plan::Plan;
 use protocol::TopicName;
+use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::config::share_defaults;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Command, Cursor, Image, Queue, QueueTopic, Settings};
-use server_core::queue::{QUEUE_EXTENSIONS_LEVEL, QueueSettings, SettingChanges};
+use server_core::queue::{QueueSettings, SettingChanges};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;

@@ -7,11 +7,12 @@ use super::coordinator::{Coordinator, CoordinatorContext, now_ms};
 use crate::NewOffset;
 use crate::routing::{LeaderRequirement, NotServed, Target};
 use protocol::TopicPartition;
+use protocol::levels::FENCING_LEVEL;
 use server_core::coordinator::classic::{
     ClassicRejection, JoinOutcome, JoinRequest, LeaveRequest, SyncOutcome, SyncRequest,
     SyncResponse,
 };
-use server_core::coordinator::fencing::{FENCING_LEVEL, FencingCommand, KafkaMember};
+use server_core::coordinator::fencing::{FencingCommand, KafkaMember};
 use server_core::coordinator::{Committer, Group, GroupName, MemberId, Rebalancer, Subscription};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Placement;

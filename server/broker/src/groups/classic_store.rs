@@ -2,6 +2,7 @@
 
 use super::coordinator::{CoordinatorContext, RETRY_BACKOFF, now_ms};
 use crate::routing::NotServed;
+use protocol::levels::REPLACE_CLASSIC_LEVEL;
 use server_core::coordinator::classic::ClassicRejection;
 use server_core::coordinator::{Command, GroupName};
 use server_core::error::{Error, ErrorKind};
@@ -23,7 +24,7 @@ impl CoordinatorContext<'_> {
             classics.with_group(term, name, |group, _| group.to_store(now_ms()))
         {
             let group = name.clone();
-            let command = if self.groups.router.image().has_level(2) {
+            let command = if self.groups.router.image().has_level(REPLACE_CLASSIC_LEVEL) {
                 Command::ReplaceClassic { group, classic }
             } else {
                 Command::StoreClassic { group, classic }

@@ -13,9 +13,10 @@ use futures::stream;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::TopicPartition;
+use protocol::levels::{FENCING_LEVEL, UNSUBSCRIBED_EXPIRY_LEVEL};
 use raft::{Group, GroupId, GroupSpec, Ordered, Proposal, Role};
 use server_core::coordinator::clock::CONFIRM_INTERVAL;
-use server_core::coordinator::fencing::{FENCING_LEVEL, FencingCommand};
+use server_core::coordinator::fencing::FencingCommand;
 use server_core::coordinator::groups::MEMORY_BYTES_MAX as GROUPS_BYTES_MAX;
 use server_core::coordinator::limits::SHARE_MEMBERS_BYTES_MAX;
 use server_core::coordinator::{
@@ -444,7 +445,7 @@ impl ConsumerGroups {
         let moment = Moment { now: now.into_std(), ms: self.cluster.now_ms() };
         let retention = RetentionPolicy {
             offsets: self.live.now().offset_retention,
-            expires_unsubscribed: self.router.image().has_level(2),
+            expires_unsubscribed: self.router.image().has_level(UNSUBSCRIBED_EXPIRY_LEVEL),
         };
         let catalog = Catalog { topics, visibility: &self.acls };
         let mut due = coordinator.groups.with_groups(|groups| {

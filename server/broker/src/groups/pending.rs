@@ -10,6 +10,7 @@ use crate::routing::{NotServed, Target};
 use protocol::TopicPartition;
 use protocol::api::CommittedOffset;
 use protocol::batch::Decision;
+use protocol::levels::TRANSACTIONS_LEVEL;
 use raft::{GroupId, Ordered, Term};
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::fencing::{FencingCommand, KafkaMember};
@@ -40,7 +41,7 @@ impl ConsumerGroups {
         group: &GroupName,
         partitions: Option<Vec<TopicPartition>>,
     ) -> Result<Vec<(CommittedOffset, bool)>, Error> {
-        if !self.router.image().has_level(2) {
+        if !self.router.image().has_level(TRANSACTIONS_LEVEL) {
             let rows = self.committed_offsets(group, partitions).await?;
             return Ok(rows.into_iter().map(|row| (row, false)).collect());
         }

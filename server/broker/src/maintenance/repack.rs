@@ -2,6 +2,7 @@
 
 use super::throttle::throttle;
 use crate::replicas::Replicas;
+use protocol::levels::PACKS_LEVEL;
 use raft::{Group, Offset, Outcome, Position, Role, Term};
 use server_core::compaction::{PACKS_MAX, Packer, repack_range};
 use server_core::metadata::Image;
@@ -14,8 +15,6 @@ use storage::pack::{PackIndex, PackSummary};
 use storage::{SealedEnd, planted};
 use tokio::time::Instant;
 
-/// The feature level at which replicas understand packs.
-const PACKS_LEVEL: u32 = 4;
 /// The timeout of each proposal. After a failure, the next check starts again.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -6,15 +6,14 @@ use crate::cluster::{Change, QUEUE_TOPICS_MAX, QueueChange, QueueOffsets};
 use crate::replicas::Fetch;
 use futures::{StreamExt, stream};
 use protocol::api::Isolation;
+use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::config::share_defaults;
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Queue};
 use server_core::partition::{FetchFrom, Freshness};
-use server_core::queue::{
-    InitialOffset, QUEUE_EXTENSIONS_LEVEL, QueueSettings, SettingChanges, names,
-};
+use server_core::queue::{InitialOffset, QueueSettings, SettingChanges, names};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

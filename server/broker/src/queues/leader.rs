@@ -5,14 +5,13 @@ use crate::routing::{NotServed, Target, outcome_unknown};
 use futures::future::select_all;
 use parking_lot::Mutex;
 use protocol::TopicPartition;
+use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use raft::{Group, GroupId, NodeId, Offset, Term};
 use server_core::metadata::{Image, Queue, Topic};
 use server_core::partition::{
     Partition, PartitionReadError, PartitionTransactions, ReplicatedState,
 };
-use server_core::queue::{
-    Dispatcher, Disposition, Holder, PartitionQueues, QUEUE_EXTENSIONS_LEVEL,
-};
+use server_core::queue::{Dispatcher, Disposition, Holder, PartitionQueues};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;

@@ -6,12 +6,11 @@ use super::{READ_TIMEOUT, Replicas};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::TopicPartition;
 use protocol::api::Isolation;
+use protocol::levels::COUNTS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::error::Error;
 use server_core::partition::{Freshness, Partition, StableEnds};
 use tokio::time::Instant;
-
-const COUNTS_LEVEL: u32 = 4;
 
 /// Counts the records that a committed read from each of `starts` would return now.
 #[derive(Debug, Clone, Serialize, Deserialize)]

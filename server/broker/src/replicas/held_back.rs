@@ -6,7 +6,8 @@ use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use protocol::TopicName;
-use protocol::api::{COPIED_TRANSACTIONS_LEVEL, HeldPartition};
+use protocol::api::HeldPartition;
+use protocol::levels::{COPIED_TRANSACTIONS_LEVEL, TRANSACTIONS_LEVEL};
 use raft::{GroupId, NodeId, Role};
 use serde::{Deserialize, Serialize};
 use server_core::metadata::{Image, METADATA_GROUP, Placement};
@@ -50,7 +51,7 @@ impl Replicas {
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
         let mut held = if image.has_level(COPIED_TRANSACTIONS_LEVEL) {
             Box::pin(self.ask_brokers(&placements, deadline)).await
-        } else if image.has_level(2) {
+        } else if image.has_level(TRANSACTIONS_LEVEL) {
             Box::pin(self.ask_partitions(&image, &placements, deadline)).await
         } else {
             Vec::new()

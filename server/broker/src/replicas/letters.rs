@@ -6,11 +6,11 @@ use crate::routing::{Call, Message, NotServed, RetrySafety, Serve, Target};
 use bytes::Bytes;
 use protocol::TopicName;
 use protocol::batch::RecordBatch;
+use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use protocol::partitioner::{Murmur2, Partitioner};
 use raft::Acks;
 use server_core::error::Error;
 use server_core::metadata::settings::BATCH_BYTES_MAX;
-use server_core::queue::QUEUE_EXTENSIONS_LEVEL;
 use std::io;
 use tokio::time::Instant;
 

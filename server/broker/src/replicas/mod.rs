@@ -79,6 +79,7 @@ use hosted::HostedReplicas;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::Isolation;
 use protocol::batch::{Compression, RecordBatch};
+use protocol::levels::TRANSACTIONS_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::{Acks, GroupId};
 use schema_log::SchemaLog;
@@ -235,7 +236,7 @@ impl Replicas {
             call.wait = wait_until.saturating_duration_since(Instant::now());
         }
         let deadline = Instant::now() + call.wait + READ_TIMEOUT + transfer_time;
-        if self.router.image().has_level(2) {
+        if self.router.image().has_level(TRANSACTIONS_LEVEL) {
             return self
                 .router
                 .route(self, &target, ReadBatches { fetch: call, isolation }, deadline)
@@ -281,7 +282,7 @@ impl Replicas {
         deadline: Instant,
     ) -> Result<StableEnds, Error> {
         let target = self.router.partition(topic, partition)?;
-        if self.router.image().has_level(2) {
+        if self.router.image().has_level(TRANSACTIONS_LEVEL) {
             return self.router.route(self, &target, GetStableEnds { freshness }, deadline).await;
         }
         let ends =

@@ -6,6 +6,7 @@
 use super::serve::fetch_params;
 use super::{FetchBatches, LocalRead, ReadBatches, ReadReplica, ReadSource, Replicas};
 use crate::routing::{NotServed, Serve, Target};
+use protocol::levels::FOLLOWER_READS_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::{GroupId, NodeId};
 use server_core::metadata::{BrokerState, Image};
@@ -13,9 +14,6 @@ use server_core::partition::{
     FetchFrom, Freshness, Partition, PartitionRead, PartitionReadError, ReadView, StableEnds,
 };
 use tokio::time::Instant;
-
-/// The feature level at which every broker serves reads as a follower.
-const FOLLOWER_READS_LEVEL: u32 = 2;
 
 impl Replicas {
     /// Returns the replicas from which this node serves a reader in `rack`. A node in another rack uses the leader,

@@ -19,12 +19,13 @@ use bytes::Bytes;
 use memchr::memmem::Finder;
 use protocol::batch::DELIVER_AT_HEADER;
 use protocol::batch::{BatchError, Compression, RecordBatch, RecordRef};
+use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use raft::GroupId;
 use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::settings::{TimestampBounds, TimestampType};
 use server_core::metadata::{Settings, Topic};
-use server_core::queue::{DeliveryTimeBounds, QUEUE_EXTENSIONS_LEVEL, delivery_time};
+use server_core::queue::{DeliveryTimeBounds, delivery_time};
 use server_core::tasks::blocking;
 use std::sync::LazyLock;
 

@@ -9,9 +9,10 @@ use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages
 use protocol::PartitionId;
 use protocol::api::RECOVERY_EPOCH_STEP;
 use protocol::batch::{BatchError, RecordBatch};
+use protocol::levels::REGISTRY_LEVEL;
 use raft::Member;
 use serde::{Deserialize, Serialize};
-use server_core::config::{DECOMPRESSED_BATCH_BYTES_MAX, REGISTRY_LEVEL};
+use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, METADATA_GROUP};
 use server_core::partition::{FetchFrom, Freshness};

@@ -21,8 +21,6 @@ use tokio::time::Instant;
 
 /// The kind of a relayed call.
 pub(crate) const RELAY_KIND: u8 = 15;
-/// The feature level at which brokers relay calls.
-pub(super) const RELAY_LEVEL: u32 = 4;
 /// The longest that a broker waits for the reply to a call that it relays.
 const BUDGET_MAX: Duration = Duration::from_mins(10);
 

@@ -44,6 +44,7 @@ use coordinator::Coordinator;
 use describe::EndCounters;
 use driver::MarkerPermits;
 use parking_lot::Mutex;
+use protocol::levels::TRANSACTIONS_LEVEL;
 use raft::{Group, GroupId};
 use server_core::config::LiveConfig;
 use server_core::coordinator::TransactionsReader;
@@ -95,7 +96,7 @@ impl Transactions {
 
     /// Returns whether the cluster's feature level allows transactions.
     pub fn is_enabled(&self) -> bool {
-        self.router.image().has_level(2)
+        self.router.image().has_level(TRANSACTIONS_LEVEL)
     }
 
     /// Starts coordinating the transactions of a replica that was just opened, until it is closed.
@@ -123,7 +124,7 @@ impl Transactions {
     }
 
     fn check_enabled(&self) -> Result<(), Error> {
-        let result = self.router.image().require_level(2, "a transaction");
+        let result = self.router.image().require_level(TRANSACTIONS_LEVEL, "a transaction");
         result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
     }
 

@@ -10,8 +10,6 @@ use super::pending::PendingCommit;
 use crate::error::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 
-/// The feature level that these commands need.
-pub const FENCING_LEVEL: u32 = 4;
 /// The version that distinguishes them in the log from a [`Command`](super::Command), whose variants are public.
 pub(super) const COMMAND_VERSION: u8 = 2;
 

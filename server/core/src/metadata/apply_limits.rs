@@ -8,8 +8,6 @@
 pub(super) use crate::config::COORDINATORS_MAX;
 pub(super) use protocol::PARTITIONS_MAX;
 
-/// The feature level from which a topic may have [`PARTITIONS_MAX`] partitions.
-pub(super) const LARGE_TOPICS_LEVEL: u32 = 5;
 /// The maximum number of partitions in a topic below that level.
 pub(super) const SMALL_TOPIC_PARTITIONS_MAX: u32 = 1000;
 /// The maximum encoded size of the metadata, enough for about 250,000 partitions with three replicas.

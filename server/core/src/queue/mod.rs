@@ -41,8 +41,3 @@ pub use settings::{
     SettingChanges, SettingType, UNFINISHED_MAX, names,
 };
 pub use transfer::TRANSFER_BYTES_MAX;
-
-/// The feature level that queues need.
-pub const QUEUES_LEVEL: u32 = 3;
-/// The feature level that scheduled delivery, causes of death and copies of a whole progress need.
-pub const QUEUE_EXTENSIONS_LEVEL: u32 = 4;

@@ -6,9 +6,8 @@ use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
 use futures::{StreamExt, stream};
-use protocol::api::{
-    COPIED_TRANSACTIONS_LEVEL, Inventory, PartitionHistory, TransactionHistory, TransactionState,
-};
+use protocol::api::{Inventory, PartitionHistory, TransactionHistory, TransactionState};
+use protocol::levels::COPIED_TRANSACTIONS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_broker::LoginPolicy;
 use server_core::error::Error;

@@ -9,9 +9,10 @@ use protocol::TopicName;
 use protocol::api::SettingView;
 use protocol::kafka::describe_configs::{ConfigsResult, ResourceResult, Synonym};
 use protocol::kafka::{ErrorCode, describe_configs, list_config_resources};
+use protocol::levels::QUEUES_LEVEL;
 use server_core::coordinator::limits::SESSION_TIMEOUT_MS;
 use server_core::metadata::settings::Setting;
-use server_core::queue::{QUEUE_SETTINGS, QUEUES_LEVEL, SettingType};
+use server_core::queue::{QUEUE_SETTINGS, SettingType};
 use server_core::security::{Operation, ResourceKind};
 
 /// Resource types, as numbered in the Kafka protocol.

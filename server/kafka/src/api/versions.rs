@@ -4,7 +4,7 @@ use crate::close_reason::CloseReason;
 use crate::state::Client;
 use bytes::Bytes;
 use protocol::kafka::{ErrorCode, Request, RequestHeader, api_versions, encode, find_api, produce};
-use server_core::queue::QUEUES_LEVEL;
+use protocol::levels::QUEUES_LEVEL;
 
 /// The keys of the supported APIs.
 pub(crate) const SUPPORTED_APIS: &[i16] = &[

@@ -2,9 +2,8 @@
 
 use super::Image;
 use crate::error::{Error, ErrorKind};
-use crate::metadata::apply_limits::{
-    LARGE_TOPICS_LEVEL, PARTITIONS_MAX, SMALL_TOPIC_PARTITIONS_MAX,
-};
+use crate::metadata::apply_limits::{PARTITIONS_MAX, SMALL_TOPIC_PARTITIONS_MAX};
+use protocol::levels::{COPIES_LEVEL, LARGE_TOPICS_LEVEL};
 
 impl Image {
     /// Returns whether the cluster has finalized feature level `level` or a later one.
@@ -48,7 +47,7 @@ impl Image {
     /// Checks that the cluster supports origins and the bulk requests of backups and mirrors.
     #[doc(hidden)]
     pub fn require_copies(&self) -> Result<(), Error> {
-        let result = self.require_level(2, "this request");
+        let result = self.require_level(COPIES_LEVEL, "this request");
         result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
     }
 }

@@ -3,7 +3,7 @@
 use super::Image;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::queue::Queue;
-use crate::queue::QUEUES_LEVEL;
+use protocol::levels::QUEUES_LEVEL;
 use std::sync::Arc;
 use uuid::Uuid;
 

@@ -1,9 +1,10 @@
 //! The table of topic settings. Settings that exist in Kafka use its names, values and defaults.
 
 use super::syntax;
+use crate::config::nearest;
 use crate::config::units::{self, Quantity};
-use crate::config::{REGISTRY_LEVEL, TIERING_LEVEL, nearest};
 use crate::error::{Error, ErrorKind};
+use protocol::levels::{EXTENDED_SETTINGS_LEVEL, REGISTRY_LEVEL, TIERING_LEVEL};
 
 /// The definition of a topic setting.
 #[derive(Debug)]
@@ -362,7 +363,7 @@ impl Setting {
             SEGMENT_BYTES => value == UNSET || within(SEGMENT_BYTES_MIN, 1 << 30),
             _ => true,
         };
-        if is_level_1 { 1 } else { 2 }
+        if is_level_1 { 1 } else { EXTENDED_SETTINGS_LEVEL }
     }
 }
 

@@ -12,6 +12,7 @@ use crate::errors;
 use crate::state::Client;
 use protocol::kafka::consumer_group_heartbeat::{Assignment, Request, Response, TopicPartitions};
 use protocol::kafka::{ErrorCode, Nullable};
+use protocol::levels::PATTERN_SUBSCRIPTIONS_LEVEL;
 use protocol::{Assignor, TopicName, TopicPartition};
 use server_broker::{FIRST_EPOCH, Heartbeat, Identity, JoinGroup, OffsetReset};
 use server_core::coordinator::limits::TIMEOUT_MS_MIN;
@@ -273,7 +274,7 @@ fn updated_subscription(
     if names.is_none() && pattern.is_none() {
         return Ok(None);
     }
-    let supports_both = client.broker().cluster().metadata().has_level(2);
+    let supports_both = client.broker().cluster().metadata().has_level(PATTERN_SUBSCRIPTIONS_LEVEL);
     let current = (supports_both && request.member_epoch > 0)
         .then(|| client.broker().groups().local_subscription(group, &request.member_id))
         .flatten();

@@ -1,0 +1,57 @@
+//! The table of feature levels: the lowest level at which a cluster may use each feature.
+//!
+//! A feature needs a level if an older node could not read its commands, formats or calls, or would
+//! apply an entry differently. A released level never changes, so a new feature takes the next one.
+
+/// The highest feature level that this build supports.
+pub const FEATURE_LEVEL: u32 = 5;
+
+/// Transactions, pending group offsets, and reads that stop at the last stable offset.
+pub const TRANSACTIONS_LEVEL: u32 = 2;
+/// Topic origins, partition histories, and the bulk requests of backups and mirrors.
+pub const COPIES_LEVEL: u32 = 2;
+/// Reads from followers.
+pub const FOLLOWER_READS_LEVEL: u32 = 2;
+/// The call that checks whether a broker is up.
+pub const PROBE_LEVEL: u32 = 2;
+/// The call that asks a leader only for its in-sync replicas.
+pub const IN_SYNC_REPORTS_LEVEL: u32 = 2;
+/// The time at which a user was deleted, which invalidates the user's earlier certificates.
+pub const DELETED_USERS_LEVEL: u32 = 2;
+/// Users that Kafka clients create on an unsecured cluster.
+pub const UNSECURED_USERS_LEVEL: u32 = 2;
+/// Manual replica assignments.
+pub const MANUAL_ASSIGNMENT_LEVEL: u32 = 2;
+/// The topic settings and values that release 0.2.0 rejects.
+pub const EXTENDED_SETTINGS_LEVEL: u32 = 2;
+/// Subscriptions whose pattern follows the member's ACLs, or is combined with topic names.
+pub const PATTERN_SUBSCRIPTIONS_LEVEL: u32 = 2;
+/// The coordinator command `ReplaceClassic`.
+pub const REPLACE_CLASSIC_LEVEL: u32 = 2;
+/// The expiry of offsets in topics that a group no longer subscribes to.
+pub const UNSUBSCRIBED_EXPIRY_LEVEL: u32 = 2;
+
+/// Queues and share groups.
+pub const QUEUES_LEVEL: u32 = 3;
+
+/// Scheduled delivery, the causes of dead records, and copies of a queue's whole progress.
+pub const QUEUE_EXTENSIONS_LEVEL: u32 = 4;
+/// The boundaries of copied transactions.
+pub const COPIED_TRANSACTIONS_LEVEL: u32 = 4;
+/// Packs in repacked logs.
+pub const PACKS_LEVEL: u32 = 4;
+/// The calls that count records.
+pub const COUNTS_LEVEL: u32 = 4;
+/// The call that lists the partitions that an open transaction blocks.
+pub const BLOCKERS_LEVEL: u32 = 4;
+/// Calls that a third broker relays.
+pub const RELAY_LEVEL: u32 = 4;
+/// The fencing of commits from a replaced static member.
+pub const FENCING_LEVEL: u32 = 4;
+
+/// The built-in schema registry and its topic settings.
+pub const REGISTRY_LEVEL: u32 = 5;
+/// Tiered storage and its topic settings.
+pub const TIERING_LEVEL: u32 = 5;
+/// Topics with more than 1,000 partitions.
+pub const LARGE_TOPICS_LEVEL: u32 = 5;
