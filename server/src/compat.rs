@@ -90,7 +90,7 @@ pub(crate) mod partition {
         PartitionFetchParams as Reading, PartitionFetchResult as Found,
         PartitionReadError as Refused,
     };
-    pub use server_core::compat::Replicated;
+    pub use server_core::compat::partition::Replicated;
 }
 
 pub(crate) mod producers {

@@ -13,8 +13,6 @@ pub(crate) const WRONG_PORT: &str = "check that the broker is running and that t
 const TIMEOUT: &str = "run `ottla cluster health` to diagnose the cluster, or increase --timeout";
 /// The text with which a broker that uses TLS rejects a plaintext request.
 const REQUIRES_TLS: &str = "this port requires HTTPS";
-/// The text that marks a failure of the tier location. Its code otherwise means that brokers are down.
-const TIER_FAILURE: &str = "tiered storage: ";
 
 /// The hints for the errors of a broker whose message has none.
 const BY_KIND: &[(&[ErrorKind], &str)] = &[
@@ -73,7 +71,7 @@ fn for_rejection(error: &ErrorBody) -> Option<&'static str> {
             "this broker uses TLS: pass the cluster's CA certificate with --ca, or prefix the address with https://",
         );
     }
-    if error.message.contains(TIER_FAILURE) {
+    if error.message.contains(server::tier::MESSAGE_PREFIX) {
         return Some(
             "`ottla cluster health` shows which nodes cannot use their --tier-location, and which offsets are unreadable",
         );

@@ -1,5 +1,7 @@
 //! The methods and types of earlier releases that have been renamed or replaced.
 
+pub mod partition;
+
 use crate::compaction::{Compactions, LatestKeys};
 use crate::config::{Config, HostName, KafkaListener, LiveConfig, SettingsFile};
 use crate::coordinator::deliveries::Deliveries;
@@ -9,10 +11,7 @@ use crate::coordinator::{
 };
 use crate::error::{Error, ExpectedProducerState};
 use crate::metadata::{Image, Placement, Software};
-use crate::partition::machine::CompactionDecisions;
-use crate::partition::{
-    Freshness, LogEnds, Partition, PartitionMachine, PartitionReadError, ReplicatedState,
-};
+use crate::partition::CompactionDecisions;
 use crate::producers::{
     ProducerChange, ProducerCheckpoint, ProducerMemoryUsage, ProducerStateManager, ProducerSummary,
     Table,
@@ -206,37 +205,6 @@ impl Software {
 }
 
 #[doc(hidden)]
-impl Partition {
-    #[deprecated(note = "renamed to `is_leader`")]
-    pub fn leads_here(&self) -> bool {
-        self.is_leader()
-    }
-
-    #[deprecated(note = "renamed to `log_ends`")]
-    pub async fn tail(
-        &self,
-        freshness: Freshness,
-        deadline: tokio::time::Instant,
-    ) -> Result<LogEnds, PartitionReadError> {
-        self.log_ends(freshness, deadline).await
-    }
-
-    #[deprecated(note = "renamed to `ends_if_caught_up`")]
-    pub async fn has_nothing_at(
-        &self,
-        offset: u64,
-        deadline: tokio::time::Instant,
-    ) -> Result<Option<LogEnds>, PartitionReadError> {
-        self.ends_if_caught_up(offset, deadline).await
-    }
-
-    #[deprecated(note = "renamed to `wait_for_records`")]
-    pub async fn grows(self, end: u64) {
-        self.wait_for_records(end).await;
-    }
-}
-
-#[doc(hidden)]
 impl CompactionDecisions {
     #[deprecated(note = "renamed to `snapshot`")]
     pub fn now(&self) -> Compactions {
@@ -355,21 +323,4 @@ impl TokenHash {
     pub fn make() -> (String, Self) {
         Self::generate()
     }
-}
-
-impl PartitionMachine {
-    /// The constructor of earlier releases.
-    #[doc(hidden)]
-    pub fn new(state: Replicated) -> Self {
-        let Replicated { producers, compactions } = state;
-        Self::with_state(ReplicatedState { producers, compactions, ..ReplicatedState::default() })
-    }
-}
-
-/// The [`ReplicatedState`] of earlier releases, which programs may construct field by field.
-#[doc(hidden)]
-#[derive(Clone, Default)]
-pub struct Replicated {
-    pub producers: Arc<ProducerStateManager>,
-    pub compactions: CompactionDecisions,
 }

@@ -11,7 +11,7 @@
 //!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records are available
 //!   remote_reads         ── reads the records that were evicted to the tier
 //!   tiering              ── builds the objects of the tier, and checks them
-//!   machine              ── replicated state other than records: producers, compaction goals and transactions
+//!   machine, state       ── the replicated state other than records, and its checkpoints
 //!   transactions, aborts ── the open transactions, and the index of aborted ones
 //! ```
 //!
@@ -27,8 +27,9 @@ mod counts;
 mod follower;
 mod isolation;
 mod lookup;
-pub(crate) mod machine;
+mod machine;
 mod remote_reads;
+mod state;
 mod tiering;
 mod transactional_append;
 mod transactions;
@@ -42,13 +43,15 @@ pub use isolation::{PartitionRead, StableEnds};
 pub use lookup::EpochEnd;
 pub use lookup::epoch_starts;
 pub use machine::encode_queue_command;
-pub use machine::{Command, PartitionMachine, ReplicatedState};
+pub use machine::{Command, PartitionMachine};
+pub use state::{CompactionDecisions, PartitionState};
 pub use transactional_append::Enlistment;
 pub use transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};
 
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::stages::{self, Stage};
 use crate::tasks::blocking;
+use crate::tier::TierReadError;
 use isolation::StoredBatches;
 use protocol::api::Isolation;
 use protocol::batch::{BatchError, RecordBatch};
@@ -127,6 +130,8 @@ pub enum PartitionReadError {
     Broken(String),
     /// The log is corrupt at the requested position, or the disk is failing.
     Damaged(String),
+    /// The tier has failed. The replica is intact, and another attempt may succeed.
+    Tier(TierReadError),
 }
 
 impl From<ReadRefused> for PartitionReadError {
@@ -184,24 +189,15 @@ pub struct PartitionFetchResult {
 pub struct Partition {
     group: Group,
     node: NodeId,
-    transactions: Arc<PartitionTransactions>,
+    state: Arc<PartitionState>,
     /// The lease under which this handle reads from a follower. Without one, only a leader serves reads.
     follower_lease: Option<Arc<FollowerLease>>,
 }
 
 impl Partition {
-    /// Creates the partition interface for the replica of `group` on `node`, whose log has no transactions.
-    pub fn new(group: Group, node: NodeId) -> Self {
-        Self::with_transactions(group, node, Arc::default())
-    }
-
-    /// Creates the partition interface for a replica whose state machine maintains `transactions`.
-    pub fn with_transactions(
-        group: Group,
-        node: NodeId,
-        transactions: Arc<PartitionTransactions>,
-    ) -> Self {
-        Self { group, node, transactions, follower_lease: None }
+    /// Creates the interface of the replica of `group` on `node`, whose machine maintains `state`.
+    pub fn new(group: Group, node: NodeId, state: Arc<PartitionState>) -> Self {
+        Self { group, node, state, follower_lease: None }
     }
 
     /// Returns whether this replica is the leader and ready to serve.
@@ -271,7 +267,6 @@ impl Partition {
     }
 
     /// Reads batches in the given view, waiting until `wait_until` for at least `bytes_min` bytes.
-    #[doc(hidden)]
     pub async fn read(
         &self,
         params: PartitionFetchParams,
@@ -478,7 +473,6 @@ impl Partition {
     }
 
     /// Returns the offset of the first record at or after `from` whose timestamp is at least `timestamp`.
-    #[doc(hidden)]
     pub async fn first_since(
         &self,
         timestamp: i64,
@@ -532,7 +526,10 @@ impl Partition {
             leader: self.follower_lease.as_ref().map_or(self.node, |lease| lease.state.leader),
             leader_epoch: term.get(),
         };
-        StableEnds { ends, last_stable_offset: self.transactions.last_stable_offset(watermark) }
+        StableEnds {
+            ends,
+            last_stable_offset: self.state.transactions.last_stable_offset(watermark),
+        }
     }
 }
 

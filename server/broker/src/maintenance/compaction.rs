@@ -14,7 +14,7 @@ use raft::{Group, GroupId, Offset, Outcome, Proposal, Role};
 use server_core::compaction::{AppendTimes, CompactionLag, CompactionPolicy, KEYS_BYTES_MAX, Pass};
 use server_core::config::{Config, LiveConfig};
 use server_core::metadata::Image;
-use server_core::partition::{Command, ReplicatedState};
+use server_core::partition::{Command, PartitionState};
 use server_core::retention::Extent;
 use server_core::tasks::blocking;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A replica of a compacted topic.
 struct CompactedReplica {
     group: Group,
-    state: ReplicatedState,
+    state: Arc<PartitionState>,
     cleaning: CompactionPolicy,
     lag: CompactionLag,
     /// Whether compaction is the topic's only cleanup policy.
@@ -110,7 +110,7 @@ impl Compactor {
                 let cleaning = topic.settings.cleaning()?;
                 let state = self.replicas.replicated(group.id())?;
                 // After tiering was disabled, the log lacks its start until the tier has ended.
-                if state.transactions.tier.evicted().is_some() {
+                if state.tier.evicted().is_some() {
                     return None;
                 }
                 let lag = topic.settings.compaction_lag();
@@ -212,7 +212,7 @@ impl Compactor {
         let pass = Pass::new(group.log().clone(), reached, goal).with_aborts(aborts);
         let outcome = run_pass(pass, &self.memory, &self.stopping).await;
         self.memory.set(0);
-        replica.state.transactions.counts.forget_compacted();
+        replica.state.counts.forget_compacted();
         match outcome {
             Ok(None) => {}
             Ok(Some(pass)) => {

@@ -6,7 +6,7 @@ use protocol::levels::PACKS_LEVEL;
 use raft::{Group, Offset, Outcome, Position, Role, Term};
 use server_core::compaction::{PACKS_MAX, Packer, repack_range};
 use server_core::metadata::Image;
-use server_core::partition::{ReplicatedState, epoch_starts};
+use server_core::partition::{PartitionState, epoch_starts};
 use server_core::tasks::blocking;
 use std::io;
 use std::ops::Range;
@@ -23,7 +23,7 @@ pub(super) struct Repack<'a> {
     pub(super) replicas: &'a Replicas,
     pub(super) image: &'a Image,
     pub(super) group: &'a Group,
-    pub(super) state: &'a ReplicatedState,
+    pub(super) state: &'a PartitionState,
     pub(super) is_compacted: bool,
 }
 
@@ -43,7 +43,7 @@ impl Repack<'_> {
         }
         let log = self.group.log().clone();
         let watermark = self.group.watermark();
-        let evicted = self.state.transactions.tier.evicted().unwrap_or(0);
+        let evicted = self.state.tier.evicted().unwrap_or(0);
         let start = watermark.log_start.max(Offset::new(evicted));
         let (end, live_bytes) = if self.is_compacted {
             (goal.upto, decisions.live_bytes())

@@ -6,6 +6,7 @@
 use super::Queues;
 use super::leader::QueueLeader;
 use crate::routing::NotServed;
+use server_core::partition::PartitionReadError;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -27,7 +28,7 @@ impl Queues {
         while let Some(offsets) = leader.update(|dispatcher, _| dispatcher.uncounted()) {
             let records = match leader.count_records(&offsets).await {
                 Ok(records) => records,
-                Err(error) if error.tier_failure().is_some() && !leader.log.has_lost(&offsets) => {
+                Err(error @ PartitionReadError::Tier(_)) if !leader.log.has_lost(&offsets) => {
                     return Err(self.router.read_error(&leader.target, error));
                 }
                 // No retry can read these records, so only their upper bound is known.

@@ -9,7 +9,7 @@ use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use raft::{Group, GroupId, NodeId, Offset, Term};
 use server_core::metadata::{Image, Queue, Topic};
 use server_core::partition::{
-    Partition, PartitionReadError, PartitionTransactions, ReplicatedState,
+    Partition, PartitionReadError, PartitionState, PartitionTransactions,
 };
 use server_core::queue::{Dispatcher, Disposition, Holder, PartitionQueues};
 use std::collections::BTreeMap;
@@ -115,7 +115,7 @@ impl QueueLeader {
         node: NodeId,
         replica: Group,
         term: Term,
-        replicated: &ReplicatedState,
+        replicated: &Arc<PartitionState>,
         now_ms: i64,
     ) -> Option<Self> {
         let (name, partition, topic, placement) = image.group(replica.id())?;
@@ -145,7 +145,7 @@ impl QueueLeader {
             cursor: cursor.id,
             partition: TopicPartition::new(name.clone(), partition),
             target: Target::from_placement(replica.name().to_owned(), placement),
-            log: Partition::with_transactions(replica.clone(), node, Arc::clone(&transactions)),
+            log: Partition::new(replica.clone(), node, Arc::clone(replicated)),
             replica,
             term,
             transactions,

@@ -115,7 +115,7 @@ impl Replicas {
             if !matches!(group.role(), Role::Leading { .. }) {
                 return None;
             }
-            let transactions = self.replicated(*id)?.transactions;
+            let transactions = &self.replicated(*id)?.transactions;
             let watermark = group.watermark();
             let offsets =
                 transactions.last_stable_offset(&watermark)..watermark.high_watermark.get();

@@ -117,7 +117,7 @@ impl Serve<GetTransactionHistory> for Replicas {
     ) -> Result<HistoryWithTransactions, NotServed> {
         let history = self.serve(target, GetHistory, deadline).await?;
         let state = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
-        let mut transactions = state.transactions.history(history.ends.high_watermark);
+        let mut transactions = state.transaction_history(history.ends.high_watermark);
         transactions.unmarked_below =
             transactions.unmarked_below.max(history.compaction_decided.compacted_below);
         let open = if call.lists_open { state.transactions.open() } else { Vec::new() };

@@ -7,7 +7,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::metadata::identity::{self, Arrival};
 use server_core::metadata::reconcile::{LocalReplicaState, LocalReplicas};
 use server_core::metadata::{Image, METADATA_GROUP};
-use server_core::partition::{PartitionMachine, PartitionTransactions, ReplicatedState};
+use server_core::partition::{PartitionMachine, PartitionState, PartitionTransactions};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -84,11 +84,12 @@ impl Replicas {
         // machine.
         let empty = || {
             let transactions = PartitionTransactions::new(self.store.state().clone(), group);
-            transactions.tier.connect(&self.remote_tier);
-            ReplicatedState { transactions: Arc::new(transactions), ..ReplicatedState::default() }
+            let state = PartitionState::new(Arc::new(transactions));
+            state.tier.connect(&self.remote_tier);
+            Arc::new(state)
         };
-        let replicated = self.all_replicated().entry(group).or_insert_with(empty).clone();
-        let machine = Box::new(PartitionMachine::with_state(replicated));
+        let state = Arc::clone(self.all_replicated().entry(group).or_insert_with(empty));
+        let machine = Box::new(PartitionMachine::sharing(state));
         let opened = self.router.node().open(spec, machine).await;
         if opened.is_err() {
             self.all_replicated().remove(&group);

@@ -85,7 +85,7 @@ use raft::{Acks, GroupId};
 use schema_log::SchemaLog;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Topic;
-use server_core::partition::{Freshness, LogEnds, PartitionRead, ReplicatedState, StableEnds};
+use server_core::partition::{Freshness, LogEnds, PartitionRead, PartitionState, StableEnds};
 use server_core::tasks::Tasks;
 use server_core::tier::RemoteTier;
 use std::collections::{BTreeMap, HashMap};
@@ -114,7 +114,7 @@ pub struct Replicas {
     disks: Disks,
     hosted: HostedReplicas,
     /// The replicated state of each partition that is open on this node.
-    replicated: Mutex<BTreeMap<GroupId, ReplicatedState>>,
+    replicated: Mutex<BTreeMap<GroupId, Arc<PartitionState>>>,
     /// The sticky partitioner for records without a key.
     round_robin: RoundRobinSlots,
     traffic: Traffic,
@@ -303,12 +303,12 @@ impl Replicas {
     }
 
     /// Returns the replicated state of a partition, if its replica is open on this node.
-    pub(super) fn replicated(&self, group: GroupId) -> Option<ReplicatedState> {
+    pub(super) fn replicated(&self, group: GroupId) -> Option<Arc<PartitionState>> {
         self.all_replicated().get(&group).cloned()
     }
 
     /// Locks and returns the replicated state of all open partitions.
-    pub(super) fn all_replicated(&self) -> MutexGuard<'_, BTreeMap<GroupId, ReplicatedState>> {
+    pub(super) fn all_replicated(&self) -> MutexGuard<'_, BTreeMap<GroupId, Arc<PartitionState>>> {
         self.replicated.lock()
     }
 

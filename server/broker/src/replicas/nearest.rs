@@ -101,9 +101,13 @@ impl Replicas {
                 self.traffic.record_follower_fetch(topic.id, &read.batches);
                 Ok(read)
             }
-            Err(PartitionReadError::Damaged(reason) | PartitionReadError::Broken(reason)) => {
+            Err(
+                reason @ (PartitionReadError::Damaged(_)
+                | PartitionReadError::Broken(_)
+                | PartitionReadError::Tier(_)),
+            ) => {
                 // The leader still counts this replica as in sync, so it would send a Kafka client straight back.
-                tracing::debug!(partition = %target.name, %reason, "forwarding a failed read to the leader");
+                tracing::debug!(partition = %target.name, ?reason, "forwarding a failed read to the leader");
                 let call = ReadBatches { fetch, isolation: view.isolation };
                 Ok(Box::pin(self.router.route(self, target, call, deadline)).await?)
             }

@@ -406,8 +406,8 @@ impl Replicas {
 
     /// Returns the partition interface of a local replica, or `None` if the replica is being reopened.
     pub(super) fn partition_of(&self, group: Group) -> Option<Partition> {
-        let transactions = Arc::clone(&self.all_replicated().get(&group.id())?.transactions);
-        Some(Partition::with_transactions(group, self.router.id(), transactions))
+        let state = self.replicated(group.id())?;
+        Some(Partition::new(group, self.router.id(), state))
     }
 
     /// Returns the partition interface of a group's local replica, if it is open.

@@ -4,7 +4,7 @@ use super::{LocalPartition, Replicas};
 use crate::routing::{NotServed, Target};
 use protocol::batch::Decision;
 use raft::{Group, GroupId, Role};
-use server_core::partition::{OpenTransaction, ReplicatedState};
+use server_core::partition::{OpenTransaction, PartitionState};
 use server_core::transaction::{Ticket, TransactionKey};
 use std::io;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl Replicas {
     pub(crate) fn open_transactions(&self) -> Vec<OpenTransactions> {
         let led =
             self.open_replicas().filter(|(group, _)| matches!(group.role(), Role::Leading { .. }));
-        let describe = |(group, state): (Group, ReplicatedState)| {
+        let describe = |(group, state): (Group, Arc<PartitionState>)| {
             let watermark = group.watermark();
             let stable = state.transactions.last_stable_offset(&watermark);
             let unstable_offsets = watermark.high_watermark.get() - stable;
@@ -75,7 +75,7 @@ impl Replicas {
         Ok(())
     }
 
-    fn open_replicas(&self) -> impl Iterator<Item = (Group, ReplicatedState)> {
+    fn open_replicas(&self) -> impl Iterator<Item = (Group, Arc<PartitionState>)> {
         let groups = self.router.node().groups().into_iter();
         groups.filter_map(|group| self.replicated(group.id()).map(|state| (group, state)))
     }

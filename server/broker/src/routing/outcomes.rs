@@ -45,11 +45,11 @@ impl Router {
 
     /// Converts the rejection of a read from the group of `target` to an error or a redirect.
     pub(crate) fn read_error(&self, target: &Target, error: PartitionReadError) -> NotServed {
-        // No other replica can do better, and this one is intact.
-        if let Some(reason) = error.tier_failure() {
-            return Error::new(ErrorKind::NotReady, format!("{}: {reason}", target.name)).into();
-        }
         match error {
+            // No other replica can do better, and this one is intact.
+            PartitionReadError::Tier(error) => {
+                Error::new(ErrorKind::NotReady, format!("{}: {error}", target.name)).into()
+            }
             PartitionReadError::NotLeader { leader } => self.not_leader(leader),
             PartitionReadError::OutOfRange { offset, start, end } => {
                 let message = format!("{}: offset {offset} is not in {start}..={end}", target.name);

@@ -106,7 +106,6 @@ impl Partition {
     /// A caller that passes `connection` submits batches one at a time: it holds back the next batch until `connection` is
     /// notified that the log has this one. A missing batch cannot arrive in the meantime, so a gap is rejected at once.
     /// If `required_term` is set, the batch is appended in no other term.
-    #[doc(hidden)]
     pub async fn append_sequenced(
         &self,
         append: BatchAppend,

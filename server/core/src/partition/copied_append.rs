@@ -9,25 +9,21 @@ use tokio::time::Instant;
 
 impl Partition {
     /// Returns whether a copied transaction is unfinished.
-    #[doc(hidden)]
     pub fn has_unfinished_copy(&self) -> bool {
-        self.transactions.with_copied(|copied| !copied.spans.is_empty())
+        self.state.transactions.with_copied(|copied| !copied.spans.is_empty())
     }
 
     /// Returns the unfinished copied transactions.
-    #[doc(hidden)]
     pub fn copied_spans(&self) -> TransactionSpans {
-        self.transactions.with_copied(|copied| copied.spans.clone())
+        self.state.transactions.with_copied(|copied| copied.spans.clone())
     }
 
     /// Returns whether a log that ends at `end` ends with the abort of copied transactions.
-    #[doc(hidden)]
     pub fn is_cut_at(&self, end: u64) -> bool {
-        self.transactions.with_copied(|copied| copied.cut.is_some_and(|cut| cut.end == end))
+        self.state.transactions.with_copied(|copied| copied.cut.is_some_and(|cut| cut.end == end))
     }
 
     /// Returns the markers that abort the unfinished copied transactions.
-    #[doc(hidden)]
     pub fn copy_abort_markers(&self, now_ms: i64) -> Vec<RecordBatch> {
         let marker = |(producer_id, span): (&i64, &TransactionSpan)| {
             RecordBatch::marker(*producer_id, span.epoch, Decision::Abort, now_ms)
@@ -36,7 +32,6 @@ impl Partition {
     }
 
     /// Commits the copied transactions that began below `offset`, because the source no longer has their markers.
-    #[doc(hidden)]
     pub async fn commit_copied(&self, offset: u64, deadline: Instant) -> Outcome {
         let command = storage::codec::encode(&Entry::CommitCopied { below: offset });
         self.group.propose(Proposal::command(command), deadline).await

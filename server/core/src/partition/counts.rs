@@ -69,14 +69,12 @@ impl RecordCounts {
 
 impl Partition {
     /// Returns the offsets that this replica has applied, whether or not it leads.
-    #[doc(hidden)]
     pub fn local_ends(&self) -> StableEnds {
         self.ends_from(self.group.role().term(), &self.group.watermark())
     }
 
     /// Returns the number of records in each of `ranges` that a committed read returns. Above the last stable offset, it
     /// includes the records of open transactions. Any replica can count, also below its log start until that is purged.
-    #[doc(hidden)]
     pub async fn count_records(
         &self,
         ranges: Vec<Range<u64>>,
@@ -89,7 +87,6 @@ impl Partition {
 
     /// Returns the offset that is `records` records after `from`, or before it if that number is negative. The result stays
     /// within `bounds`.
-    #[doc(hidden)]
     pub async fn skip_records(
         &self,
         from: u64,
@@ -140,12 +137,11 @@ impl Partition {
     }
 
     /// Counts the first complete stretch that is not counted yet. Returns whether there was one.
-    #[doc(hidden)]
     pub async fn count_next_stretch(&self) -> Result<bool, PartitionReadError> {
-        let stable = self.transactions.last_stable_offset(&self.group.watermark());
+        let stable = self.state.transactions.last_stable_offset(&self.group.watermark());
         let stretches = complete_stretches(self.group.log(), stable);
         let uncounted = {
-            let totals = &mut self.transactions.counts.0.lock().totals;
+            let totals = &mut self.state.counts.0.lock().totals;
             // Purges and new packs leave totals behind that no longer describe a stretch.
             totals.retain(|end, _| stretches.binary_search_by_key(end, |it| it.end).is_ok());
             stretches
@@ -164,19 +160,23 @@ impl Partition {
         work: impl Fn(&mut Counter<'_>) -> io::Result<T> + Send + 'static,
     ) -> Result<T, PartitionReadError> {
         let log = self.group.log().clone();
-        let transactions = Arc::clone(&self.transactions);
-        let stable = transactions.last_stable_offset(&self.group.watermark());
+        let state = Arc::clone(&self.state);
+        let stable = state.transactions.last_stable_offset(&self.group.watermark());
         // The last stable offset is never below the log start, but a trimmed transaction may still be open.
-        let open = transactions.open().into_iter().filter_map(|open| open.first_offset);
+        let open = state.transactions.open().into_iter().filter_map(|open| open.first_offset);
         let stable = open.fold(stable, u64::min);
         let counted = blocking(move || {
             let is_committed = isolation == Isolation::Committed;
             loop {
-                let passes = transactions.counts.0.lock().passes;
+                let passes = state.counts.0.lock().passes;
                 let counted = work(&mut Counter {
                     log: &log,
-                    counts: &transactions.counts,
-                    aborts: transactions.aborts().filter(|_| is_committed).map(AbortCursor::new),
+                    counts: &state.counts,
+                    aborts: state
+                        .transactions
+                        .aborts()
+                        .filter(|_| is_committed)
+                        .map(AbortCursor::new),
                     cached_below: if is_committed { stable } else { 0 },
                     passes,
                     scans_left: scans_max,

@@ -63,7 +63,6 @@ impl FollowerLease {
 
 impl Partition {
     /// Returns the state of this replica if it is a running follower that is in contact with its leader.
-    #[doc(hidden)]
     pub fn follower_state(&self) -> Option<FollowerState> {
         let Role::Following { term, leader: Some(leader) } = self.group.role() else { return None };
         let is_live =
@@ -71,13 +70,12 @@ impl Partition {
         (is_live && self.group.has_log_start()).then(|| FollowerState {
             leader,
             term,
-            restores: self.transactions.restores(),
+            restores: self.state.transactions.restores(),
         })
     }
 
     /// Returns the offsets and the in-sync voting followers if this replica leads and has a quorum. Does not wake a
     /// quiescent group.
-    #[doc(hidden)]
     pub fn readable_followers(&self) -> Option<(StableEnds, Vec<NodeId>)> {
         let term = self.leader_term().ok().filter(|_| self.group.has_quorum())?;
         let followers = self.group.replicas()?.into_iter();
@@ -86,7 +84,6 @@ impl Partition {
     }
 
     /// Returns a handle that serves reads under `lease`, or `None` if this follower does not reach `offset` in time.
-    #[doc(hidden)]
     pub async fn into_follower(self, lease: Arc<FollowerLease>, offset: u64) -> Option<Self> {
         self.group.request_prompt_commits();
         let end = offset.max(lease.initial_end);

@@ -165,7 +165,7 @@ impl Partition {
         bytes_max: usize,
     ) -> Result<StoredBatches, PartitionReadError> {
         loop {
-            let index = self.transactions.aborts();
+            let index = self.state.transactions.aborts();
             let batches = self.group.read_below(from, below, bytes_max).await?;
             let lookup = index.zip(transactional_offsets(&batches));
             let Some((index, offsets)) =

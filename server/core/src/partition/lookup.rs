@@ -39,7 +39,6 @@ impl Partition {
     }
 
     /// Checks as [`Partition::ends_if_caught_up`] does, for a reader that stops at the end that `isolation` sets.
-    #[doc(hidden)]
     pub async fn ends_if_nothing_to_read(
         &self,
         offset: u64,
@@ -62,7 +61,6 @@ impl Partition {
     }
 
     /// Waits until a reader with this isolation can read beyond `end`, or this replica no longer serves reads.
-    #[doc(hidden)]
     pub async fn wait_for_readable(self, end: u64, isolation: Isolation) {
         let mut watermarks = self.group.watch_watermark();
         let mut roles = self.group.watch_role();
@@ -87,7 +85,6 @@ impl Partition {
 
     /// Returns a future that completes at the next applied entry or role change, provided that this replica leads and still
     /// has the `known` offsets. The future does not keep the replica in memory.
-    #[doc(hidden)]
     pub fn watch_ends(&self, known: StableEnds) -> Option<impl Future<Output = ()> + use<>> {
         // Subscribing before the comparison ensures that no change is missed.
         let mut watermarks = self.group.watch_watermark();
@@ -150,7 +147,6 @@ impl Partition {
     }
 
     /// Returns the leader epochs that have offsets below `high_watermark`, oldest first.
-    #[doc(hidden)]
     pub async fn epoch_starts(
         &self,
         high_watermark: u64,

@@ -21,13 +21,13 @@
 mod invariants;
 
 use super::copied::{COPIED_SEQUENCE, CopiedTransactions};
-use super::transactions::{OpenTransaction, PartitionTransactions, TransactionsCheckpoint};
-use crate::compaction::{Compact, Compactions, Goal};
+use super::state::PartitionState;
+use super::transactions::{OpenTransaction, TransactionsCheckpoint};
+use crate::compaction::{Compact, Compactions};
 use crate::invariants::enforce;
-use crate::producers::{ProducerCheckpoint, ProducerStateManager, Table};
-use crate::queue::{Extensions, PartitionQueues, QueueCommand, QueuesCheckpoint};
+use crate::producers::{ProducerCheckpoint, Table};
+use crate::queue::{Extensions, QueueCommand, QueuesCheckpoint};
 use crate::tier::{Tier, TierCommand};
-use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::{self, RecordBatch, Sequenced};
 use raft::{Machine, Offset, Position};
 use serde::{Deserialize, Serialize};
@@ -62,60 +62,9 @@ pub fn encode_queue_command(command: QueueCommand) -> Vec<u8> {
     storage::codec::encode(&Entry::Queue(command))
 }
 
-/// A handle to a replica's state machine data, for use by the append path. Clones share the same state.
-#[derive(Clone, Default)]
-pub struct ReplicatedState {
-    /// The state of the partition's idempotent producers.
-    pub producers: Arc<ProducerStateManager>,
-    /// The partition's compaction decisions.
-    pub compactions: CompactionDecisions,
-    /// The partition's open and aborted transactions.
-    pub transactions: Arc<PartitionTransactions>,
-    /// The progress of the queues that read the partition.
-    pub queues: Arc<PartitionQueues>,
-}
-
-/// A partition's compaction decisions as of the last applied entry. Clones share the same state.
-#[derive(Debug, Clone, Default)]
-pub struct CompactionDecisions {
-    compactions: Arc<Mutex<Compactions>>,
-    /// The goal that this replica has reached since it was opened, and the size of the batches that remain below it. Neither
-    /// is replicated.
-    reached: Arc<Mutex<(Goal, u64)>>,
-}
-
-impl CompactionDecisions {
-    /// Returns a snapshot of the current decisions.
-    pub fn snapshot(&self) -> Compactions {
-        self.lock().clone()
-    }
-
-    /// Returns the last goal that this replica has reached since it was opened.
-    #[doc(hidden)]
-    pub fn reached(&self) -> Goal {
-        self.reached.lock().0
-    }
-
-    /// Returns the size of the batches that have records below the goal that this replica has reached.
-    #[doc(hidden)]
-    pub fn live_bytes(&self) -> u64 {
-        self.reached.lock().1
-    }
-
-    /// Records that this replica has finished a pass towards `goal`, which has kept `live_bytes`.
-    #[doc(hidden)]
-    pub fn set_reached(&self, goal: Goal, live_bytes: u64) {
-        *self.reached.lock() = (goal, live_bytes);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Compactions> {
-        self.compactions.lock()
-    }
-}
-
 /// The state machine of a partition, which tracks producer state, compaction decisions, transactions and queues.
 pub struct PartitionMachine {
-    state: ReplicatedState,
+    state: Arc<PartitionState>,
 }
 
 /// The version of a checkpoint that is a [`Checkpoint`] followed by a [`TransactionsCheckpoint`].
@@ -136,7 +85,8 @@ struct Checkpoint {
 
 impl PartitionMachine {
     /// Creates a state machine that stores its state in `state`, which must be empty.
-    pub fn with_state(state: ReplicatedState) -> Self {
+    #[doc(hidden)]
+    pub fn sharing(state: Arc<PartitionState>) -> Self {
         Self { state }
     }
 }
@@ -148,12 +98,12 @@ impl Machine for PartitionMachine {
             Entry::Compact(compact) => {
                 let mut compactions = self.state.compactions.lock();
                 compactions.apply(compact);
-                self.state.transactions.counts.set_compaction_goal(compactions.goal().upto);
+                self.state.counts.set_compaction_goal(compactions.goal().upto);
             }
             Entry::Queue(command) => self.state.queues.apply(command),
             Entry::CommitCopied { below } => self.state.transactions.commit_copied(below),
             Entry::Tier(command) => {
-                return Ok(vec![self.state.transactions.tier.apply(command).into()]);
+                return Ok(vec![self.state.tier.apply(command).into()]);
             }
             Entry::Open(open) => {
                 touched = Some(open.producer.id);
@@ -202,7 +152,7 @@ impl Machine for PartitionMachine {
     }
 
     fn offloaded_below(&self) -> Option<Offset> {
-        self.state.transactions.tier.evicted().map(Offset::new)
+        self.state.tier.evicted().map(Offset::new)
     }
 
     fn checkpoint(&self) -> Vec<u8> {
@@ -214,7 +164,7 @@ impl Machine for PartitionMachine {
         let mut queues = self.state.queues.checkpoint();
         let extensions = queues.take_extensions();
         let copied = self.state.transactions.with_copied(Clone::clone);
-        let mut tier = self.state.transactions.tier.snapshot();
+        let mut tier = self.state.tier.snapshot();
         if planted!(TierNotCheckpointed) {
             tier = Arc::default();
         }
@@ -279,11 +229,11 @@ impl Machine for PartitionMachine {
         for open in &transactions.open {
             self.state.producers.set_in_transaction(open.producer.id, true);
         }
-        self.state.transactions.counts.set_compaction_goal(compactions.goal().upto);
+        self.state.counts.set_compaction_goal(compactions.goal().upto);
         *self.state.compactions.lock() = compactions;
         self.state.transactions.restore(transactions);
         self.state.transactions.restore_copied(copied, self.state.producers.may_have_transacted());
-        self.state.transactions.tier.restore(tier);
+        self.state.tier.restore(tier);
         queues.set_extensions(extensions);
         self.state.queues.restore(queues);
         enforce(|| self.check_invariants());
@@ -297,6 +247,7 @@ mod invariant_tests;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compaction::Goal;
     use protocol::batch::{BatchBuilder, Compression, HEADER_BYTES};
     use storage::{Index, Term};
 
@@ -313,28 +264,25 @@ mod tests {
 
     #[test]
     fn a_checkpoint_restores_the_producer_state() {
-        let mut machine = PartitionMachine::with_state(ReplicatedState::default());
+        let mut machine = PartitionMachine::sharing(Arc::default());
         apply_batch(&mut machine, Some(7), 0);
         apply_batch(&mut machine, None, 1);
         apply_batch(&mut machine, Some(8), 2);
-        let mut other = PartitionMachine::with_state(ReplicatedState::default());
+        let mut other = PartitionMachine::sharing(Arc::default());
         other.restore(&machine.checkpoint()).unwrap();
         assert_eq!(other.checkpoint(), machine.checkpoint());
-        assert_ne!(
-            other.checkpoint(),
-            PartitionMachine::with_state(ReplicatedState::default()).checkpoint()
-        );
+        assert_ne!(other.checkpoint(), PartitionMachine::sharing(Arc::default()).checkpoint());
     }
 
     #[test]
     fn a_checkpoint_restores_an_unfinished_copy() {
-        let mut machine = PartitionMachine::with_state(ReplicatedState::default());
+        let mut machine = PartitionMachine::sharing(Arc::default());
         let batch = RecordBatch::build(&[batch::Record::default()], Compression::None);
         let batch = batch.with_producer(7, 0, COPIED_SEQUENCE).into_transactional().into_bytes();
         let position = Position::new(Term::new(1), Index::new(1));
         machine.data(position, Offset::new(3), &batch[..HEADER_BYTES]);
-        let state = ReplicatedState::default();
-        let mut restored = PartitionMachine::with_state(state.clone());
+        let state = Arc::new(PartitionState::default());
+        let mut restored = PartitionMachine::sharing(Arc::clone(&state));
         restored.restore(&machine.checkpoint()).unwrap();
         let watermark = raft::Watermark::new(Offset::ZERO, Offset::new(9), None);
         assert_eq!(state.transactions.last_stable_offset(&watermark), 3);
@@ -350,10 +298,10 @@ mod tests {
     fn after_a_restore_only_a_log_with_transactional_producers_may_have_commits() {
         let transactional = crate::producers::ProducerId::random_transactional().get();
         for (producer, commits_end) in [(7, 0), (transactional, 9)] {
-            let mut machine = PartitionMachine::with_state(ReplicatedState::default());
+            let mut machine = PartitionMachine::sharing(Arc::default());
             apply_batch(&mut machine, Some(producer), 0);
-            let state = ReplicatedState::default();
-            PartitionMachine::with_state(state.clone()).restore(&machine.checkpoint()).unwrap();
+            let state = Arc::new(PartitionState::default());
+            PartitionMachine::sharing(Arc::clone(&state)).restore(&machine.checkpoint()).unwrap();
             assert_eq!(state.transactions.history(9).commits_end, commits_end);
             assert_eq!(state.transactions.history(20).commits_end, commits_end);
         }
@@ -361,16 +309,16 @@ mod tests {
 
     #[test]
     fn a_checkpoint_restores_the_compaction_goal() {
-        let state = ReplicatedState::default();
-        let mut machine = PartitionMachine::with_state(state.clone());
+        let state = Arc::new(PartitionState::default());
+        let mut machine = PartitionMachine::sharing(Arc::clone(&state));
         let goal = Goal { upto: Offset::new(9), tombstones_below: Offset::new(4) };
         let command = storage::codec::encode(&Command::Compact(Compact { goal, at_ms: 5 }));
         let position = Position::new(Term::new(1), Index::new(1));
         machine.apply(position, &command).unwrap();
         machine.apply(position, b"of a later version").unwrap_err();
         assert_eq!(state.compactions.snapshot().goal(), goal);
-        let other = ReplicatedState::default();
-        let mut restored = PartitionMachine::with_state(other.clone());
+        let other = Arc::new(PartitionState::default());
+        let mut restored = PartitionMachine::sharing(Arc::clone(&other));
         restored.restore(&machine.checkpoint()).unwrap();
         assert_eq!(other.compactions.snapshot(), state.compactions.snapshot());
         restored.restore(&[]).unwrap();
@@ -379,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_legacy_checkpoint_without_partition_state_restores_as_empty() {
-        let mut machine = PartitionMachine::with_state(ReplicatedState::default());
+        let mut machine = PartitionMachine::sharing(Arc::default());
         let empty = machine.checkpoint();
         apply_batch(&mut machine, Some(7), 0);
         machine.restore(&[]).unwrap();

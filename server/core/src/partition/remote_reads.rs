@@ -7,7 +7,9 @@ use super::isolation::StoredBatches;
 use super::{Partition, PartitionReadError, end_offset};
 use crate::records::records_within;
 use crate::tasks::blocking;
-use crate::tier::{Block, Object, ObjectError, ObjectIndex, Piece, RemoteTier, Summary, Tier};
+use crate::tier::{
+    Block, Object, ObjectError, ObjectIndex, Piece, RemoteTier, Summary, Tier, TierReadError,
+};
 use crate::transaction::AbortedSet;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -19,8 +21,6 @@ use std::sync::Arc;
 use storage::planted;
 use tokio::time::timeout;
 
-/// The beginning of a [`PartitionReadError::Broken`] that is a failure of the tier. That enum cannot gain a variant.
-const TIER_FAILURE: &str = "tiered storage: ";
 /// The minimum size of a read that counts as sequential, and so prefetches the next blocks.
 const SEQUENTIAL_BYTES_MIN: usize = 16 << 10;
 
@@ -41,22 +41,8 @@ enum Stretch {
     Loaded(Loaded),
 }
 
-impl PartitionReadError {
-    pub(super) fn of_tier(reason: &str) -> Self {
-        Self::Broken(format!("{TIER_FAILURE}{reason}"))
-    }
-
-    /// Returns the message if the tier has failed. The replica is then intact, and another attempt may succeed.
-    #[doc(hidden)]
-    pub fn tier_failure(&self) -> Option<&str> {
-        let Self::Broken(reason) = self else { return None };
-        reason.starts_with(TIER_FAILURE).then_some(reason)
-    }
-}
-
 impl Partition {
     /// Returns the offset below which records are read from the tier, or 0 if the partition is not tiered.
-    #[doc(hidden)]
     pub fn local_start(&self) -> u64 {
         // The survivor of a recovery may lack records whose eviction it has never applied.
         let local_start = |evicted: u64| evicted.max(self.group.log().first_offset().get());
@@ -64,7 +50,6 @@ impl Partition {
     }
 
     /// Starts the download that a read of `offset` needs, and returns its completion if the read would have to wait.
-    #[doc(hidden)]
     pub fn pending_download(&self, offset: u64) -> Option<BoxFuture<'static, ()>> {
         let is_remote =
             offset < self.local_start() && offset >= self.group.watermark().log_start.get();
@@ -223,7 +208,7 @@ impl Partition {
             Piece::Object(object) => object,
             Piece::Discarded { end } => return Ok(Loaded::without_records(offset..end)),
             Piece::Unlisted => {
-                return Err(PartitionReadError::of_tier(&format!("no object has offset {offset}")));
+                return Err(PartitionReadError::Tier(TierReadError::Unlisted { offset }));
             }
         };
         let path = tier.path_of(object);
@@ -254,8 +239,7 @@ impl Partition {
     }
 
     pub(super) fn remote(&self) -> Result<&Arc<RemoteTier>, PartitionReadError> {
-        let missing = || PartitionReadError::of_tier(&ObjectError::no_location().to_string());
-        self.tier().remote().ok_or_else(missing)
+        self.tier().remote().ok_or(PartitionReadError::Tier(TierReadError::NoLocation))
     }
 
     /// Returns the error for offsets that cannot be read, and remembers them if their object is at fault.
@@ -285,11 +269,7 @@ impl Partition {
                 );
             }
         }
-        let last = offsets.end - 1;
-        PartitionReadError::of_tier(&format!(
-            "cannot read offsets {} to {last}: {reason}",
-            offsets.start
-        ))
+        PartitionReadError::Tier(TierReadError::Unreadable { offsets: offsets.clone(), reason })
     }
 }
 

@@ -14,18 +14,15 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 impl Partition {
-    #[doc(hidden)]
     pub fn tier(&self) -> &ReplicaTier {
-        &self.transactions.tier
+        &self.state.tier
     }
 
-    #[doc(hidden)]
     pub fn raft_group(&self) -> &Group {
         &self.group
     }
 
     /// Proposes a change that was decided on `tier`. Returns whether it is known to have taken effect.
-    #[doc(hidden)]
     pub async fn change_tier(&self, tier: &Tier, change: TierChange, deadline: Instant) -> bool {
         let command =
             storage::codec::encode(&Entry::Tier(TierCommand { revision: tier.revision, change }));
@@ -34,7 +31,6 @@ impl Partition {
     }
 
     /// Reads the next object of `tier` from the log. Returns `None` if its records were trimmed or evicted meanwhile.
-    #[doc(hidden)]
     pub async fn build_object(
         &self,
         tier: &Tier,
@@ -65,7 +61,6 @@ impl Partition {
     }
 
     /// Returns the offsets that neither the tier nor this replica has. On a leader, only a recovery leaves any.
-    #[doc(hidden)]
     pub fn tier_gap(&self) -> Option<Range<u64>> {
         let local_start = self.local_start();
         let start = self.tier().snapshot().end.max(self.group.watermark().log_start.get());
@@ -73,7 +68,6 @@ impl Partition {
     }
 
     /// Returns the offsets that are known to be unreadable, each with the reason.
-    #[doc(hidden)]
     pub fn unreadable_offsets(&self) -> Vec<(Range<u64>, String)> {
         let mut unreadable = self.tier().unreadable(self.group.watermark().log_start.get());
         let reason = "the records are not on this replica, and no listed object has them";
@@ -82,7 +76,6 @@ impl Partition {
     }
 
     /// Returns whether any of these offsets, which may be trimmed, is known to have neither a local copy nor an intact object.
-    #[doc(hidden)]
     pub fn has_lost(&self, offsets: &Range<u64>) -> bool {
         let tier = self.tier().snapshot();
         let unlisted = [0..tier.start, tier.end..self.local_start()];
@@ -94,7 +87,6 @@ impl Partition {
 
     /// Downloads the block at an evicted offset anew, and updates what is known to be unreadable. Returns the offsets of the
     /// block, or of its whole object, if they are lost.
-    #[doc(hidden)]
     pub async fn find_loss(
         &self,
         tier: &Tier,

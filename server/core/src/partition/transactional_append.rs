@@ -30,13 +30,11 @@ pub struct Enlistment<'a> {
 
 impl Partition {
     /// Returns a ticket for a producer, or `None` if this replica is not the leader.
-    #[doc(hidden)]
     pub fn ticket(&self, producer_id: i64) -> Option<Arc<Ticket>> {
-        self.transactions.gate.ticket(self.leader_term().ok()?, producer_id)
+        self.state.transactions.gate.ticket(self.leader_term().ok()?, producer_id)
     }
 
     /// Appends a batch of a transaction, and first opens the transaction in this partition if necessary.
-    #[doc(hidden)]
     pub async fn append_transactional(
         &self,
         append: BatchAppend,
@@ -47,7 +45,7 @@ impl Partition {
     ) -> Result<Receipt, Error> {
         let Enlistment { id, protocol, ticket, serial, now_ms } = enlistment;
         let is_own = |open: &Admitted| open.id == *id && open.epoch == batch.epoch;
-        let admitted = || self.transactions.admitted(ticket, batch.producer_id);
+        let admitted = || self.state.transactions.admitted(ticket, batch.producer_id);
         // The turn is not held here: the coordinator may be waiting for the previous marker, which needs it.
         let granted =
             if admitted().as_ref().is_some_and(is_own) { None } else { Some(serial.await?) };
@@ -80,7 +78,7 @@ impl Partition {
             self.append_sequenced(append, batch, producers, observer, Some(ticket.term())).await;
         // A copy of the batch in an earlier transaction does not put its records into this one.
         if let Receipt::Duplicate { base_offset, .. } = &receipt
-            && !self.transactions.is_open_at(batch.producer_id, base_offset.get())
+            && !self.state.transactions.is_open_at(batch.producer_id, base_offset.get())
         {
             let message =
                 format!("{}: the batch belongs to an earlier transaction", self.group.name());
@@ -97,7 +95,7 @@ impl Partition {
         turn: &Arc<Turn>,
         deadline: Instant,
     ) -> Result<Outcome, Error> {
-        if !turn.reserve(|| self.transactions.room()) {
+        if !turn.reserve(|| self.state.transactions.room()) {
             let name = self.group.name();
             let message =
                 format!("{name} is at its limit of {OPEN_TRANSACTIONS_MAX} open transactions");
@@ -116,7 +114,6 @@ impl Partition {
 
     /// Ends a transaction in this partition. When this returns `Ok`, the transaction is not open here and never will be.
     /// Appends no marker if it was not open.
-    #[doc(hidden)]
     pub async fn end_transaction(
         &self,
         key: TransactionKey,
@@ -126,10 +123,11 @@ impl Partition {
     ) -> Result<(), Outcome> {
         let not_leader = || Outcome::NotAppended(NotAppended::NotLeader { leader: None });
         let term = self.group.leading(deadline).await.map_err(Outcome::NotAppended)?;
-        let ticket = self.transactions.gate.ticket(term, key.producer_id).ok_or_else(not_leader)?;
+        let ticket =
+            self.state.transactions.gate.ticket(term, key.producer_id).ok_or_else(not_leader)?;
         ticket.mark_ended(key.serial);
         let turn = ticket.turn(deadline).await.ok_or(Outcome::NotAppended(NotAppended::Busy))?;
-        let open = self.transactions.admitted(&ticket, key.producer_id);
+        let open = self.state.transactions.admitted(&ticket, key.producer_id);
         let mut serial = key.serial;
         if planted!(MarkerAnySerial) {
             serial = open.as_ref().map_or(serial, |open| open.serial);

@@ -7,10 +7,8 @@
 
 use super::aborts::{AbortCursor, AbortIndex};
 use super::copied::CopiedTransactions;
-use super::counts::RecordCounts;
 use crate::compaction::AbortLookup;
 use crate::invariants::{CheckResult, ensure};
-use crate::tier::ReplicaTier;
 use crate::transaction::AbortedTransaction;
 use crate::transaction::{Admitted, Gate, GateChange, ProducerEpoch, Ticket, TransactionalId};
 use parking_lot::Mutex;
@@ -51,12 +49,6 @@ pub struct PartitionTransactions {
     /// The offset below which that index is pruned.
     aborts_pruned: Arc<AtomicU64>,
     pub(super) gate: Arc<Gate>,
-    /// The numbers of records that committed reads return.
-    #[doc(hidden)]
-    pub counts: RecordCounts,
-    /// The records that are kept in a bucket.
-    #[doc(hidden)]
-    pub tier: ReplicaTier,
 }
 
 #[derive(Default)]
@@ -287,18 +279,15 @@ impl PartitionTransactions {
         read(&self.applied.lock().copied)
     }
 
-    /// Returns what a copy needs to know about these transactions. `high_watermark` must be that of the leader.
-    #[doc(hidden)]
-    pub fn history(&self, high_watermark: u64) -> TransactionHistory {
-        // Discarded offsets may have had the commit marker of any earlier batch.
-        let discarded_below = self.tier.snapshot().discarded.last().map_or(0, |last| last.end);
+    /// Returns the part of the history that the log determines.
+    pub(super) fn history(&self, high_watermark: u64) -> TransactionHistory {
         let mut applied = self.applied.lock();
         if std::mem::take(&mut applied.is_commits_end_lost) {
             applied.commits_end = high_watermark;
         }
         let mut history = TransactionHistory::default();
         history.commits_end = applied.commits_end.max(applied.copied.commits_end);
-        history.unmarked_below = applied.copied.unmarked_below.max(discarded_below);
+        history.unmarked_below = applied.copied.unmarked_below;
         history.copied = applied.copied.spans.clone();
         history.cut = applied.copied.cut;
         history

@@ -27,5 +27,5 @@ pub use remote::RemoteTier;
 pub use replica::ReplicaTier;
 pub(crate) use state::Piece;
 pub use state::{DISCARDS_MAX, OBJECTS_MAX, Object, ObjectName, Tier, TierChange, TierCommand};
-pub use store::{ObjectError, ObjectStore, StoreError, StoreResult};
+pub use store::{MESSAGE_PREFIX, ObjectError, ObjectStore, StoreError, StoreResult, TierReadError};
 pub(crate) use summary::Summary;

@@ -65,3 +65,17 @@ impl ObjectError {
         Self::Unavailable("this node has no --tier-location".to_owned())
     }
 }
+
+/// The reason why evicted records cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TierReadError {
+    #[error("{MESSAGE_PREFIX}{}", ObjectError::no_location())]
+    NoLocation,
+    #[error("{MESSAGE_PREFIX}no object has offset {offset}")]
+    Unlisted { offset: u64 },
+    #[error("{MESSAGE_PREFIX}cannot read offsets {} to {}: {reason}", offsets.start, offsets.end - 1)]
+    Unreadable { offsets: Range<u64>, reason: String },
+}
+
+/// The start of each message about tiered storage that reaches a client.
+pub const MESSAGE_PREFIX: &str = "tiered storage: ";

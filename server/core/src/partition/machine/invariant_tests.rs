@@ -1,7 +1,9 @@
 //! Checks the invariants under random entries, and pins the constants that decide how entries are applied.
 
 use super::*;
+use crate::compaction::Goal;
 use crate::invariants::testing::assert_detects;
+use crate::partition::PartitionTransactions;
 use crate::transaction::{ProducerEpoch, TransactionalId};
 use proptest::prelude::*;
 use protocol::batch::{Compression, Decision, HEADER_BYTES};
@@ -19,9 +21,8 @@ struct Replica {
 
 impl Replica {
     fn new(transactions: PartitionTransactions) -> Self {
-        let state =
-            ReplicatedState { transactions: Arc::new(transactions), ..ReplicatedState::default() };
-        Self { machine: PartitionMachine::with_state(state), end: 0 }
+        let state = Arc::new(PartitionState::new(Arc::new(transactions)));
+        Self { machine: PartitionMachine::sharing(state), end: 0 }
     }
 
     fn apply(&mut self, entry: &Entry) {

@@ -1,0 +1,80 @@
+//! The state that a replica's state machine shares with the request paths.
+
+use super::counts::RecordCounts;
+use super::transactions::PartitionTransactions;
+use crate::compaction::{Compactions, Goal};
+use crate::producers::ProducerStateManager;
+use crate::queue::PartitionQueues;
+use crate::tier::ReplicaTier;
+use parking_lot::{Mutex, MutexGuard};
+use protocol::api::TransactionHistory;
+use std::sync::Arc;
+
+/// Everything that a replica derives from its committed entries.
+#[derive(Default)]
+pub struct PartitionState {
+    pub producers: Arc<ProducerStateManager>,
+    pub compactions: CompactionDecisions,
+    pub transactions: Arc<PartitionTransactions>,
+    /// The progress of the queues that read the partition.
+    pub queues: Arc<PartitionQueues>,
+    /// The records that are kept in a bucket.
+    pub tier: ReplicaTier,
+    /// The numbers of records that committed reads return. They are a local cache.
+    pub counts: RecordCounts,
+}
+
+impl PartitionState {
+    /// Creates a state that is empty apart from `transactions`.
+    pub fn new(transactions: Arc<PartitionTransactions>) -> Self {
+        Self { transactions, ..Self::default() }
+    }
+
+    /// Returns what a copy needs to know about the transactions. `high_watermark` must be that of
+    /// the leader.
+    pub fn transaction_history(&self, high_watermark: u64) -> TransactionHistory {
+        let mut history = self.transactions.history(high_watermark);
+        // Discarded offsets may have had the commit marker of any earlier batch.
+        let discarded_below = self.tier.snapshot().discarded.last().map_or(0, |last| last.end);
+        history.unmarked_below = history.unmarked_below.max(discarded_below);
+        history
+    }
+}
+
+/// A partition's compaction decisions as of the last applied entry. Clones share the same state.
+#[derive(Debug, Clone, Default)]
+pub struct CompactionDecisions {
+    compactions: Arc<Mutex<Compactions>>,
+    /// The goal that this replica has reached since it was opened, and the size of the batches that remain below it. Neither
+    /// is replicated.
+    reached: Arc<Mutex<(Goal, u64)>>,
+}
+
+impl CompactionDecisions {
+    /// Returns a snapshot of the current decisions.
+    pub fn snapshot(&self) -> Compactions {
+        self.lock().clone()
+    }
+
+    /// Returns the last goal that this replica has reached since it was opened.
+    #[doc(hidden)]
+    pub fn reached(&self) -> Goal {
+        self.reached.lock().0
+    }
+
+    /// Returns the size of the batches that have records below the goal that this replica has reached.
+    #[doc(hidden)]
+    pub fn live_bytes(&self) -> u64 {
+        self.reached.lock().1
+    }
+
+    /// Records that this replica has finished a pass towards `goal`, which has kept `live_bytes`.
+    #[doc(hidden)]
+    pub fn set_reached(&self, goal: Goal, live_bytes: u64) {
+        *self.reached.lock() = (goal, live_bytes);
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Compactions> {
+        self.compactions.lock()
+    }
+}
