@@ -10,11 +10,14 @@ use super::fencing::{self, FencingCommand};
 use super::group::Group;
 use super::groups::Groups;
 use super::name::GroupName;
+use super::pending::PendingOffsets;
 use super::transactions::{TransactionCommand, TransactionResult, Transactions};
 use crate::error::Error;
 use crate::invariants::enforce;
 use parking_lot::RwLock;
 use raft::{Machine, Position};
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -22,6 +25,14 @@ use tokio::sync::watch;
 /// The version of a checkpoint that has the groups, their pending offsets and the transactions. A coordinator without
 /// transactions stores only the groups, which nodes below feature level 2 can read.
 const VERSION_WITH_TRANSACTIONS: u8 = 3;
+
+/// A checkpoint of [`VERSION_WITH_TRANSACTIONS`]. It borrows the state while it is encoded.
+#[derive(Serialize, Deserialize)]
+struct CheckpointV3<'a> {
+    groups: Cow<'a, Groups>,
+    pending: Cow<'a, PendingOffsets>,
+    transactions: Cow<'a, Transactions>,
+}
 
 /// The state machine that applies commands. It is the only writer of the groups and the transactions.
 #[derive(Debug)]
@@ -121,16 +132,21 @@ impl Machine for CoordinatorMachine {
         if groups.pending.is_empty() && transactions.is_empty() {
             return groups.encode();
         }
-        let state = (&*groups, &groups.pending, &*transactions);
+        let state = CheckpointV3 {
+            groups: Cow::Borrowed(&groups),
+            pending: Cow::Borrowed(&groups.pending),
+            transactions: Cow::Borrowed(&transactions),
+        };
         storage::codec::encode_versioned(VERSION_WITH_TRANSACTIONS, &state)
     }
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
         let (groups, transactions) =
             if storage::codec::version_of(state) == VERSION_WITH_TRANSACTIONS {
-                let (mut groups, pending, mut transactions): (Groups, _, Transactions) =
-                    storage::codec::decode(state)?;
-                groups.pending = pending;
+                let checkpoint: CheckpointV3<'_> = storage::codec::decode(state)?;
+                let mut groups = checkpoint.groups.into_owned();
+                let mut transactions = checkpoint.transactions.into_owned();
+                groups.pending = checkpoint.pending.into_owned();
                 groups.rebuild_derived()?;
                 transactions.rebuild_derived();
                 (groups, transactions)

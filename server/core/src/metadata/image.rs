@@ -18,8 +18,8 @@
 //! - The coordinators are created by a single command, and their number never changes afterwards.
 
 mod features;
+mod formats;
 mod invariants;
-mod legacy_formats;
 mod moves;
 mod queues;
 mod racks;
@@ -135,15 +135,6 @@ pub struct Image {
     #[serde(skip)]
     names: BTreeMap<Uuid, TopicName>,
 }
-
-/// The format version that added `given_up`. The `legacy_formats` module decodes earlier versions.
-const FORMAT: u8 = 7;
-/// [`FORMAT`] followed by the deleted users. It is written only if there are any, which requires feature level 2.
-const FORMAT_WITH_DELETED_USERS: u8 = 8;
-/// [`FORMAT_WITH_DELETED_USERS`] followed by the origins of copies. It is written only if there are any.
-const FORMAT_WITH_ORIGINS: u8 = 9;
-/// [`FORMAT_WITH_ORIGINS`] followed by the queues. It is written only if there are any, which requires feature level 3.
-const FORMAT_WITH_QUEUES: u8 = 10;
 
 /// The partition or coordinator that a Raft group belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -472,55 +463,12 @@ impl Image {
 
     /// Encodes the image for a checkpoint.
     pub fn encode(&self) -> Vec<u8> {
-        let mut has_origins = !self.origins.is_empty();
-        if planted!(OriginNotStored) {
-            has_origins = false;
-        }
-        match self.access.deleted_users() {
-            deleted if !self.queues.is_empty() => storage::codec::encode_versioned(
-                FORMAT_WITH_QUEUES,
-                &(self, deleted, &self.origins, &self.queues),
-            ),
-            deleted if has_origins => storage::codec::encode_versioned(
-                FORMAT_WITH_ORIGINS,
-                &(self, deleted, &self.origins),
-            ),
-            empty if empty.is_empty() => storage::codec::encode_versioned(FORMAT, self),
-            deleted => {
-                storage::codec::encode_versioned(FORMAT_WITH_DELETED_USERS, &(self, deleted))
-            }
-        }
+        formats::encode_image(self)
     }
 
     /// Decodes an image in the current format or an earlier one.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        let format = storage::codec::version_of(bytes);
-        let mut image = match Self::decode_earlier(format, bytes)? {
-            Some(image) => image,
-            None if format == FORMAT => storage::codec::decode(bytes)?,
-            None if format == FORMAT_WITH_DELETED_USERS => {
-                let (mut image, deleted): (Self, _) = storage::codec::decode(bytes)?;
-                Arc::make_mut(&mut image.access).restore_deleted_users(deleted);
-                image
-            }
-            None if format == FORMAT_WITH_ORIGINS => {
-                let (mut image, deleted, origins): (Self, _, _) = storage::codec::decode(bytes)?;
-                Arc::make_mut(&mut image.access).restore_deleted_users(deleted);
-                Self { origins, ..image }
-            }
-            None if format == FORMAT_WITH_QUEUES => {
-                let (mut image, deleted, origins, queues): (Self, _, _, _) =
-                    storage::codec::decode(bytes)?;
-                Arc::make_mut(&mut image.access).restore_deleted_users(deleted);
-                Self { origins, queues, ..image }
-            }
-            None => {
-                let message = format!(
-                    "the metadata has format {format}; this version supports formats up to {FORMAT_WITH_QUEUES}"
-                );
-                return Err(io::Error::new(io::ErrorKind::Unsupported, message));
-            }
-        };
+        let mut image = formats::decode_image(bytes)?;
         for (name, topic) in &image.topics {
             image.names.insert(topic.id, name.clone());
             for (number, placement) in (0..).zip(&topic.partitions) {

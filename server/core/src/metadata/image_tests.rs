@@ -232,7 +232,7 @@ fn checkpoints_in_older_formats_are_still_readable() {
     assert_eq!(Image::decode(&storage::codec::encode_versioned(5, &v5)).unwrap(), image);
     let v6 = (v5, &image.settings);
     assert_eq!(Image::decode(&storage::codec::encode_versioned(6, &v6)).unwrap(), image);
-    let unsupported = storage::codec::encode_versioned(FORMAT_WITH_QUEUES + 1, &image);
+    let unsupported = storage::codec::encode_versioned(formats::FORMAT_MAX + 1, &image);
     assert_eq!(Image::decode(&unsupported).unwrap_err().kind(), io::ErrorKind::Unsupported);
 }
 

@@ -18,16 +18,18 @@
 //!
 //! Only the leader enforces [`OPEN_TRANSACTIONS_MAX`](super::OPEN_TRANSACTIONS_MAX), before it proposes.
 
+mod checkpoint;
 mod invariants;
 
-use super::copied::{COPIED_SEQUENCE, CopiedTransactions};
+use super::copied::COPIED_SEQUENCE;
 use super::state::PartitionState;
-use super::transactions::{OpenTransaction, TransactionsCheckpoint};
-use crate::compaction::{Compact, Compactions};
+use super::transactions::OpenTransaction;
+use crate::compaction::Compact;
 use crate::invariants::enforce;
-use crate::producers::{ProducerCheckpoint, Table};
-use crate::queue::{Extensions, QueueCommand, QueuesCheckpoint};
-use crate::tier::{Tier, TierCommand};
+use crate::producers::Table;
+use crate::queue::QueueCommand;
+use crate::tier::TierCommand;
+use checkpoint::Checkpoint;
 use protocol::batch::{self, RecordBatch, Sequenced};
 use raft::{Machine, Offset, Position};
 use serde::{Deserialize, Serialize};
@@ -65,22 +67,6 @@ pub fn encode_queue_command(command: QueueCommand) -> Vec<u8> {
 /// The state machine of a partition, which tracks producer state, compaction decisions, transactions and queues.
 pub struct PartitionMachine {
     state: Arc<PartitionState>,
-}
-
-/// The version of a checkpoint that is a [`Checkpoint`] followed by a [`TransactionsCheckpoint`].
-const VERSION_WITH_TRANSACTIONS: u8 = 2;
-/// The version of a checkpoint in which a [`QueuesCheckpoint`] follows those two.
-const VERSION_WITH_QUEUES: u8 = 3;
-/// The version of a checkpoint in which [`CopiedTransactions`] and the [`Extensions`] of queues follow those three.
-const VERSION_WITH_EXTENSIONS: u8 = 4;
-/// The version of a checkpoint in which a [`Tier`] follows those five.
-const VERSION_WITH_TIER: u8 = 5;
-
-/// The serialized state of a partition without transactions, which nodes below feature level 2 can read.
-#[derive(Default, Serialize, Deserialize)]
-struct Checkpoint {
-    producers: ProducerCheckpoint,
-    compactions: Compactions,
 }
 
 impl PartitionMachine {
@@ -156,75 +142,24 @@ impl Machine for PartitionMachine {
     }
 
     fn checkpoint(&self) -> Vec<u8> {
-        let checkpoint = Checkpoint {
-            producers: self.state.producers.checkpoint(),
-            compactions: self.state.compactions.snapshot(),
-        };
-        let transactions = self.state.transactions.checkpoint();
-        let mut queues = self.state.queues.checkpoint();
-        let extensions = queues.take_extensions();
-        let copied = self.state.transactions.with_copied(Clone::clone);
         let mut tier = self.state.tier.snapshot();
         if planted!(TierNotCheckpointed) {
             tier = Arc::default();
         }
-        if tier.revision > 0 {
-            return storage::codec::encode_versioned(
-                VERSION_WITH_TIER,
-                &(checkpoint, transactions, queues, copied, extensions, tier),
-            );
-        }
-        if copied != CopiedTransactions::default() || !extensions.is_empty() {
-            return storage::codec::encode_versioned(
-                VERSION_WITH_EXTENSIONS,
-                &(checkpoint, transactions, queues, copied, extensions),
-            );
-        }
-        if queues != QueuesCheckpoint::default() {
-            return storage::codec::encode_versioned(
-                VERSION_WITH_QUEUES,
-                &(checkpoint, transactions, queues),
-            );
-        }
-        if transactions == TransactionsCheckpoint::default() {
-            return storage::codec::encode(&checkpoint);
-        }
-        storage::codec::encode_versioned(VERSION_WITH_TRANSACTIONS, &(checkpoint, transactions))
+        let checkpoint = Checkpoint {
+            producers: self.state.producers.checkpoint(),
+            compactions: self.state.compactions.snapshot(),
+            transactions: self.state.transactions.checkpoint(),
+            queues: self.state.queues.checkpoint(),
+            copied: self.state.transactions.with_copied(Clone::clone),
+            tier,
+        };
+        checkpoint.encode()
     }
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
-        let mut copied = CopiedTransactions::default();
-        let mut extensions = Extensions::new();
-        let mut tier = Tier::default();
-        let ((checkpoint, transactions), mut queues) = match storage::codec::version_of(state) {
-            // The checkpoint predates partition state.
-            _ if state.is_empty() => Default::default(),
-            1 => (
-                (storage::codec::decode(state)?, TransactionsCheckpoint::default()),
-                QueuesCheckpoint::default(),
-            ),
-            VERSION_WITH_TRANSACTIONS => {
-                (storage::codec::decode(state)?, QueuesCheckpoint::default())
-            }
-            VERSION_WITH_QUEUES => storage::codec::decode(state)?,
-            VERSION_WITH_EXTENSIONS => {
-                let earlier_parts;
-                (earlier_parts, copied, extensions) = storage::codec::decode(state)?;
-                earlier_parts
-            }
-            VERSION_WITH_TIER => {
-                let earlier_parts;
-                (earlier_parts, copied, extensions, tier) = storage::codec::decode(state)?;
-                earlier_parts
-            }
-            version => {
-                let message = format!(
-                    "the partition checkpoint has format {version}; this version supports formats up to {VERSION_WITH_TIER}"
-                );
-                return Err(io::Error::new(io::ErrorKind::Unsupported, message));
-            }
-        };
-        let Checkpoint { producers, compactions } = checkpoint;
+        let Checkpoint { producers, compactions, transactions, queues, copied, tier } =
+            Checkpoint::decode(state)?;
         self.state.producers.restore(Table::from_checkpoint(producers)?);
         for open in &transactions.open {
             self.state.producers.set_in_transaction(open.producer.id, true);
@@ -233,8 +168,7 @@ impl Machine for PartitionMachine {
         *self.state.compactions.lock() = compactions;
         self.state.transactions.restore(transactions);
         self.state.transactions.restore_copied(copied, self.state.producers.may_have_transacted());
-        self.state.tier.restore(tier);
-        queues.set_extensions(extensions);
+        self.state.tier.restore(Arc::unwrap_or_clone(tier));
         self.state.queues.restore(queues);
         enforce(|| self.check_invariants());
         Ok(())
@@ -247,7 +181,7 @@ mod invariant_tests;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compaction::Goal;
+    use crate::compaction::{Compactions, Goal};
     use protocol::batch::{BatchBuilder, Compression, HEADER_BYTES};
     use storage::{Index, Term};
 

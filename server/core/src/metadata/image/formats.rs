@@ -1,0 +1,197 @@
+//! The formats of an image in a checkpoint.
+//!
+//! Format 7 consists of the serialized fields of [`Image`], and earlier formats are only decoded. A
+//! later format is written only if the image has the state that it adds. That state needs a feature
+//! level, so every node of the cluster can read the checkpoint.
+
+use super::{Image, Placement, Relocation, Topic};
+use crate::config::ClusterSettings;
+use crate::metadata::access::AccessTable;
+use crate::metadata::level::Software;
+use crate::metadata::origin::Origins;
+use crate::metadata::queue::Queue;
+use crate::metadata::registration::{BrokerState, Listeners, Registration};
+use crate::security::UserName;
+use protocol::TopicName;
+use raft::NodeId;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use storage::codec::{decode, encode_versioned, version_of};
+use storage::{GroupId, planted};
+use uuid::Uuid;
+
+pub(super) const FORMAT_MAX: u8 = 10;
+
+/// Image format 1, the original format.
+#[derive(Deserialize)]
+struct ImageFormatV1 {
+    revision: u64,
+    cluster: Uuid,
+    brokers: BTreeMap<NodeId, Registration>,
+    topics: BTreeMap<TopicName, Arc<Topic>>,
+    next_group: GroupId,
+    coordinators: Vec<Placement>,
+}
+
+impl From<ImageFormatV1> for Image {
+    fn from(v1: ImageFormatV1) -> Self {
+        let ImageFormatV1 { revision, cluster, brokers, topics, next_group, coordinators } = v1;
+        Self { revision, cluster, brokers, topics, next_group, coordinators, ..Self::default() }
+    }
+}
+
+/// Image format 2, which adds the feature level and the broker versions.
+#[derive(Deserialize)]
+struct ImageFormatV2 {
+    first: ImageFormatV1,
+    software: Software,
+    versions: BTreeMap<NodeId, Software>,
+}
+
+impl From<ImageFormatV2> for Image {
+    fn from(ImageFormatV2 { first, software, versions }: ImageFormatV2) -> Self {
+        Self { software, versions, ..first.into() }
+    }
+}
+
+/// Image format 3, which adds the brokers' Kafka listeners.
+#[derive(Deserialize)]
+struct ImageFormatV3 {
+    second: ImageFormatV2,
+    listeners: BTreeMap<NodeId, Listeners>,
+}
+
+impl From<ImageFormatV3> for Image {
+    fn from(ImageFormatV3 { second, listeners }: ImageFormatV3) -> Self {
+        Self { listeners, ..second.into() }
+    }
+}
+
+/// Image format 4, which adds moves, broker states and removed brokers.
+#[derive(Deserialize)]
+struct ImageFormatV4 {
+    third: ImageFormatV3,
+    relocations: BTreeMap<GroupId, Arc<Relocation>>,
+    states: BTreeMap<NodeId, BrokerState>,
+    removed: BTreeMap<NodeId, Uuid>,
+}
+
+impl From<ImageFormatV4> for Image {
+    fn from(ImageFormatV4 { third, relocations, states, removed }: ImageFormatV4) -> Self {
+        Self { relocations, states, removed, ..third.into() }
+    }
+}
+
+/// Image format 5, which adds users and ACLs.
+#[derive(Deserialize)]
+struct ImageFormatV5 {
+    fourth: ImageFormatV4,
+    access: Arc<AccessTable>,
+}
+
+impl From<ImageFormatV5> for Image {
+    fn from(ImageFormatV5 { fourth, access }: ImageFormatV5) -> Self {
+        Self { access, ..fourth.into() }
+    }
+}
+
+/// Image format 6, which adds the cluster-wide settings.
+#[derive(Deserialize)]
+struct ImageFormatV6 {
+    fifth: ImageFormatV5,
+    settings: ClusterSettings,
+}
+
+impl From<ImageFormatV6> for Image {
+    fn from(ImageFormatV6 { fifth, settings }: ImageFormatV6) -> Self {
+        Self { settings, ..fifth.into() }
+    }
+}
+
+/// Image format 8, which adds the deleted users.
+#[derive(Serialize, Deserialize)]
+struct ImageFormatV8<'a> {
+    seventh: Cow<'a, Image>,
+    deleted_users: Cow<'a, BTreeMap<UserName, i64>>,
+}
+
+impl From<ImageFormatV8<'_>> for Image {
+    fn from(ImageFormatV8 { seventh, deleted_users }: ImageFormatV8<'_>) -> Self {
+        let mut image = seventh.into_owned();
+        Arc::make_mut(&mut image.access).restore_deleted_users(deleted_users.into_owned());
+        image
+    }
+}
+
+/// Image format 9, which adds the origins of copies.
+#[derive(Serialize, Deserialize)]
+struct ImageFormatV9<'a> {
+    eighth: ImageFormatV8<'a>,
+    origins: Arc<Origins>,
+}
+
+impl From<ImageFormatV9<'_>> for Image {
+    fn from(ImageFormatV9 { eighth, origins }: ImageFormatV9<'_>) -> Self {
+        Self { origins, ..eighth.into() }
+    }
+}
+
+/// Image format 10, which adds the queues.
+#[derive(Serialize, Deserialize)]
+struct ImageFormatV10<'a> {
+    ninth: ImageFormatV9<'a>,
+    queues: Arc<BTreeMap<String, Arc<Queue>>>,
+}
+
+impl From<ImageFormatV10<'_>> for Image {
+    fn from(ImageFormatV10 { ninth, queues }: ImageFormatV10<'_>) -> Self {
+        Self { queues, ..ninth.into() }
+    }
+}
+
+pub(super) fn encode_image(image: &Image) -> Vec<u8> {
+    let mut has_origins = !image.origins.is_empty();
+    if planted!(OriginNotStored) {
+        has_origins = false;
+    }
+    let deleted_users = image.access.deleted_users();
+    let eighth = ImageFormatV8 {
+        seventh: Cow::Borrowed(image),
+        deleted_users: Cow::Borrowed(deleted_users),
+    };
+    let ninth = ImageFormatV9 { eighth, origins: Arc::clone(&image.origins) };
+    if !image.queues.is_empty() {
+        encode_versioned(10, &ImageFormatV10 { ninth, queues: Arc::clone(&image.queues) })
+    } else if has_origins {
+        encode_versioned(9, &ninth)
+    } else if !deleted_users.is_empty() {
+        encode_versioned(8, &ninth.eighth)
+    } else {
+        encode_versioned(7, image)
+    }
+}
+
+/// Decodes an image without its derived fields.
+pub(super) fn decode_image(bytes: &[u8]) -> io::Result<Image> {
+    Ok(match version_of(bytes) {
+        1 => decode::<ImageFormatV1>(bytes)?.into(),
+        2 => decode::<ImageFormatV2>(bytes)?.into(),
+        3 => decode::<ImageFormatV3>(bytes)?.into(),
+        4 => decode::<ImageFormatV4>(bytes)?.into(),
+        5 => decode::<ImageFormatV5>(bytes)?.into(),
+        6 => decode::<ImageFormatV6>(bytes)?.into(),
+        7 => decode(bytes)?,
+        8 => decode::<ImageFormatV8<'_>>(bytes)?.into(),
+        9 => decode::<ImageFormatV9<'_>>(bytes)?.into(),
+        10 => decode::<ImageFormatV10<'_>>(bytes)?.into(),
+        format => {
+            let message = format!(
+                "the metadata has format {format}; this version supports formats up to {FORMAT_MAX}"
+            );
+            return Err(io::Error::new(io::ErrorKind::Unsupported, message));
+        }
+    })
+}

@@ -1,0 +1,114 @@
+//! The versions of a partition's checkpoint.
+//!
+//! Each version appends fields to the previous one. A replica writes the lowest version that holds
+//! its state. The state of a feature exists only at that feature's level, so every node of the
+//! cluster can read the checkpoint, also after a rollback.
+
+use crate::compaction::Compactions;
+use crate::partition::copied::CopiedTransactions;
+use crate::partition::transactions::TransactionsCheckpoint;
+use crate::producers::ProducerCheckpoint;
+use crate::queue::{Extensions, QueuesCheckpoint};
+use crate::tier::Tier;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use storage::codec::{decode, encode, encode_versioned, version_of};
+
+const VERSION_MAX: u8 = 5;
+
+/// The replicated state of a partition, independent of the version that stores it.
+pub(super) struct Checkpoint {
+    pub(super) producers: ProducerCheckpoint,
+    pub(super) compactions: Compactions,
+    pub(super) transactions: TransactionsCheckpoint,
+    pub(super) queues: QueuesCheckpoint,
+    pub(super) copied: CopiedTransactions,
+    pub(super) tier: Arc<Tier>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct CheckpointV1 {
+    producers: ProducerCheckpoint,
+    compactions: Compactions,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct CheckpointV2 {
+    v1: CheckpointV1,
+    transactions: TransactionsCheckpoint,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct CheckpointV3 {
+    v2: CheckpointV2,
+    queues: QueuesCheckpoint,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct CheckpointV4 {
+    v3: CheckpointV3,
+    copied: CopiedTransactions,
+    queue_extensions: Extensions,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct CheckpointV5 {
+    v4: CheckpointV4,
+    tier: Arc<Tier>,
+}
+
+impl Checkpoint {
+    pub(super) fn encode(self) -> Vec<u8> {
+        let Self { producers, compactions, transactions, mut queues, copied, tier } = self;
+        let queue_extensions = queues.take_extensions();
+        let needs_v2 = transactions != TransactionsCheckpoint::default();
+        let needs_v3 = queues != QueuesCheckpoint::default();
+        let needs_v4 = copied != CopiedTransactions::default() || !queue_extensions.is_empty();
+        let needs_v5 = tier.revision > 0;
+
+        let v1 = CheckpointV1 { producers, compactions };
+        let v2 = CheckpointV2 { v1, transactions };
+        let v3 = CheckpointV3 { v2, queues };
+        let v4 = CheckpointV4 { v3, copied, queue_extensions };
+        if needs_v5 {
+            encode_versioned(5, &CheckpointV5 { v4, tier })
+        } else if needs_v4 {
+            encode_versioned(4, &v4)
+        } else if needs_v3 {
+            encode_versioned(3, &v4.v3)
+        } else if needs_v2 {
+            encode_versioned(2, &v4.v3.v2)
+        } else {
+            encode(&v4.v3.v2.v1)
+        }
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> io::Result<Self> {
+        // The fields that an earlier version lacks stay empty.
+        let mut v5 = CheckpointV5::default();
+        match version_of(bytes) {
+            // The checkpoint predates partition state.
+            _ if bytes.is_empty() => {}
+            1 => v5.v4.v3.v2.v1 = decode(bytes)?,
+            2 => v5.v4.v3.v2 = decode(bytes)?,
+            3 => v5.v4.v3 = decode(bytes)?,
+            4 => v5.v4 = decode(bytes)?,
+            5 => v5 = decode(bytes)?,
+            version => {
+                let message = format!(
+                    "the partition checkpoint has format {version}; this version supports formats \
+                     up to {VERSION_MAX}"
+                );
+                return Err(io::Error::new(io::ErrorKind::Unsupported, message));
+            }
+        }
+        let CheckpointV5 { v4, tier } = v5;
+        let CheckpointV4 { v3, copied, queue_extensions } = v4;
+        let CheckpointV3 { v2, mut queues } = v3;
+        let CheckpointV2 { v1, transactions } = v2;
+        let CheckpointV1 { producers, compactions } = v1;
+        queues.set_extensions(queue_extensions);
+        Ok(Self { producers, compactions, transactions, queues, copied, tier })
+    }
+}
