@@ -16,13 +16,14 @@ use addresses::{
     advertised_address, advertised_peer, check_exposure, kafka_listeners, warn_if_unreachable,
     write_addresses,
 };
+use futures::future::BoxFuture;
 use node_security::NodeSecurity;
 use raft::transport::Endpoint;
 use raft::{ClusterSecret, NodeId, Timing};
 use server_broker::{
     AccessOptions, Broker, BrokerLimits, BrokerOptions, LoginPolicy, connections_max,
 };
-use server_core::config::{Config, Engine, KafkaListener, LiveConfig};
+use server_core::config::{Config, Engine, KafkaListener, LiveConfig, NodeConfig};
 use server_core::metadata::Listeners;
 use server_core::metadata::identity::{self, Identity};
 use server_core::security::{Tls, tls};
@@ -88,19 +89,22 @@ impl Server {
     /// Starts a node. It accepts requests immediately, and `/readyz` reports it as ready once it has joined its
     /// cluster.
     pub async fn start(config: Config) -> io::Result<Self> {
-        Self::start_with_tier(config, None).await
+        Self::start_node(config.into(), None).await
     }
 
-    /// Like [`Server::start`], with a store for tiered topics.
+    /// Like [`Server::start`], with all settings and the opened tier location.
+    // The future is boxed, because each crate that awaits an `async fn` compiles all of it again.
     #[doc(hidden)]
-    pub async fn start_with_tier(
-        config: Config,
+    pub fn start_node(
+        config: NodeConfig,
         tier: Option<Arc<dyn ObjectStore>>,
-    ) -> io::Result<Self> {
-        config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error.0))?;
-        let endpoints = Endpoints::bind(&config).await?;
-        let store = open_store(config.clone());
-        Box::pin(Self::start_on_with_tier(config, endpoints, store, tier)).await
+    ) -> BoxFuture<'static, io::Result<Self>> {
+        Box::pin(async move {
+            config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error.0))?;
+            let endpoints = Endpoints::bind(&config).await?;
+            let store = open_store(config.clone());
+            Box::pin(Self::start_node_on(config, endpoints, store, tier)).await
+        })
     }
 
     /// Starts a node on the given endpoints and store, such as those of a simulation, instead of real ports and disks.
@@ -110,13 +114,13 @@ impl Server {
         endpoints: Endpoints,
         store: impl Future<Output = io::Result<Store>>,
     ) -> io::Result<Self> {
-        Box::pin(Self::start_on_with_tier(config, endpoints, store, None)).await
+        Box::pin(Self::start_node_on(config.into(), endpoints, store, None)).await
     }
 
-    /// Like [`Server::start_on`], with a store for tiered topics.
+    /// Like [`Server::start_on`], with all settings and the opened tier location.
     #[doc(hidden)]
-    pub async fn start_on_with_tier(
-        config: Config,
+    pub async fn start_node_on(
+        config: NodeConfig,
         endpoints: Endpoints,
         store: impl Future<Output = io::Result<Store>>,
         tier: Option<Arc<dyn ObjectStore>>,
@@ -168,7 +172,7 @@ impl Server {
             peer: advertise_peer,
             kafka: advertise_kafka,
         };
-        let live = LiveConfig::new(config.clone());
+        let live = LiveConfig::for_node(config.clone());
         let options = broker_options(&live, store.clone(), advertised, secret, &security);
         let broker = Box::pin(Broker::start(options, peer)).await?;
         if let Some(tier) = tier {
@@ -289,11 +293,11 @@ impl Server {
 
     /// Shuts the node down without losing requests, in the order described in the module documentation.
     pub async fn shutdown(self) -> io::Result<()> {
-        let safe_stop_wait = self.live.now().safe_stop_wait;
+        let safe_stop_wait = self.live.current().safe_stop_wait;
         if !safe_stop_wait.is_zero() {
             Box::pin(self.broker.cluster().await_safe_stop(safe_stop_wait)).await;
         }
-        self.broker.drain(self.live.now().drain).await;
+        self.broker.drain(self.live.current().drain).await;
         let grace = Limits::DEFAULT.shutdown_grace + HTTP_CLOSE_TIMEOUT;
         self.tasks.close(grace).await;
         self.broker.shutdown().await;
@@ -318,7 +322,7 @@ fn broker_options(
     security: &NodeSecurity,
 ) -> BrokerOptions {
     let AdvertisedAddresses { http, peer, kafka: listeners } = advertised;
-    let config = live.now();
+    let config = live.current();
     BrokerOptions {
         id: NodeId(config.node_id),
         store,
@@ -371,7 +375,7 @@ fn check_implicit_bootstrap(config: &Config) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-async fn open_store(config: Config) -> io::Result<Store> {
+async fn open_store(config: NodeConfig) -> io::Result<Store> {
     let options = StoreOptions {
         dir: config.data.clone(),
         engine: engine_kind(config.engine),

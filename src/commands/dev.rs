@@ -156,7 +156,7 @@ async fn start(args: &DevArgs, data: &Path) -> Result<Server, Failure> {
     raise_open_file_limit();
     let tier = tier_location::open(args.tier_location.as_deref(), &config.data).await;
     let tier = tier.map_err(|reason| Failure::new(Exit::Usage, reason))?;
-    Box::pin(Server::start_with_tier(config, tier)).await.map_err(|error| start_failure(&error))
+    Server::start_node(config.into(), tier).await.map_err(|error| start_failure(&error))
 }
 
 fn start_failure(error: &io::Error) -> Failure {

@@ -10,8 +10,10 @@ use crate::cli::output::{Colour, Format, Notes, Output};
 use crate::is_stderr_coloured;
 use clap::FromArgMatches;
 use clap::parser::ValueSource;
-use server::config::{Config, KafkaListener, LIVE, LiveConfig, LogFormat, SettingsFile};
-use server::tier::{ObjectStore, TierConfig};
+use server::config::{
+    Config, KafkaListener, LIVE, LiveConfig, LogFormat, NodeConfig, SettingsFile,
+};
+use server::tier::ObjectStore;
 use server::{Cause, Failure, Server};
 use std::convert::Infallible;
 use std::io::{self, Write};
@@ -37,9 +39,7 @@ const LIBRARY_LOG_FILTER: &str = "openraft=off,sled=warn,hyper=warn,object_store
 #[derive(Debug, clap::Args)]
 pub(crate) struct ServerArgs {
     #[command(flatten)]
-    config: Config,
-    #[command(flatten)]
-    tier: TierConfig,
+    config: NodeConfig,
     /// Read settings from this TOML file; flags and environment variables take precedence
     #[arg(long = "config", env = "OTTLA_CONFIG", value_name = "PATH")]
     file: Option<PathBuf>,
@@ -59,11 +59,11 @@ pub(crate) struct ServerArgs {
 
 /// Runs `ottla server`.
 pub(crate) async fn run(args: ServerArgs) -> ExitCode {
-    let (config, tier) = match configure(args.config, args.tier, args.file.as_deref()) {
-        Ok(settings) => settings,
+    let config = match configure(args.config, args.file.as_deref()) {
+        Ok(config) => config,
         Err(reason) => return report_fatal(&reason, Exit::Usage),
     };
-    let location = tier.tier_location.as_deref();
+    let location = config.tier_location.as_deref();
     if args.check {
         return match tier_location::check(location, &config.data).await {
             Ok(_) => report_valid(),
@@ -144,16 +144,15 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
 /// Starts the node. If no Kafka address is configured and the default port is in use, the node listens on a free port
 /// instead. Clients that bootstrap from another broker still discover it.
 async fn start(
-    config: Config,
+    mut config: NodeConfig,
     tier: Option<Arc<dyn ObjectStore>>,
     file: Option<&Path>,
 ) -> io::Result<Server> {
-    match Box::pin(Server::start_with_tier(config.clone(), tier.clone())).await {
+    match Server::start_node(config.clone(), tier.clone()).await {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_kafka_unset(&config, file) => {
             // Ports are bound first, so the failed attempt changed nothing. If another port was in use, this fails too.
-            let kafka = vec![KafkaListener::new("127.0.0.1:0")];
-            let server =
-                Box::pin(Server::start_with_tier(Config { kafka, ..config }, tier)).await?;
+            config.kafka = vec![KafkaListener::new("127.0.0.1:0")];
+            let server = Server::start_node(config, tier).await?;
             tracing::warn!(
                 kafka = ?server.kafka_addresses(),
                 "the default Kafka port 9092 is in use, so this node listens on a free port, which changes at each \
@@ -220,12 +219,8 @@ fn limit_core_dumps(config: &Config) {
 
 /// Returns the validated settings. If there is a config file, parses the command line again with the file's values as
 /// defaults.
-fn configure(
-    config: Config,
-    tier: TierConfig,
-    file: Option<&Path>,
-) -> Result<(Config, TierConfig), String> {
-    let (config, tier) = match file {
+fn configure(config: NodeConfig, file: Option<&Path>) -> Result<NodeConfig, String> {
+    let config = match file {
         Some(path) => {
             let text = textfile::read(path)
                 .map_err(|error| format!("config {}: {error}", path.display()))?;
@@ -236,13 +231,12 @@ fn configure(
             let server = matches
                 .subcommand_matches("server")
                 .expect("the first parse found this subcommand");
-            let config = Config::from_arg_matches(server).map_err(|error| error.to_string())?;
-            (config, TierConfig::from_arg_matches(server).map_err(|error| error.to_string())?)
+            NodeConfig::from_arg_matches(server).map_err(|error| error.to_string())?
         }
-        None => (config, tier),
+        None => config,
     };
     config.check().map_err(|error| error.0)?;
-    Ok((config, tier))
+    Ok(config)
 }
 
 /// Prints the result of a successful `--check`.
@@ -289,7 +283,7 @@ async fn follow_settings(
     file: Option<&Path>,
 ) -> Infallible {
     let live = server.live();
-    let mut changes = live.changes();
+    let mut changes = live.subscribe();
     loop {
         let current = changes.borrow_and_update().log_level.clone();
         if current != level {
@@ -314,9 +308,9 @@ fn reload_config(live: &LiveConfig, file: Option<&Path>) {
         tracing::info!("SIGHUP: there is no config file to reload (--config)");
         return;
     };
-    match configure(Config::default(), TierConfig::default(), Some(path)) {
-        Ok((config, _)) => {
-            live.set_local(&config);
+    match configure(NodeConfig::default(), Some(path)) {
+        Ok(config) => {
+            live.reload(&config);
             let file = path.display();
             let live = LIVE.join(", ");
             tracing::info!(%file, "reloaded the settings {live}; other settings need a restart");

@@ -120,7 +120,7 @@ impl Broker {
             store: store.clone(),
             timing,
             proposal_bytes_max: limits.proposal_bytes_max,
-            catch_up_bytes_per_second: options.live.now().move_bytes_per_second,
+            catch_up_bytes_per_second: options.live.current().move_bytes_per_second,
         };
         let handler: Arc<PeerService> = Arc::clone(&service);
         let node = Node::start(node_options, listener, handler)?;

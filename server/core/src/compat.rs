@@ -61,6 +61,28 @@ impl KafkaListener {
     }
 }
 
+impl LiveConfig {
+    /// Creates the configuration of a node that has not loaded any cluster-wide settings yet.
+    pub fn new(local: Config) -> Self {
+        Self::for_node(local.into())
+    }
+
+    /// Returns the effective configuration, in which cluster-wide values override local ones.
+    pub fn now(&self) -> Arc<Config> {
+        Arc::clone(&self.released().borrow())
+    }
+
+    /// Returns a receiver for the effective configuration and its updates.
+    pub fn changes(&self) -> tokio::sync::watch::Receiver<Arc<Config>> {
+        self.released().subscribe()
+    }
+
+    /// Updates the node's local values of the dynamic settings from `next`.
+    pub fn set_local(&self, next: &Config) {
+        self.reload(&next.clone().into());
+    }
+}
+
 #[doc(hidden)]
 impl LiveConfig {
     #[deprecated(note = "renamed to `set_local`")]

@@ -1,4 +1,4 @@
-//! Node configuration: one struct whose fields are flags, environment variables and configuration file keys.
+//! Node configuration: structs whose fields are flags, environment variables and configuration file keys.
 //!
 //! In order of precedence, a value comes from a flag, an `OTTLA_*` variable, the `--config` file or the default.
 
@@ -6,16 +6,16 @@ mod explain;
 mod file;
 mod listener;
 mod live;
+mod node;
 mod plain_value;
 mod sample;
 pub mod share_defaults;
-mod tier;
 mod topic_settings;
 mod trace_url;
 pub mod units;
 mod web;
 
-use clap::{Args as _, Command, FromArgMatches as _};
+use clap::{Args as _, Command};
 use protocol::TopicName;
 use raft::NodeId;
 use std::fmt;
@@ -28,10 +28,10 @@ pub use explain::{ExplainedSetting, explain, setting_names};
 pub use file::SettingsFile;
 pub use listener::KafkaListener;
 pub use live::{ClusterSettings, LIVE, LiveConfig, check_live};
+pub use node::NodeConfig;
 pub use plain_value::plain_value;
 pub use protocol::levels::FEATURE_LEVEL;
 pub use sample::sample;
-pub use tier::TierConfig;
 pub use topic_settings::TopicSettings;
 pub use trace_url::TraceUrl;
 pub use web::{ConsoleAccess, ConsoleColour, HostName, WebOrigin};
@@ -367,8 +367,7 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        let matches = flags().get_matches_from([NAME]);
-        Self::from_arg_matches(&matches).expect("every default is valid for its flag")
+        NodeConfig::default().released
     }
 }
 
@@ -377,7 +376,7 @@ const NAME: &str = "ottla";
 
 /// Returns a command with the node's flags.
 fn flags_with_variables() -> Command {
-    TierConfig::augment_args(Config::augment_args(Command::new(NAME)))
+    NodeConfig::augment_args(Command::new(NAME))
 }
 
 /// Returns a command with the node's flags that ignores environment variables.

@@ -150,7 +150,7 @@ impl Member {
         };
         let store = life.store.clone();
         let tier = topology.bucket.as_ref().map(|bucket| bucket.connect(&life.death));
-        let starting = Server::start_on_with_tier(config, endpoints, async { Ok(store) }, tier);
+        let starting = Server::start_node_on(config.into(), endpoints, async { Ok(store) }, tier);
         let started = Box::pin(starting).await;
         let server = match started {
             Ok(server) => server,

@@ -34,7 +34,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use raft::NodeId;
 use serde::Serialize;
 use server::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
-use server::tier::{HEALTH_PREFIX, TierConfig};
+use server::tier::HEALTH_PREFIX;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -84,8 +84,9 @@ pub(crate) struct DemoArgs {
     /// Storage engine of the nodes: segment or sled [default: segment]
     #[arg(long, env = "OTTLA_ENGINE", value_name = "ENGINE", value_parser = ["segment", "sled"])]
     engine: Option<String>,
-    #[command(flatten)]
-    tier: TierConfig,
+    /// Location for the old records of tiered topics: `s3://BUCKET/PREFIX`, or a directory that all nodes share
+    #[arg(long, env = "OTTLA_TIER_LOCATION", value_name = "LOCATION")]
+    tier_location: Option<String>,
     /// How long the cluster may take to become healthy
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration::parse)]
     ready_within: Duration,
@@ -101,7 +102,7 @@ pub(crate) async fn run(
     let plan = Plan::load_or_create(&args.data, args.nodes, ports)?;
     for node in &plan.nodes {
         let data = plan::node_dir(&args.data, node.id);
-        let checked = tier_location::check(args.tier.tier_location.as_deref(), &data).await;
+        let checked = tier_location::check(args.tier_location.as_deref(), &data).await;
         checked.map_err(|reason| Failure::new(Exit::Usage, reason))?;
     }
     if args.secure {
@@ -168,7 +169,7 @@ pub(crate) async fn shutdown_signal() {
 
 fn start_nodes(plan: &Plan, args: &DemoArgs) -> Result<Vec<Child>, Failure> {
     let engine = args.engine.as_deref();
-    let location = args.tier.tier_location.as_deref();
+    let location = args.tier_location.as_deref();
     plan.nodes.iter().map(|node| Child::start(node, plan, &args.data, engine, location)).collect()
 }
 

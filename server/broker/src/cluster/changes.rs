@@ -280,7 +280,7 @@ impl Cluster {
             plan_create(
                 image,
                 &self.placement_capacity(image),
-                &self.planning.live.now(),
+                &self.planning.live.current(),
                 topic,
                 assignment,
             )
@@ -291,7 +291,7 @@ impl Cluster {
             Change::CreateCopy { topic, origin } => plan_copy(
                 image,
                 &self.placement_capacity(image),
-                &self.planning.live.now(),
+                &self.planning.live.current(),
                 topic,
                 origin,
             ),

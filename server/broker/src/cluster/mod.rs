@@ -323,7 +323,7 @@ impl Cluster {
     /// Applies the cluster-wide settings to this node whenever they change. Runs for the lifetime of the broker.
     pub(crate) async fn follow_settings(self: Arc<Self>) {
         let mut images = self.router.images();
-        let mut live_changes = self.planning.live.changes();
+        let mut live_changes = self.planning.live.subscribe();
         loop {
             let settings = images.borrow_and_update().settings().clone();
             self.planning.live.set_cluster(&settings);

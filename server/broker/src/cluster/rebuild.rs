@@ -33,7 +33,7 @@ impl Cluster {
         loop {
             sleep(CHECK_INTERVAL).await;
             let image = self.image();
-            let delay = self.planning.live.now().repair_after;
+            let delay = self.planning.live.current().repair_after;
             let since = |group| {
                 let replica = (group, image.member(group, self.router.id()));
                 let known = waiting.iter().find(|(known, _)| *known == replica);

@@ -98,7 +98,7 @@ impl Cluster {
     pub async fn recover(&self, lost: &[NodeId], deadline: Instant) -> Result<RecoveryView, Error> {
         let Recovery { survivors, view } = self.plan_recovery(lost).await?;
         tracing::warn!(plan = ?view, "recovering replicas without their quorum, as requested");
-        let dir = self.planning.live.now().data.clone();
+        let dir = self.planning.live.current().data.clone();
         let plan = json!(view);
         let ids: Vec<u64> = lost.iter().map(|node| node.0).collect();
         // A full disk must not block a recovery. The plan was also logged above.

@@ -20,7 +20,7 @@ const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 impl Cluster {
     /// Returns whether a broker has been unresponsive for so long that its replicas are replaced.
     pub(super) fn is_lost(&self, broker: NodeId) -> bool {
-        let timeout = self.planning.live.now().repair_after;
+        let timeout = self.planning.live.current().repair_after;
         !timeout.is_zero() && broker != self.router.id() && self.liveness.silence(broker) >= timeout
     }
 
@@ -71,7 +71,7 @@ impl Cluster {
     }
 
     fn is_time_to_balance(&self, last: &mut Instant) -> bool {
-        let period = self.planning.live.now().balance_every;
+        let period = self.planning.live.current().balance_every;
         let is_due = !period.is_zero() && last.elapsed() >= period;
         if is_due {
             *last = Instant::now();

@@ -411,7 +411,7 @@ impl ConsumerGroups {
         let mut memberships = coordinator.groups.changes();
         let mut classics = coordinator.classics.changes();
         let mut images = self.router.images();
-        let mut settings = self.live.changes();
+        let mut settings = self.live.subscribe();
         let mut topics = Topics::default();
         loop {
             roles.borrow_and_update();
@@ -444,7 +444,7 @@ impl ConsumerGroups {
         let now = Instant::now();
         let moment = Moment { now: now.into_std(), ms: self.cluster.now_ms() };
         let retention = RetentionPolicy {
-            offsets: self.live.now().offset_retention,
+            offsets: self.live.current().offset_retention,
             expires_unsubscribed: self.router.image().has_level(UNSUBSCRIBED_EXPIRY_LEVEL),
         };
         let catalog = Catalog { topics, visibility: &self.acls };

@@ -179,7 +179,7 @@ impl Compactor {
             high_watermark: stable,
         };
         // The leader's next check is one interval away, and a follower may start its pass one interval later.
-        let margin = 2 * check_interval(&self.live.now());
+        let margin = 2 * check_interval(&self.live.current());
         let margin_ms = u64::try_from(margin.as_millis()).unwrap_or(u64::MAX);
         let overdue = append_times.and_then(|times| times.overdue(*lag, margin_ms, now_ms));
         let overdue = overdue.map(|overdue| overdue.min(stable));

@@ -51,7 +51,7 @@ impl Scrubber {
     /// Returns the entry ranges of the segments that are scheduled within `time_ms`.
     fn due_segments(&self, time_ms: &Range<u64>) -> Vec<(GroupId, Range<Index>)> {
         let interval_ms =
-            u64::try_from(self.live.now().scrub_every.as_millis()).unwrap_or(u64::MAX);
+            u64::try_from(self.live.current().scrub_every.as_millis()).unwrap_or(u64::MAX);
         let mut due = Vec::new();
         for group in self.router.node().groups() {
             for entries in group.log().segment_ranges() {

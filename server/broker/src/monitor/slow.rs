@@ -127,7 +127,7 @@ impl SlowRequests {
         outage: impl FnOnce() -> Option<String>,
     ) {
         let took = stages.started().elapsed();
-        let threshold = self.live.now().slow_request;
+        let threshold = self.live.current().slow_request;
         if took < threshold || threshold.is_zero() {
             return;
         }

@@ -193,7 +193,7 @@ impl Transactions {
     /// Proposes the commands that are due. Returns when the replica is closed.
     async fn run_timers(&self, coordinator: &Coordinator, term: u64) {
         let mut changes = coordinator.state.changes();
-        let mut settings = self.live.changes();
+        let mut settings = self.live.subscribe();
         let target = self.target(coordinator.group.id());
         loop {
             changes.borrow_and_update();

@@ -49,7 +49,7 @@ impl Transactions {
         timeout_ms: i32,
         current: Option<ProducerEpoch>,
     ) -> Result<ProducerEpoch, NotServed> {
-        let limit_ms = self.live.now().transaction_timeout_max.as_millis();
+        let limit_ms = self.live.current().transaction_timeout_max.as_millis();
         let valid =
             u32::try_from(timeout_ms).ok().filter(|ms| (1..=limit_ms).contains(&u128::from(*ms)));
         let timeout_ms = valid.ok_or_else(|| {

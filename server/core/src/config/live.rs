@@ -3,7 +3,7 @@
 //! Each node has a local value for each setting, from its flags, environment or configuration file. A cluster-wide
 //! value overrides the local one.
 
-use super::{Config, ConfigError, NAME, flags, nearest, share_defaults};
+use super::{Config, ConfigError, NAME, NodeConfig, flags, nearest, share_defaults};
 use clap::FromArgMatches as _;
 use parking_lot::Mutex;
 use protocol::api::SettingView;
@@ -19,7 +19,7 @@ macro_rules! live {
         pub const LIVE: &[&str] = &[$($name),*];
 
         /// Copies the dynamic setting `name` from one configuration to another.
-        fn take(to: &mut Config, name: &str, from: &Config) {
+        fn take(to: &mut NodeConfig, name: &str, from: &NodeConfig) {
             match name {
                 $($name => to.$field = from.$field.clone(),)*
                 // Ignore settings that a later version introduced.
@@ -28,7 +28,7 @@ macro_rules! live {
         }
 
         /// Returns the value of the dynamic setting `name` in the syntax of its flag.
-        fn shown(config: &Config, name: &str) -> String {
+        fn shown(config: &NodeConfig, name: &str) -> String {
             match name {
                 $($name => $show(&config.$field),)*
                 _ => String::new(),
@@ -68,26 +68,37 @@ pub struct LiveConfig(Arc<Layers>);
 #[derive(Debug)]
 struct Layers {
     /// The node's local configuration and the cluster-wide settings.
-    sources: Mutex<(Config, ClusterSettings)>,
+    sources: Mutex<(NodeConfig, ClusterSettings)>,
     /// The local configuration with the cluster-wide settings applied.
-    effective: watch::Sender<Arc<Config>>,
+    effective: watch::Sender<Arc<NodeConfig>>,
+    /// The released part of `effective`, which programs subscribe to.
+    released: watch::Sender<Arc<Config>>,
 }
 
 impl LiveConfig {
     /// Creates the configuration of a node that has not loaded any cluster-wide settings yet.
-    pub fn new(local: Config) -> Self {
+    #[doc(hidden)]
+    pub fn for_node(local: NodeConfig) -> Self {
+        let released = watch::Sender::new(Arc::new(local.released.clone()));
         let effective = watch::Sender::new(Arc::new(local.clone()));
-        Self(Arc::new(Layers { sources: Mutex::new((local, ClusterSettings::new())), effective }))
+        let sources = Mutex::new((local, ClusterSettings::new()));
+        Self(Arc::new(Layers { sources, effective, released }))
     }
 
     /// Returns the effective configuration, in which cluster-wide values override local ones.
-    pub fn now(&self) -> Arc<Config> {
+    #[doc(hidden)]
+    pub fn current(&self) -> Arc<NodeConfig> {
         Arc::clone(&self.0.effective.borrow())
     }
 
     /// Returns a receiver for the effective configuration and its updates.
-    pub fn changes(&self) -> watch::Receiver<Arc<Config>> {
+    #[doc(hidden)]
+    pub fn subscribe(&self) -> watch::Receiver<Arc<NodeConfig>> {
         self.0.effective.subscribe()
+    }
+
+    pub(crate) fn released(&self) -> &watch::Sender<Arc<Config>> {
+        &self.0.released
     }
 
     /// Replaces the cluster-wide settings.
@@ -96,11 +107,12 @@ impl LiveConfig {
     }
 
     /// Updates the node's local values of the dynamic settings from `next`.
-    pub fn set_local(&self, next: &Config) {
+    #[doc(hidden)]
+    pub fn reload(&self, next: &NodeConfig) {
         self.change(|local, _| LIVE.iter().for_each(|name| take(local, name, next)));
     }
 
-    fn change(&self, change: impl FnOnce(&mut Config, &mut ClusterSettings)) {
+    fn change(&self, change: impl FnOnce(&mut NodeConfig, &mut ClusterSettings)) {
         let mut sources = self.0.sources.lock();
         let (local, cluster) = &mut *sources;
         change(local, cluster);
@@ -111,16 +123,16 @@ impl LiveConfig {
                 take(&mut effective, name, &parsed);
             }
         }
-        self.0.effective.send_if_modified(|current| {
-            let is_new = **current != effective;
-            *current = Arc::new(effective);
-            is_new
-        });
+        // The lock on the sources keeps concurrent changes in order.
+        if *self.current() != effective {
+            self.0.released.send_replace(Arc::new(effective.released.clone()));
+            self.0.effective.send_replace(Arc::new(effective));
+        }
     }
 
     /// Sleeps for the duration that `select` takes from the configuration, adjusting if the setting changes meanwhile.
     pub async fn pause(&self, select: impl Fn(&Config) -> Duration) {
-        let mut changes = self.changes();
+        let mut changes = self.subscribe();
         let started_at = Instant::now();
         loop {
             let wait = select(&changes.borrow_and_update());
@@ -136,7 +148,7 @@ impl LiveConfig {
     /// default.
     pub fn views(&self) -> Vec<SettingView> {
         let command = flags();
-        let effective = self.now();
+        let effective = self.current();
         let sources = self.0.sources.lock();
         let (local, cluster) = &*sources;
         let view = |name: &&str| {
@@ -181,13 +193,13 @@ pub fn check_live(name: &str, value: Option<&str>) -> Result<Config, ConfigError
     let invalid = |reason: String| ConfigError(format!("{name} {value:?}: {reason}"));
     let config = parse_setting(name, value).map_err(invalid)?;
     config.check()?;
-    Ok(config)
+    Ok(config.released)
 }
 
 /// Returns the default configuration with `name` set to `value`.
-pub(super) fn parse_setting(name: &str, value: &str) -> Result<Config, String> {
+pub(super) fn parse_setting(name: &str, value: &str) -> Result<NodeConfig, String> {
     let matches = flags().try_get_matches_from([NAME.to_owned(), format!("--{name}={value}")]);
-    let config = matches.and_then(|matches| Config::from_arg_matches(&matches));
+    let config = matches.and_then(|matches| NodeConfig::from_arg_matches(&matches));
     config.map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())
 }
 

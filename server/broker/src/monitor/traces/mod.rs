@@ -111,7 +111,7 @@ impl Traces {
 
     /// Returns the trace of a new request: the one that the client passed, or a new one if the request is sampled.
     pub(super) fn begin(&self, traceparent: Option<&str>) -> Option<Trace> {
-        let config = self.live.now();
+        let config = self.live.current();
         config.trace_url.address()?;
         let trace = traceparent.and_then(Trace::parse).or_else(|| {
             let one_in = config.trace_every;
@@ -184,7 +184,7 @@ impl Traces {
         let mut http = None::<(String, Client)>;
         let mut warned_at = None::<Instant>;
         while let Some(batch) = next_batch(&mut receiver, stopping).await {
-            let endpoint = self.live.now().trace_url.clone();
+            let endpoint = self.live.current().trace_url.clone();
             // Tracing was disabled in the meantime.
             let Some(address) = endpoint.address() else { continue };
             let requests =
