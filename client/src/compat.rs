@@ -3,6 +3,7 @@
 //! Each submodule holds the aliases of one public module, which re-exports them.
 
 use crate::{Call, CallResponse, Client, Error, NoResponseCause, OffsetRange, Security};
+use protocol::api::HealthView;
 use protocol::api::PlannedMove;
 use protocol::{PartitionId, TopicName};
 use std::time::Duration;
@@ -109,5 +110,12 @@ impl Security {
     #[deprecated(note = "renamed to `parse_credentials`")]
     pub fn user_of(line: &str) -> Option<(String, String)> {
         Self::parse_credentials(line)
+    }
+}
+
+impl Client {
+    /// Returns the result of [`Client::health_report`] with the problems as text.
+    pub async fn health(&self) -> Result<HealthView, Error> {
+        self.health_report().await.map(HealthView::from)
     }
 }

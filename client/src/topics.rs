@@ -3,7 +3,9 @@
 use super::call::server_timeout;
 use super::{Call, CallKind, Client, Error, Isolation};
 use bytes::Bytes;
-use protocol::api::{BrokerView, ClusterView, HealthView, SettingView, TopicSummary, TopicView};
+use protocol::api::{
+    BrokerView, ClusterView, HealthProblemKind, HealthReport, SettingView, TopicSummary, TopicView,
+};
 use protocol::{PartitionId, TopicName};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
@@ -156,8 +158,15 @@ impl Client {
     }
 
     /// Returns the cluster's health report. An unhealthy cluster is not an error.
-    pub async fn health(&self) -> Result<HealthView, Error> {
-        self.call(&Call::get("/v1/cluster/health")).await?.json()
+    pub async fn health_report(&self) -> Result<HealthReport, Error> {
+        let mut report: HealthReport = self.call(&Call::get("/v1/cluster/health")).await?.json()?;
+        // An older broker sends only reasons. An empty list of problems would look healthy.
+        if report.problems.is_empty() {
+            for reason in std::mem::take(&mut report.reasons) {
+                report.add_problem(HealthProblemKind::Unknown, reason);
+            }
+        }
+        Ok(report)
     }
 
     /// Finalizes an upgrade by raising the cluster's feature level to the highest that all brokers support.

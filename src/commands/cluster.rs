@@ -10,7 +10,7 @@ use crate::cli::wait::Wait;
 use clap::{Args, Subcommand};
 use client::{Call, Client};
 use copy::text::first_names;
-use protocol::api::{ClusterView, HealthView, StopView};
+use protocol::api::{ClusterView, HealthReport, RaftGroupName, StopView};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
@@ -107,7 +107,7 @@ pub(crate) async fn run(
         }
         ClusterCommand::Health(args) if args.watch => watch(client, output).await,
         ClusterCommand::Health(_) => {
-            let health = client.health().await?;
+            let health = client.health_report().await?;
             print_health(&health, output)?;
             Ok(if health.healthy { Exit::Done } else { Exit::Unhealthy })
         }
@@ -180,7 +180,7 @@ async fn watch(client: &Client, output: &mut Output) -> Result<Exit, Failure> {
     let mut ticker = tokio::time::interval(WATCH_INTERVAL);
     loop {
         ticker.tick().await;
-        let health = client.health().await.map_err(|error| error.to_string());
+        let health = client.health_report().await.map_err(|error| error.to_string());
         if previous.as_ref() == Some(&health) {
             continue;
         }
@@ -195,13 +195,13 @@ async fn watch(client: &Client, output: &mut Output) -> Result<Exit, Failure> {
 
 /// Polls until the cluster is healthy or the timeout expires. Retries after errors, because the cluster may still be
 /// starting.
-async fn wait_until_healthy(client: &Client) -> Result<HealthView, Failure> {
+async fn wait_until_healthy(client: &Client) -> Result<HealthReport, Failure> {
     let deadline = tokio::time::Instant::now() + client.timeout();
     let mut ticker = tokio::time::interval(WATCH_INTERVAL / 4);
     let wait = Wait::begin("the cluster to become healthy");
     loop {
         ticker.tick().await;
-        let health = client.health().await;
+        let health = client.health_report().await;
         let timed_out = tokio::time::Instant::now() >= deadline;
         match health {
             Ok(health) if health.healthy || timed_out => return Ok(health),
@@ -212,7 +212,7 @@ async fn wait_until_healthy(client: &Client) -> Result<HealthView, Failure> {
     }
 }
 
-fn print_health(health: &HealthView, output: &mut Output) -> io::Result<()> {
+fn print_health(health: &HealthReport, output: &mut Output) -> io::Result<()> {
     if output.format() == Format::Json {
         return output.json(health);
     }
@@ -227,7 +227,7 @@ fn print_health(health: &HealthView, output: &mut Output) -> io::Result<()> {
     output.line(format_health(health))
 }
 
-fn format_health(health: &HealthView) -> String {
+fn format_health(health: &HealthReport) -> String {
     let controller = health.controller.map_or("none".to_owned(), |id| id.to_string());
     let down: Vec<String> = health.nodes_down.iter().map(u64::to_string).collect();
     // Without a majority, the responding broker sees only part of the cluster, so it cannot rule out a problem.
@@ -258,14 +258,13 @@ fn format_health(health: &HealthView) -> String {
 }
 
 /// Splits a list of a health report into the names of topic partitions and the numbers of group coordinators.
-pub(super) fn split_coordinators(names: &[String]) -> (Vec<String>, Vec<String>) {
+pub(super) fn split_coordinators(names: &[RaftGroupName]) -> (Vec<String>, Vec<String>) {
     let mut partitions = Vec::new();
     let mut coordinators = Vec::new();
     for name in names {
-        // A topic name cannot contain a space.
-        match name.strip_prefix("coordinator ") {
-            Some(number) => coordinators.push(number.to_owned()),
-            None => partitions.push(name.clone()),
+        match name.coordinator() {
+            Some(index) => coordinators.push(index.to_string()),
+            None => partitions.push(name.to_string()),
         }
     }
     (partitions, coordinators)

@@ -13,7 +13,7 @@ use clap::Args;
 use client::Client;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822;
-use protocol::api::{ClusterView, HealthView};
+use protocol::api::{ClusterView, HealthReport};
 use serde::Serialize;
 use server::process;
 use server::security::certificate;
@@ -265,7 +265,7 @@ async fn check_cluster(client: &Client, is_optional: bool) -> Vec<Finding> {
             return vec![Finding::not_checked("cluster", failure)];
         }
     };
-    let mut findings = match client.health().await {
+    let mut findings = match client.health_report().await {
         Ok(health) => check_health(health, &view),
         Err(error) => vec![Finding::not_checked("cluster", error.into())],
     };
@@ -277,7 +277,7 @@ async fn check_cluster(client: &Client, is_optional: bool) -> Vec<Finding> {
     findings
 }
 
-fn check_health(health: HealthView, view: &ClusterView) -> Vec<Finding> {
+fn check_health(health: HealthReport, view: &ClusterView) -> Vec<Finding> {
     let mut findings = Vec::new();
     if health.healthy {
         findings.push(Finding::new("cluster", format!("{} brokers, healthy", view.brokers.len())));

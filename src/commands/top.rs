@@ -89,7 +89,7 @@ pub(crate) async fn run(
         let elapsed = current.1.duration_since(previous.1);
         let mut rates = compute_rates(&previous.0, &current.0, elapsed, args.rows);
         let has_responded = |id: u64| current.0.iter().any(|node| node.node == id);
-        let (cluster, health) = tokio::try_join!(client.cluster(), client.health())?;
+        let (cluster, health) = tokio::try_join!(client.cluster(), client.health_report())?;
         let (mut leaderless, coordinators) =
             split_coordinators(&[health.leaderless, health.without_quorum].concat());
         leaderless.sort();

@@ -1,4 +1,4 @@
-//! The response types of `/v1/cluster` and `/v1/brokers`: the cluster, its brokers and their health.
+//! The response types of `/v1/cluster` and `/v1/brokers`: the cluster and its brokers.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -97,36 +97,4 @@ pub struct SurvivorView {
     pub high_watermark: u64,
     /// The offset after the last retained record. Any later records that existed on the lost brokers are lost.
     pub end_offset: u64,
-}
-
-/// The health of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct HealthView {
-    /// Whether the cluster is healthy, which is the case if `reasons` is empty.
-    pub healthy: bool,
-    /// The reasons why the cluster is unhealthy, one sentence each.
-    pub reasons: Vec<String>,
-    /// Conditions that an operator should check before they make the cluster unhealthy.
-    #[serde(default)]
-    pub warnings: Vec<String>,
-    /// The id of the controller (the leader of the metadata group), or null while that group has no quorum.
-    pub controller: Option<u64>,
-    /// The ids of the unreachable brokers.
-    pub nodes_down: Vec<u64>,
-    /// The partitions (`topic-partition`) and coordinators (`coordinator n`) that have no leader.
-    pub leaderless: Vec<String>,
-    /// The partitions (`topic-partition`) and coordinators (`coordinator n`) whose leader cannot reach a quorum of
-    /// replicas. They accept no writes.
-    #[serde(default)]
-    pub without_quorum: Vec<String>,
-    /// The partitions (`topic-partition`) and coordinators (`coordinator n`) that have fewer in-sync replicas than
-    /// replicas.
-    pub under_replicated: Vec<String>,
-    /// The replicas that have stopped or whose log is partly unreadable, each as `topic-partition on node: reason`.
-    pub broken: Vec<String>,
-    /// The replicas whose log was missing committed entries after a restart, each as `topic-partition on node:
-    /// details`.
-    #[serde(default)]
-    pub lost: Vec<String>,
 }

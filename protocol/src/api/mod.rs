@@ -5,6 +5,7 @@ mod cluster;
 mod copy;
 mod counts;
 mod group;
+mod health;
 mod moves;
 mod queue;
 mod spans;
@@ -12,11 +13,12 @@ mod topic;
 mod transaction;
 mod user;
 
+pub use crate::compat::HealthView;
 pub use crate::levels::COPIED_TRANSACTIONS_LEVEL;
 pub use activity::{
     ActivitySample, EventView, GroupLagView, LagSample, NodeActivity, TopicActivity,
 };
-pub use cluster::{BrokerView, ClusterView, HealthView, RecoveryView, StopView, SurvivorView};
+pub use cluster::{BrokerView, ClusterView, RecoveryView, StopView, SurvivorView};
 pub use copy::{
     Claim, ClaimTarget, CompactionMark, CopyHeartbeat, CopyKind, CopyShape, CopyState, EpochStart,
     EpochsUpdate, GroupOffset, IMPORT_OFFSETS_MAX, ImportMode, Inventory, InventoryTopic,
@@ -28,6 +30,7 @@ pub use counts::{RecordCount, RecordCounts};
 pub use group::{
     CommittedOffset, GroupSummary, GroupView, LagView, MemberView, PlaceView, ResetRow,
 };
+pub use health::{HealthProblem, HealthProblemKind, HealthReport, RaftGroupName};
 pub use moves::{MoveView, PlannedMove};
 pub use queue::{
     DeadRecord, DeadRecords, ProgressStatus, QUEUE_RECORDS_MAX, QueueConfig, QueueCounts,

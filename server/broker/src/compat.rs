@@ -1,10 +1,11 @@
-//! The names that earlier releases gave to methods.
+//! The methods of earlier releases that have been renamed, or that return a view of another type.
 
 use crate::{
-    Access, AppendResult, AuditOutcome, ClassicError, Cluster, ConsumerGroups, CurrentGroup,
-    FetchFrom, Fetched, Identity, LedPartition, LocalAppendResult, LocalPartition, LocalProduce,
-    LocalRead, LogEnds, Meter, NotServed, OffsetReset, ReadLimits, Replicas,
+    Access, AppendResult, AuditOutcome, BLOCKING_AGE_MS, ClassicError, Cluster, ConsumerGroups,
+    CurrentGroup, FetchFrom, Fetched, Identity, LedPartition, LocalAppendResult, LocalPartition,
+    LocalProduce, LocalRead, LogEnds, Meter, Monitor, NotServed, OffsetReset, ReadLimits, Replicas,
 };
+use protocol::api::HealthView;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::NodeId;
 use server_core::coordinator::GroupName;
@@ -267,5 +268,20 @@ impl Replicas {
     #[deprecated(note = "renamed to `record_shared_fetch`")]
     pub fn count_further_reader(&self, topic: Uuid, fetched: &Fetched) {
         self.record_shared_fetch(topic, fetched);
+    }
+}
+
+impl Cluster {
+    /// Returns the health of the cluster. Queries every broker.
+    pub async fn health(&self) -> HealthView {
+        self.health_report(BLOCKING_AGE_MS).await.into()
+    }
+}
+
+impl Monitor {
+    /// Returns a cluster health report that is at most ten seconds old, if this node is the
+    /// controller or knows of none.
+    pub fn health(&self) -> Option<HealthView> {
+        self.health_report().map(HealthView::from)
     }
 }

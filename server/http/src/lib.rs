@@ -80,7 +80,6 @@ pub use console::Console;
 pub use host::HostPolicy;
 pub use limits::Limits;
 pub use options::{HttpOptions, OtherMetrics};
-pub use tier_health::TIER_HEALTH_PREFIX;
 
 /// How long shutdown waits for background tasks to finish.
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

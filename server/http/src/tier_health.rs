@@ -1,16 +1,16 @@
 //! The part of the health report that is about tiered storage.
 //!
-//! It is not part of `Cluster::health`, because replicas must be balanced and brokers stopped while a bucket is down.
+//! It is not part of `Cluster::health_report`, because replicas must be balanced and brokers stopped while a bucket is down.
 
+use protocol::api::{HealthProblemKind, HealthReport};
 use server_broker::{PartitionTierStatus, TierStatus};
+use server_core::tier::MESSAGE_PREFIX;
 
-/// The start of every reason in a health report that is about tiered storage.
-pub const TIER_HEALTH_PREFIX: &str = "tiered storage: ";
 /// The maximum number of problems of each kind that a report describes.
 const DESCRIBED_MAX: usize = 5;
 
-/// Describes unusable locations, failing uploads and unreadable offsets.
-pub(crate) fn reasons(nodes: &[TierStatus]) -> Vec<String> {
+/// Reports unusable locations, failing uploads and unreadable offsets.
+pub(crate) fn add_problems(health: &mut HealthReport, nodes: &[TierStatus]) {
     let mut unusable = Vec::new();
     let mut failing = Vec::new();
     let mut unreadable = Vec::new();
@@ -32,8 +32,9 @@ pub(crate) fn reasons(nodes: &[TierStatus]) -> Vec<String> {
             }));
         }
     }
-    let lines = [unusable, failing, unreadable].into_iter().flat_map(abridge);
-    lines.map(|line| format!("{TIER_HEALTH_PREFIX}{line}")).collect()
+    for line in [unusable, failing, unreadable].into_iter().flat_map(abridge) {
+        health.add_problem(HealthProblemKind::Tiering, format!("{MESSAGE_PREFIX}{line}"));
+    }
 }
 
 fn abridge(mut lines: Vec<String>) -> Vec<String> {

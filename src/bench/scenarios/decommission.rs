@@ -215,7 +215,8 @@ async fn measure(
             let seconds = start.elapsed().as_secs();
             output
                 .note(format!("{seconds:>6} s {remaining:>3} replicas remaining  {latency_text}"));
-            if brokers.iter().all(|view| view.id != LEAVING_NODE) && client.health().await?.healthy
+            if brokers.iter().all(|view| view.id != LEAVING_NODE)
+                && client.health_report().await?.healthy
             {
                 return Ok(DecommissionStats { elapsed: start.elapsed(), before, during });
             }

@@ -31,10 +31,10 @@ use child::ExitedNode;
 use clap::Args;
 use client::{Client, Security};
 use futures::stream::{FuturesUnordered, StreamExt};
+use protocol::api::HealthProblemKind;
 use raft::NodeId;
 use serde::Serialize;
 use server::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
-use server::tier::HEALTH_PREFIX;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -263,9 +263,9 @@ pub(crate) async fn wait_until_healthy(
 /// Returns the reason why the cluster is not ready in the view of `node`, if any. Also counts the brokers, because a
 /// node that knows only itself may report a healthy cluster.
 async fn not_ready_reason(node: &Client, node_count: usize) -> Result<Option<String>, Failure> {
-    let health = node.health().await?;
+    let health = node.health_report().await?;
     // The cluster serves requests while its tier location is down, and unreadable offsets are repaired in a running one.
-    if health.reasons.iter().any(|reason| !reason.starts_with(HEALTH_PREFIX)) {
+    if health.problems.iter().any(|problem| problem.kind != HealthProblemKind::Tiering) {
         return Ok(Some(health.reasons.join("; ")));
     }
     let brokers = node.cluster().await?.brokers;

@@ -5,7 +5,7 @@
 use super::Cluster;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use futures::future::join_all;
-use protocol::api::HealthView;
+use protocol::api::{HealthProblemKind, HealthReport};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::metadata::METADATA_GROUP;
@@ -129,7 +129,7 @@ impl Cluster {
 }
 
 /// Adds what the brokers report about their certificates to the cluster's health.
-pub(super) fn add_to_health(health: &mut HealthView, brokers: Vec<BrokerCertificates>) {
+pub(super) fn add_to_health(health: &mut HealthReport, brokers: Vec<BrokerCertificates>) {
     let revocations_max = brokers.iter().map(|status| status.revocations).max().unwrap_or(0);
     for status in brokers {
         let BrokerCertificates { broker, revocations, mut problems, mut warnings, .. } = status;
@@ -147,10 +147,11 @@ pub(super) fn add_to_health(health: &mut HealthView, brokers: Vec<BrokerCertific
             );
         }
         let about_broker = |text: String| format!("broker {broker}: {text}");
-        health.reasons.extend(problems.into_iter().map(about_broker));
+        for problem in problems {
+            health.add_problem(HealthProblemKind::Certificate, about_broker(problem));
+        }
         health.warnings.extend(warnings.into_iter().map(about_broker));
     }
-    health.healthy = health.reasons.is_empty();
 }
 
 impl Serve<GetCertificates> for Cluster {

@@ -21,7 +21,8 @@
 //!     ├── liveness ── which brokers respond, and whether the controller has a quorum
 //!     ├── in_sync ── the in-sync replicas of partitions, from their leaders
 //!     ├── clocks ── the skew-tolerant time for time-based deletion
-//!     ├── status ── health and descriptions, gathered from every broker
+//!     ├── status ── the state of every replica, gathered from all brokers
+//!     ├── health ── the health report
 //!     │     └── blocked ── partitions that an old open transaction blocks
 //!     ├── inventory ── all topics with their offsets, for backups and mirrors
 //!     └── producer_ids ── unique IDs for idempotent producers
@@ -40,6 +41,7 @@ mod certificates;
 mod changes;
 mod claims;
 mod clocks;
+mod health;
 mod in_sync;
 mod inventory;
 mod liveness;

@@ -2,6 +2,7 @@
 //! the controller, and the targets are planned like those of any other move.
 
 use super::Cluster;
+use super::blocked::BLOCKING_AGE_MS;
 use super::calls::Change;
 use super::relocation::MoveRequest;
 use raft::{NodeId, Role};
@@ -85,7 +86,10 @@ impl Cluster {
         let is_available =
             |broker: NodeId| self.is_alive(broker) && image.state_of(broker) == BrokerState::Active;
         let all_available = image.brokers().all(|broker| is_available(broker.id));
-        if !all_available || image.moves().next().is_some() || !self.health().await.healthy {
+        if !all_available
+            || image.moves().next().is_some()
+            || !self.health_report(BLOCKING_AGE_MS).await.healthy
+        {
             return;
         }
         let request = self.plan_balance().await;

@@ -1,16 +1,12 @@
-//! Cluster health and topic descriptions. All brokers are queried concurrently with a short timeout. A broker that does
+//! The status of every replica, and topic descriptions. All brokers are queried concurrently with a short timeout. A broker that does
 //! not respond is reported as down, and its partitions as leaderless unless another broker leads them.
 
-use super::blocked::{BLOCKING_AGE_MS, Blocker};
 use super::calls::{GetStatus, GroupStatus, NodeStatus};
-use super::certificates::add_to_health;
-use super::membership::desired_voter_count;
-use super::{Cluster, capacity, redundancy};
-use crate::replicas::describe_disk;
+use super::{Cluster, capacity};
 use crate::routing::{NotServed, Serve, Target};
-use futures::future::{join_all, join3};
-use protocol::api::{HealthView, PartitionView, SettingView, TopicView};
-use protocol::{PartitionId, TopicName};
+use futures::future::join_all;
+use protocol::TopicName;
+use protocol::api::{PartitionView, SettingView, TopicView};
 use raft::{Group, GroupId, NodeId, ReplicaProgress, Role};
 use server_core::error::Error;
 use server_core::metadata::settings::{Setting, TABLE};
@@ -19,30 +15,20 @@ use server_core::tasks::blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat;
 use std::time::Duration;
-use storage::{DiskState, Log};
+use storage::Log;
 use tokio::time::Instant;
 
 /// The timeout of a health query to a broker. It is short, so that problems are reported within two seconds.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a broker to describe the partitions that it leads.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum number of blocked partitions that a warning names.
-const BLOCKED_NAMED_MAX: usize = 8;
 
 /// The combined status reports of all brokers.
 pub(super) struct ClusterStatusReports {
     leaders: BTreeMap<GroupId, (NodeId, GroupStatus)>,
-    unresponsive: Vec<NodeId>,
-    broken: Vec<(NodeId, GroupId, String)>,
-    lost: Vec<(NodeId, GroupId, String)>,
-}
-
-/// The names of the unhealthy partitions and coordinators.
-#[derive(Default)]
-struct UnhealthyGroups {
-    leaderless: Vec<String>,
-    without_quorum: Vec<String>,
-    under_replicated: Vec<String>,
+    pub(super) unresponsive: Vec<NodeId>,
+    pub(super) broken: Vec<(NodeId, GroupId, String)>,
+    pub(super) lost: Vec<(NodeId, GroupId, String)>,
 }
 
 /// Formats `count` followed by the singular or the plural noun.
@@ -144,91 +130,6 @@ impl Cluster {
             config: setting_views(&topic.settings),
         })
     }
-
-    /// Returns the health of the cluster. Queries every broker.
-    pub async fn health(&self) -> HealthView {
-        self.health_with(BLOCKING_AGE_MS).await
-    }
-
-    /// Returns the health of the cluster, with a warning about transactions that are at least `blocking_age_ms` old.
-    #[doc(hidden)]
-    pub async fn health_with(&self, blocking_age_ms: u64) -> HealthView {
-        let (mut health, blockers, certificates) =
-            join3(self.replication_health(), self.blockers(blocking_age_ms), self.certificates())
-                .await;
-        add_to_health(&mut health, certificates);
-        health.warnings.extend(blocked_warning(&blockers));
-        health
-    }
-
-    /// Returns the health of the brokers and their replicas.
-    #[doc(hidden)]
-    pub async fn replication_health(&self) -> HealthView {
-        let image = self.image();
-        let report = self.gather_status(&image, None).await;
-        let format_rows = |rows: &[(NodeId, GroupId, String)]| -> Vec<String> {
-            let name = |(node, group, detail): &(NodeId, GroupId, String)| {
-                format!("{} on node {node}: {detail}", image.name_of(*group))
-            };
-            rows.iter().map(name).collect()
-        };
-        let broken = format_rows(&report.broken);
-        let lost = format_rows(&report.lost);
-        let UnhealthyGroups { leaderless, without_quorum, under_replicated } =
-            report.unhealthy_groups(&image);
-        let controller = report.controller();
-        let mut reasons = Vec::new();
-        if controller.is_none() {
-            reasons.push(self.describe_quorum_loss(&image));
-        }
-        let mut add_reason = |count: usize, singular: &str, plural: &str| {
-            if count > 0 {
-                reasons.push(pluralize(count, singular, plural));
-            }
-        };
-        add_reason(report.unresponsive.len(), "node down", "nodes down");
-        let coordinators: BTreeSet<String> = image.coordinators().map(|(name, _)| name).collect();
-        for (names, problem) in [
-            (&leaderless, "without a leader"),
-            (&without_quorum, "without a quorum"),
-            (&under_replicated, "with replicas out of sync"),
-        ] {
-            // Coordinators are counted separately, so that the partitions add up to those of the topics.
-            let count = names.iter().filter(|name| coordinators.contains(*name)).count();
-            for (count, noun) in [(names.len() - count, "partition"), (count, "group coordinator")]
-            {
-                add_reason(count, &format!("{noun} {problem}"), &format!("{noun}s {problem}"));
-            }
-        }
-        add_reason(broken.len(), "replica stopped or damaged", "replicas stopped or damaged");
-        add_reason(
-            lost.len(),
-            "replica whose log lost committed entries",
-            "replicas whose logs lost committed entries",
-        );
-        reasons.extend(self.membership_problems(&image));
-        let failure = self.replicas.store().failure();
-        reasons.extend(failure.map(|(_, detail)| format!("the disk of this node: {detail}")));
-        let mut warnings: Vec<String> = self.skewed_clocks().into_values().collect();
-        warnings.extend(redundancy::warnings(&image, self.metadata.members().0.len()));
-        for broker in image.brokers() {
-            let Some(disk) = self.replicas.low_disk_usage(broker.id) else { continue };
-            let report = if disk.state == DiskState::Full { &mut reasons } else { &mut warnings };
-            report.push(describe_disk(broker.id, disk));
-        }
-        HealthView {
-            healthy: reasons.is_empty(),
-            reasons,
-            warnings,
-            controller,
-            nodes_down: report.unresponsive.iter().map(|node| node.0).collect(),
-            leaderless,
-            without_quorum,
-            under_replicated,
-            broken,
-            lost,
-        }
-    }
 }
 
 /// The statistics of a partition that this broker leads.
@@ -284,20 +185,6 @@ impl Serve<GetStatus> for Cluster {
 }
 
 impl Cluster {
-    /// Describes what the cluster still lacks: nodes that have not registered, and metadata voters.
-    fn membership_problems(&self, image: &Image) -> Vec<String> {
-        let (voters, _) = self.metadata.members();
-        let absent = self.unregistered_nodes(image);
-        let mut problems: Vec<String> =
-            absent.iter().map(|node| format!("node {node} has not registered yet")).collect();
-        let desired = desired_voter_count(image.brokers().count());
-        if voters.len() < desired {
-            let actual = voters.len();
-            problems.push(format!("the metadata has {actual} voters, but should have {desired}"));
-        }
-        problems
-    }
-
     /// Returns the nodes that belong to the cluster but have not registered yet.
     pub(super) fn unregistered_nodes(&self, image: &Image) -> Vec<NodeId> {
         let (voters, _) = self.metadata.members();
@@ -342,7 +229,7 @@ impl ClusterStatusReports {
     }
 
     /// Returns the leader of the metadata group, if it has a quorum.
-    fn controller(&self) -> Option<u64> {
+    pub(super) fn controller(&self) -> Option<u64> {
         let (leader, status) = self.leaders.get(&METADATA_GROUP)?;
         status.has_quorum.then_some(leader.0)
     }
@@ -362,45 +249,6 @@ impl ClusterStatusReports {
             size_bytes: status.map(|status| status.size_bytes),
         }
     }
-
-    /// Lists each unhealthy partition and coordinator under its most severe problem.
-    fn unhealthy_groups(&self, image: &Image) -> UnhealthyGroups {
-        let mut unhealthy = UnhealthyGroups::default();
-        let partitions = image.topics().flat_map(|(name, topic)| {
-            let numbered = (0..).map(PartitionId).zip(&topic.partitions);
-            numbered.map(move |(partition, placement)| (format!("{name}-{partition}"), placement))
-        });
-        for (name, placement) in partitions.chain(image.coordinators()) {
-            match self.leaders.get(&placement.group) {
-                None => unhealthy.leaderless.push(name),
-                Some((_, status)) if !status.has_quorum => unhealthy.without_quorum.push(name),
-                Some((_, status))
-                    if in_sync(placement, status).len() < placement.replication_factor() =>
-                {
-                    unhealthy.under_replicated.push(name);
-                }
-                Some(_) => {}
-            }
-        }
-        unhealthy
-    }
-}
-
-/// Returns the health warning for blocked partitions. It names no transactional id, which needs its own permission, and
-/// no age, so that it changes only when the partitions do.
-fn blocked_warning(blockers: &[Blocker]) -> Option<String> {
-    if blockers.is_empty() {
-        return None;
-    }
-    let names: Vec<_> =
-        blockers.iter().take(BLOCKED_NAMED_MAX).map(|it| it.at.to_string()).collect();
-    let more = if blockers.len() > BLOCKED_NAMED_MAX { ", …" } else { "" };
-    Some(format!(
-        "{} blocked by an old open transaction ({}{more}): consumers of committed records wait until it ends; \
-         `ottla transaction list` shows it",
-        pluralize(blockers.len(), "partition", "partitions"),
-        names.join(", ")
-    ))
 }
 
 /// Returns the size in bytes of each group's log. A single blocking task reads all sizes, because there may be
@@ -426,7 +274,7 @@ fn copied_bytes(group: &Group, followers: &[ReplicaProgress], size: u64) -> Vec<
 }
 
 /// Returns the in-sync replicas in placement order.
-fn in_sync(placement: &Placement, status: &GroupStatus) -> Vec<u64> {
+pub(super) fn in_sync(placement: &Placement, status: &GroupStatus) -> Vec<u64> {
     let reported: BTreeSet<NodeId> = status.in_sync.iter().copied().collect();
     placement.replicas.iter().filter(|node| reported.contains(node)).map(|node| node.0).collect()
 }

@@ -23,7 +23,7 @@ pub(super) use calls::{GetActivity, GetEvents, GetLagHistory};
 pub use lag::LAG_SERIES_MAX;
 pub use slow::RequestView;
 
-use super::cluster::Cluster;
+use super::cluster::{BLOCKING_AGE_MS, Cluster};
 use super::groups::ConsumerGroups;
 use super::replicas::{Replicas, TopicTraffic};
 use super::routing::{Call, Router, Serve};
@@ -34,7 +34,7 @@ use lag::Lags;
 use parking_lot::Mutex;
 use peer_samples::PeerSamples;
 use protocol::api::{
-    ActivitySample, EventView, GroupLagView, HealthView, LagSample, NodeActivity, TopicActivity,
+    ActivitySample, EventView, GroupLagView, HealthReport, LagSample, NodeActivity, TopicActivity,
 };
 use raft::{NodeId, Role};
 use samples::Samples;
@@ -73,7 +73,7 @@ pub struct Monitor {
     /// The total size in bytes of each topic's local replicas.
     sizes: Mutex<HashMap<Uuid, u64>>,
     /// The last cluster health report, kept while this node is the controller or there is none.
-    health: Mutex<Option<HealthView>>,
+    health: Mutex<Option<HealthReport>>,
     /// The scheduling delays of this process, measured as timer lateness.
     delays: Durations,
 }
@@ -157,7 +157,8 @@ impl Monitor {
 
     /// Returns a cluster health report that is at most ten seconds old, if this node is the controller or knows of
     /// none.
-    pub fn health(&self) -> Option<HealthView> {
+    #[doc(hidden)]
+    pub fn health_report(&self) -> Option<HealthReport> {
         self.health.lock().clone()
     }
 
@@ -272,7 +273,11 @@ impl Monitor {
             let is_controller = self.cluster.controller() == Some(self.router.id());
             // Without a controller, every remaining node must report the cluster's health.
             let reports_health = is_controller || self.cluster.view().controller.is_none();
-            let health = if reports_health { Some(self.cluster.health().await) } else { None };
+            let health = if reports_health {
+                Some(self.cluster.health_report(BLOCKING_AGE_MS).await)
+            } else {
+                None
+            };
             *self.health.lock() = health;
         }
     }

@@ -8,7 +8,7 @@ use crate::tier_health;
 use axum::Json;
 use axum::extract::State;
 use futures::future::join;
-use protocol::api::{BrokerView, ClusterView, HealthView};
+use protocol::api::{BrokerView, ClusterView, HealthReport};
 use serde::{Deserialize, Serialize};
 use server_broker::BLOCKING_AGE_MS;
 use server_core::error::Error;
@@ -74,16 +74,15 @@ pub(super) async fn brokers(State(state): State<HttpState>) -> Json<Brokers> {
 /// Queries every broker. The status is 200 even if the cluster is unhealthy.
 #[utoipa::path(
     get, path = "/v1/cluster/health", tag = "cluster", params(HealthParams),
-    responses((status = 200, description = "The health report", body = HealthView))
+    responses((status = 200, description = "The health report", body = HealthReport))
 )]
 pub(super) async fn health(
     State(state): State<HttpState>,
     QueryParams(query): QueryParams<HealthParams>,
-) -> Json<HealthView> {
-    let health = state.broker.cluster().health_with(query.blocking_age_ms());
+) -> Json<HealthReport> {
+    let health = state.broker.cluster().health_report(query.blocking_age_ms());
     let (mut health, tiers) = join(health, state.broker.tiering().cluster_status()).await;
-    health.reasons.extend(tier_health::reasons(&tiers));
-    health.healthy = health.reasons.is_empty();
+    tier_health::add_problems(&mut health, &tiers);
     Json(health)
 }
 

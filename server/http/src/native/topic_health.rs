@@ -8,6 +8,7 @@ use axum::Json;
 use axum::extract::State;
 use futures::future::join;
 use protocol::TopicPartition;
+use protocol::api::RaftGroupName;
 use serde::Serialize;
 use server_core::security::ResourceKind;
 use std::collections::BTreeMap;
@@ -64,11 +65,13 @@ pub(super) async fn topic_health(
     let (health, blockers) =
         join(cluster.replication_health(), cluster.blockers(query.blocking_age_ms())).await;
     let mut topics: BTreeMap<String, TopicHealth> = BTreeMap::new();
-    let mut add = |names: &[String], list: fn(&mut TopicHealth) -> &mut Vec<u32>| {
-        for (topic, partition) in names.iter().filter_map(|name| split_partition_name(name)) {
+    let mut add = |names: &[RaftGroupName], list: fn(&mut TopicHealth) -> &mut Vec<u32>| {
+        for TopicPartition { topic, partition } in names.iter().filter_map(RaftGroupName::partition)
+        {
+            let topic = topic.as_str();
             if principal.sees(ResourceKind::Topic, topic) {
                 let new = || TopicHealth { topic: topic.to_owned(), ..TopicHealth::default() };
-                list(topics.entry(topic.to_owned()).or_insert_with(new)).push(partition);
+                list(topics.entry(topic.to_owned()).or_insert_with(new)).push(partition.0);
             }
         }
     };
@@ -90,10 +93,4 @@ pub(super) async fn topic_health(
         }
     }
     Json(UnhealthyTopics { topics: topics.into_values().collect() })
-}
-
-/// Splits `orders-eu-3` into its topic and its partition. Returns `None` for the name of a coordinator.
-fn split_partition_name(name: &str) -> Option<(&str, u32)> {
-    let (topic, partition) = name.rsplit_once('-')?;
-    Some((topic, partition.parse().ok()?))
 }

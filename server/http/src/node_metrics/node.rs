@@ -7,6 +7,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::exemplar::Exemplar;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
+use protocol::api::RaftGroupName;
 use server_broker::{Broker, Metrics, Monitor};
 use server_core::security::Tls;
 use std::collections::HashMap;
@@ -90,7 +91,7 @@ fn cluster(
 /// Encodes the cluster's health. Only the controller reports it, so that it appears once across all nodes. While there
 /// is no controller, every remaining node reports it.
 fn health(out: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt::Error> {
-    let Some(health) = monitor.health() else { return Ok(()) };
+    let Some(health) = monitor.health_report() else { return Ok(()) };
     let help = "Whether the cluster is healthy, apart from tiered storage";
     gauge(out, "cluster_healthy", help, u64::from(health.healthy))?;
     for (problem, description, names) in [
@@ -98,8 +99,7 @@ fn health(out: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt:
         ("without_quorum", "without a quorum", &health.without_quorum),
         ("under_replicated", "with out-of-sync replicas", &health.under_replicated),
     ] {
-        // A topic name cannot contain a space.
-        let coordinators = names.iter().filter(|name| name.starts_with("coordinator ")).count();
+        let coordinators = names.iter().filter_map(RaftGroupName::coordinator).count();
         let help = format!("Partitions {description}");
         gauge(out, &format!("partitions_{problem}"), &help, to_u64(names.len() - coordinators))?;
         let help = format!("Group coordinators {description}");
