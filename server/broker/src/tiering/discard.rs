@@ -75,7 +75,9 @@ impl Serve<DiscardOffsets> for Tiering {
             return Err(refusal(ErrorKind::IllegalState, &reason).into());
         };
         // In a wrong location, every object is missing.
-        self.check_location().await.map_err(|reason| refusal(ErrorKind::NotReady, &reason))?;
+        self.check_location()
+            .await
+            .map_err(|error| refusal(ErrorKind::NotReady, &error.to_string()))?;
         if tier.discarded.len() >= DISCARDS_MAX {
             let reason =
                 format!("{DISCARDS_MAX} ranges are discarded already; trim the partition instead");
@@ -83,9 +85,10 @@ impl Serve<DiscardOffsets> for Tiering {
         }
         // The rest of an object that is evicted only in part is still local.
         let offsets = lost.start..lost.end.min(local_start);
-        if !partition
+        if partition
             .change_tier(&tier, TierChange::Discard { offsets: offsets.clone() }, deadline)
             .await
+            .is_err()
         {
             return Err(refusal(
                 ErrorKind::OutcomeUnknown,

@@ -3,12 +3,13 @@
 //! Each step decides on one revision of the tier, and its command applies to no other. A step may therefore be abandoned at
 //! any point, and a deposed leader does no harm. No step deletes an object; the sweep does that.
 
+use super::error::TieringError;
 use super::{Tiering, check_interval};
 use crate::cluster::has_tiered_topic;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use raft::{GroupId, Offset, Outcome};
-use server_core::partition::{Partition, PartitionReadError};
+use server_core::partition::{Partition, PartitionReadError, Unconfirmed};
 use server_core::retention::Extent;
 use server_core::tasks::blocking;
 use server_core::tier::{OBJECTS_MAX, ObjectError, Tier, TierChange, TierPolicy, Upload};
@@ -26,8 +27,18 @@ const CONCURRENT_PARTITIONS_MAX: usize = 8;
 const EVICTED_OBJECTS_MAX: usize = 16;
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether a step has changed the tier, so that more may be due at once, or the reason why it has failed.
-type StepResult = Result<bool, String>;
+/// The outcome of a step that has not failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// The tier has changed, so more may be due at once.
+    Changed,
+    /// Nothing is due, or the step has to wait for a queue or for the location.
+    Idle,
+    /// The step was abandoned. That needs no operator, because the next check decides again.
+    Abandoned(Unconfirmed),
+}
+
+type StepResult = Result<Step, TieringError>;
 
 impl Tiering {
     /// Runs for the lifetime of the broker.
@@ -55,9 +66,12 @@ impl Tiering {
             loop {
                 tokio::select! {
                     biased;
-                    Some(group) = running.next() => busy.remove(&group),
+                    Some(group) = running.next() => {
+                        let was_busy = busy.remove(&group);
+                        debug_assert!(was_busy, "invariant violated: {group} was maintained twice");
+                    }
                     () = &mut pause => break,
-                };
+                }
             }
             for partition in self.led_partitions() {
                 if busy.insert(partition.raft_group().id()) {
@@ -71,28 +85,29 @@ impl Tiering {
     async fn catch_up(&self, partition: Partition, turns: &Semaphore) -> GroupId {
         loop {
             let _turn = turns.acquire().await;
-            if !partition.is_leader() || !Box::pin(self.maintain(&partition)).await {
-                return partition.raft_group().id();
+            // The leadership may have ended during the wait for a turn.
+            if !partition.is_leader() {
+                break;
+            }
+            let result = Box::pin(self.step(&partition)).await;
+            report(&partition, &result);
+            // Only progress repeats at once, so a failing location is not called in a busy loop.
+            if !matches!(result, Ok(Step::Changed)) {
+                break;
             }
         }
+        partition.raft_group().id()
     }
 
-    async fn maintain(&self, partition: &Partition) -> bool {
+    /// Takes one step towards the state that the topic's settings ask for.
+    async fn step(&self, partition: &Partition) -> StepResult {
         let is_active = partition.tier().evicted().is_some();
-        let result = match self.policy_of(partition) {
+        match self.policy_of(partition) {
             Some(policy) if is_active => self.advance(partition, policy).await,
-            Some(policy) => {
-                Ok(self.is_current(partition, Some(policy)).await && self.begin(partition).await)
-            }
+            Some(policy) => Ok(self.begin(partition, policy).await),
             None if is_active => Ok(self.end(partition).await),
-            None => Ok(false),
-        };
-        let error = result.clone().err();
-        let previous = std::mem::replace(&mut *partition.tier().upload_error.lock(), error.clone());
-        if let (None, Some(error)) = (previous, error) {
-            tracing::warn!(partition = partition.raft_group().name(), error, "tiering has stalled");
+            None => Ok(Step::Idle),
         }
-        result == Ok(true)
     }
 
     fn policy_of(&self, partition: &Partition) -> Option<TierPolicy> {
@@ -109,15 +124,21 @@ impl Tiering {
         has_caught_up && self.policy_of(partition) == policy
     }
 
-    async fn begin(&self, partition: &Partition) -> bool {
+    async fn begin(&self, partition: &Partition, policy: TierPolicy) -> Step {
+        if !self.is_current(partition, Some(policy)).await {
+            return Step::Abandoned(Unconfirmed::Outdated);
+        }
         let group = partition.raft_group();
         let image = self.router.image();
-        let Some((_, number, topic, _)) = image.group(group.id()) else { return false };
+        let Some((_, number, topic, _)) = image.group(group.id()) else {
+            // The topic was deleted.
+            return Step::Abandoned(Unconfirmed::Outdated);
+        };
         let tier = partition.tier().snapshot();
         let start = group.watermark().log_start.get();
         // Only on a leader is a missing start of the log final. An earlier recovery has then lost its trim.
         if !partition.is_leader() || (!group.has_log_start() && !trim(partition, start).await) {
-            return false;
+            return Step::Abandoned(Unconfirmed::NotCommitted);
         }
         // If a recovery loses the whole tier, its objects stay untouched in their own directory.
         let directory =
@@ -126,37 +147,46 @@ impl Tiering {
     }
 
     /// Deletes the records that only the tier has, and then ends it.
-    async fn end(&self, partition: &Partition) -> bool {
+    async fn end(&self, partition: &Partition) -> Step {
+        // The snapshot precedes the confirmation, so the command fails if the tier changes later.
         let tier = partition.tier().snapshot();
         if !self.is_current(partition, None).await {
-            return false;
+            return Step::Abandoned(Unconfirmed::Outdated);
         }
+        // After a recovery, the log may begin above the last eviction that it has applied.
         let below = tier.evicted.max(partition.raft_group().log().first_offset().get());
         if below <= tier.start {
             return propose(partition, &tier, TierChange::End).await;
         }
+        // The trim comes first, so that no readable offset is ever without its records.
         let is_trimmed = partition.raft_group().watermark().log_start.get() >= below;
         if !is_trimmed && !trim(partition, below).await {
-            return false;
+            return Step::Abandoned(Unconfirmed::NotCommitted);
         }
         // Ending the tier is the only way to abandon a lost location, so it does not wait for queues in that case.
         let can_forget =
             self.first_needed(partition) >= below || self.location_error.lock().is_some();
-        can_forget && propose(partition, &tier, TierChange::Forget { below }).await
+        if !can_forget {
+            return Step::Idle;
+        }
+        propose(partition, &tier, TierChange::Forget { below }).await
     }
 
     /// Returns the log start offset, or the first trimmed offset that a queue has yet to count as expired.
     fn first_needed(&self, partition: &Partition) -> u64 {
         let group = partition.raft_group();
         let log_start = group.watermark().log_start.get();
-        let unread = self.replicas.replicated(group.id()).and_then(|it| it.queues.first_unread());
+        let unread =
+            self.replicas.replicated(group.id()).and_then(|state| state.queues.first_unread());
         unread.map_or(log_start, |unread| unread.min(log_start))
     }
 
     async fn advance(&self, partition: &Partition, policy: TierPolicy) -> StepResult {
+        // Retention needs no access to the location, so it continues during an outage.
         self.forget_trimmed(partition).await;
+        // The node reports an unusable location once, instead of once for each partition.
         if self.location_error.lock().is_some() {
-            return Ok(false);
+            return Ok(Step::Idle);
         }
         // An operator may have put a missing object back.
         for (offsets, _) in partition.unreadable_offsets() {
@@ -166,13 +196,15 @@ impl Tiering {
         }
         let uploaded = Box::pin(self.upload(partition, policy)).await;
         // Eviction frees the disk even if no further object can be written.
-        let has_evicted = self.evict(partition, policy).await?;
-        Ok(uploaded? || has_evicted)
+        let evicted = self.evict(partition, policy).await?;
+        let uploaded = uploaded?;
+        Ok(if uploaded == Step::Idle || evicted == Step::Changed { evicted } else { uploaded })
     }
 
     async fn forget_trimmed(&self, partition: &Partition) {
         let tier = partition.tier().snapshot();
         let below = self.first_needed(partition);
+        // A trim within the evicted part of the first object frees nothing, and needs no command.
         let frees_object = tier.objects.first().is_some_and(|first| first.name.next <= below);
         if frees_object || below > tier.evicted {
             propose(partition, &tier, TierChange::Forget { below }).await;
@@ -182,33 +214,36 @@ impl Tiering {
     async fn upload(&self, partition: &Partition, policy: TierPolicy) -> StepResult {
         let tier = partition.tier().snapshot();
         let (sealed, _) = segments(partition).await?;
+        // An object carries the aborts of its batches, so their transactions must have ended.
         let mut stable = partition.local_ends().last_stable_offset;
         if planted!(UploadPastLso) {
             stable = partition.local_ends().ends.high_watermark;
         }
-        let Some(planned) = policy.next_object(&tier, &sealed, stable) else { return Ok(false) };
+        let Some(planned) = policy.next_object(&tier, &sealed, stable) else {
+            return Ok(Step::Idle);
+        };
         if let Some(gap) = partition.tier_gap() {
-            return Err(format!(
-                "uploads continue once the lost offset {} is discarded",
-                gap.start
-            ));
+            return Err(TieringError::Gap { offset: gap.start });
         }
         if tier.objects.len() >= OBJECTS_MAX {
-            return Err(format!(
-                "the partition has the maximum of {OBJECTS_MAX} objects; lower its retention"
-            ));
+            return Err(TieringError::TooManyObjects);
         }
+        // The permit bounds the memory of objects, so it is taken before this one is built.
         let permit = self.upload_permits.acquire().await;
+        // In a directory that is no longer mounted, the upload would succeed on the local disk.
         self.check_location().await?;
         let Upload { object, chunks, epochs } = match partition.build_object(&tier, planned).await {
             Ok(Some(upload)) => upload,
             Err(PartitionReadError::Broken(reason) | PartitionReadError::Damaged(reason)) => {
-                return Err(format!("cannot read the log: {reason}"));
+                return Err(TieringError::Log(reason));
             }
-            Ok(None) | Err(_) => return Ok(false),
+            // The records were trimmed, or this replica was deposed.
+            Ok(None) | Err(_) => return Ok(Step::Abandoned(Unconfirmed::Outdated)),
         };
+        debug_assert!(object.name.first == tier.end, "invariant violated: an upload leaves a gap");
+        // The object is written before it is listed. If the command is lost, the sweep deletes it.
         let written = self.remote().put(&tier.path_of(&object), chunks).await;
-        written.map_err(|error| format!("cannot upload: {error}"))?;
+        written.map_err(TieringError::Upload)?;
         drop(permit);
         if planted!(EvictWithoutAdd) {
             return Ok(
@@ -224,7 +259,7 @@ impl Tiering {
         let start = tier.evicted.max(watermark.log_start.get());
         // With equal limits, retention deletes the records from both tiers at once.
         if start >= tier.end || policy.local_retention == policy.retention {
-            return Ok(false);
+            return Ok(Step::Idle);
         }
         let (sealed, active) = segments(partition).await?;
         let local = Extent {
@@ -234,43 +269,69 @@ impl Tiering {
             high_watermark: watermark.high_watermark,
         };
         let Some(due) = policy.local_retention.trim_to(local, self.cluster.now_ms()) else {
-            return Ok(false);
+            return Ok(Step::Idle);
         };
+        // In a wrong location every object is missing, and none may be retracted for that.
         self.check_location().await?;
         let mut below = start;
         let objects = tier.objects_from(start).iter().take(EVICTED_OBJECTS_MAX);
-        for object in objects.take_while(|it| it.name.first < due.get()) {
+        for object in objects.take_while(|object| object.name.first < due.get()) {
             // This is the last moment at which a lost object can be uploaded again.
             match self.remote().check_object(&tier, object).await {
                 Ok(()) => below = object.name.next.min(due.get()),
-                Err(ObjectError::Unavailable(reason)) => return Err(reason),
-                Err(lost) => {
+                Err(error @ ObjectError::Unavailable(_)) => {
+                    return Err(TieringError::Unavailable(error));
+                }
+                Err(cause) => {
+                    // Retracting it repeats the upload, for which the log must have its records.
                     let from = tier.needed_from(object);
                     if from >= partition.local_start() {
                         propose(partition, &tier, TierChange::Retract { from }).await;
                     }
-                    return Err(format!(
-                        "cannot evict offset {below}: {lost} ({})",
-                        tier.path_of(object)
-                    ));
+                    let path = tier.path_of(object);
+                    return Err(TieringError::ObjectLost { offset: below, path, cause });
                 }
             }
         }
-        let is_due = below > start && self.is_current(partition, Some(policy)).await;
-        Ok(is_due && propose(partition, &tier, TierChange::Evict { below }).await)
+        debug_assert!(below <= tier.end, "invariant violated: an eviction passes the last object");
+        if below <= start {
+            return Ok(Step::Idle);
+        }
+        if !self.is_current(partition, Some(policy)).await {
+            return Ok(Step::Abandoned(Unconfirmed::Outdated));
+        }
+        Ok(propose(partition, &tier, TierChange::Evict { below }).await)
     }
 }
 
 /// Returns the sealed segments and the active one, with the size of their batches.
-async fn segments(partition: &Partition) -> Result<(Vec<SealedEnd>, Option<SealedEnd>), String> {
+async fn segments(
+    partition: &Partition,
+) -> Result<(Vec<SealedEnd>, Option<SealedEnd>), TieringError> {
     let log = partition.raft_group().log().clone();
-    let read = blocking(move || log.record_ends()).await.map_err(|error| error.to_string())?;
-    read.map_err(|error| format!("cannot read the log: {error}"))
+    let read = blocking(move || log.record_ends()).await;
+    let read = read.map_err(|error| TieringError::Log(error.to_string()))?;
+    read.map_err(|error| TieringError::Log(error.to_string()))
 }
 
-/// Returns whether the change has taken effect. If not, the next round decides again.
-async fn propose(partition: &Partition, tier: &Tier, change: TierChange) -> bool {
-    partition.change_tier(tier, change, deadline()).await
+async fn propose(partition: &Partition, tier: &Tier, change: TierChange) -> Step {
+    match partition.change_tier(tier, change, deadline()).await {
+        Ok(()) => Step::Changed,
+        Err(cause) => Step::Abandoned(cause),
+    }
+}
+
+/// Keeps a failure for the status report. Only the first of consecutive failures is logged.
+fn report(partition: &Partition, result: &StepResult) {
+    let name = partition.raft_group().name();
+    if let Ok(Step::Abandoned(cause)) = result {
+        tracing::debug!(partition = name, ?cause, "a tiering step was abandoned");
+    }
+    let error = result.as_ref().err().map(ToString::to_string);
+    let previous = std::mem::replace(&mut *partition.tier().upload_error.lock(), error.clone());
+    if let (None, Some(error)) = (previous, error) {
+        tracing::warn!(partition = name, error, "tiering has stalled");
+    }
 }
 
 async fn trim(partition: &Partition, below: u64) -> bool {

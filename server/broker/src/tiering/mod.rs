@@ -6,9 +6,11 @@
 //!   sweep     deletes the objects that nothing lists, and finds missing ones
 //!   status    reports sizes, lag and failures
 //!   discard   gives up records that are lost
+//!   error     the failures that stall a partition
 //! ```
 
 mod discard;
+mod error;
 mod leader;
 mod location;
 mod status;

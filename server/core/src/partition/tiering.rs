@@ -13,6 +13,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 
+/// The reason why a change of the tier is not known to have taken effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unconfirmed {
+    /// This replica was deposed, or the proposal timed out and may still commit.
+    NotCommitted,
+    /// The state on which the change was decided is no longer current.
+    Outdated,
+}
+
 impl Partition {
     pub fn tier(&self) -> &ReplicaTier {
         &self.state.tier
@@ -22,12 +31,18 @@ impl Partition {
         &self.group
     }
 
-    /// Proposes a change that was decided on `tier`. Returns whether it is known to have taken effect.
-    pub async fn change_tier(&self, tier: &Tier, change: TierChange, deadline: Instant) -> bool {
+    /// Proposes a change that was decided on `tier`.
+    pub async fn change_tier(
+        &self,
+        tier: &Tier,
+        change: TierChange,
+        deadline: Instant,
+    ) -> Result<(), Unconfirmed> {
         let command =
             storage::codec::encode(&Entry::Tier(TierCommand { revision: tier.revision, change }));
         let outcome = self.group.propose(Proposal::command(command), deadline).await;
-        matches!(outcome, Outcome::Appended(appended) if appended.answer == [u8::from(true)])
+        let Outcome::Appended(appended) = outcome else { return Err(Unconfirmed::NotCommitted) };
+        if appended.answer == [u8::from(true)] { Ok(()) } else { Err(Unconfirmed::Outdated) }
     }
 
     /// Reads the next object of `tier` from the log. Returns `None` if its records were trimmed or evicted meanwhile.
