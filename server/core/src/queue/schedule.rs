@@ -12,7 +12,7 @@
 //!   differ only until the leader reads the span again, after records were released, trimmed or compacted.
 //! - A cache holds the earliest pending slots of its span, in order.
 
-use crate::invariants::{CheckResult, ensure, is_small};
+use crate::invariants::{CheckResult, enforce, ensure, is_small};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -90,7 +90,7 @@ impl StoredSchedule {
     pub(super) fn truncate(&mut self, end: u64) {
         self.spans.split_off(&end);
         let mut spans = self.spans.values_mut().rev();
-        if let Some(last) = spans.next().filter(|it| it.offsets.end > end) {
+        if let Some(last) = spans.next().filter(|span| span.offsets.end > end) {
             // The count may include trimmed records below the span, but none of the previous span.
             let previous_end = spans.next().map_or(0, |previous| previous.offsets.end);
             last.count = last.count.min(end - previous_end);
@@ -170,19 +170,28 @@ impl Schedule {
     /// Adds a record that comes after all others in the log. With `is_crowded`, the number of spans does not grow.
     pub(super) fn add(&mut self, slot: Slot, is_crowded: bool) {
         let last = self.stored.spans.values().next_back();
+        enforce(|| {
+            ensure!(!self.has_passed(slot), "{slot:?} is scheduled after its turn");
+            let is_last = last.is_none_or(|span| span.offsets.end <= slot.offset);
+            ensure!(is_last, "{slot:?} is scheduled out of the order of the log");
+            Ok(())
+        });
+        // In a partial cache, the new slot could get ahead of earlier ones that are not cached.
         let has_room = |span: &&Span| {
             let is_near = slot.offset - span.offsets.start < SPAN_OFFSETS_MAX;
             is_near && span.count < count(CACHED_MAX) && self.is_cached_whole(span)
         };
-        let last = last.filter(has_room).map(|span| span.offsets.start);
-        if let Some((mut span, mut cache)) = last.and_then(|start| self.take(start)) {
+        if let Some(start) = last.filter(has_room).map(|span| span.offsets.start) {
+            let (mut span, mut cache) = self.take(start);
             span.offsets.end = slot.offset + 1;
             span.count += 1;
             span.last_due_ms = span.last_due_ms.max(slot.due_ms);
             insert_sorted(&mut cache, slot);
             return self.put(span, cache);
         }
-        if self.stored.spans.len() >= if is_crowded { SPANS_MIN } else { SPANS_MAX } {
+        // A merge loses no record. It bounds the replicated state at the cost of a longer read.
+        let spans_max = if is_crowded { SPANS_MIN } else { SPANS_MAX };
+        if self.stored.spans.len() >= spans_max {
             self.merge_closest();
         }
         let offsets = slot.offset..slot.offset + 1;
@@ -192,6 +201,7 @@ impl Schedule {
 
     /// Returns the next record to release, unless its span has to be read first.
     pub(super) fn head(&self) -> Option<Slot> {
+        // No other span may go first: `released` would pass the unread slots of this one.
         let (_, start) = self.order.first()?;
         self.caches.get(start)?.front().copied()
     }
@@ -201,14 +211,13 @@ impl Schedule {
         self.order.first().map(|(first, _)| first.due_ms)
     }
 
-    /// Removes the record that [`Self::head`] returns.
+    /// Removes the record that [`Self::head`] has returned.
     pub(super) fn release_head(&mut self) {
-        let start = self.order.first().map(|(_, start)| *start);
-        let Some((mut span, mut cache)) = start.and_then(|start| self.take(start)) else { return };
-        if let Some(slot) = cache.pop_front() {
-            self.stored.released = slot;
-            span.count -= 1;
-        }
+        let (_, start) = *self.order.first().expect("the schedule has a head");
+        let (mut span, mut cache) = self.take(start);
+        // Moving `released` is all that tells the replicas that this record is no longer pending.
+        self.stored.released = cache.pop_front().expect("the head is cached");
+        span.count -= 1;
         self.put(span, cache);
     }
 
@@ -216,6 +225,7 @@ impl Schedule {
     pub(super) fn begin_scan(&self, horizon_ms: i64) -> Option<SpanScan> {
         let due = self.order.iter().take_while(|(first, _)| first.due_ms <= horizon_ms);
         let mut uncached = due.filter(|(_, start)| !self.caches.contains_key(start));
+        // A missing cache delays deliveries, whereas a recount only corrects the totals.
         let span = match uncached.next() {
             Some((_, start)) => self.stored.spans.get(start),
             None => self.stored.spans.values().find(|span| span.recount.is_some()),
@@ -229,9 +239,11 @@ impl Schedule {
         let SpanScan { mut span, mut earliest, count, .. } = scan;
         earliest.shrink_to_fit();
         if self.stored.spans.get(&span.offsets.start) != Some(&span) {
+            // The read ran without the lock. If the span still needs one, `begin_scan` repeats it.
             return 0;
         }
         self.take(span.offsets.start);
+        // Only a trim counts as expiry. Compaction also removes records, but supersedes them.
         let missing = span.count.saturating_sub(count);
         let has_expired = span.recount.take() == Some(Recount::Expired);
         span.count = count;
@@ -243,22 +255,22 @@ impl Schedule {
     pub(super) fn trim(&mut self, log_start: u64, is_loss: bool) -> u64 {
         let mut removed = 0;
         while let Some(span) =
-            self.stored.spans.values().next().filter(|it| it.offsets.start < log_start)
+            self.stored.spans.values().next().filter(|span| span.offsets.start < log_start)
         {
             let is_cached_whole = self.is_cached_whole(span);
-            let Some((mut span, mut cache)) = self.take(span.offsets.start) else { break };
+            let (mut span, mut cache) = self.take(span.offsets.start);
             span.offsets.start = log_start;
             if span.offsets.is_empty() || is_cached_whole {
+                // Every record that remains is in the cache, so the count is exact.
                 cache.retain(|slot| slot.offset >= log_start);
                 removed += span.count - count(cache.len());
                 span.count = count(cache.len());
             } else {
+                // Only a read shows how many records remain. The mark is replicated, so that the
+                // next leader counts the expired ones if this one does not.
                 cache.clear();
-                span.recount = span.recount.max(Some(if is_loss {
-                    Recount::Expired
-                } else {
-                    Recount::Absent
-                }));
+                let cause = if is_loss { Recount::Expired } else { Recount::Absent };
+                span.recount = span.recount.max(Some(cause));
             }
             self.put(span, cache);
         }
@@ -268,6 +280,7 @@ impl Schedule {
     /// Returns the lowest offset that may be pending.
     pub(super) fn first_offset(&self) -> Option<u64> {
         let start = *self.stored.spans.keys().next()?;
+        // A cache is ordered by time, so only a whole one is sure to have the lowest offset.
         let span = self.stored.spans.get(&start).filter(|span| self.is_cached_whole(span));
         let cached = span.and(self.caches.get(&start)).into_iter().flatten();
         Some(cached.map(|slot| slot.offset).min().unwrap_or(start))
@@ -302,6 +315,7 @@ impl Schedule {
 
     /// Makes the next update turn what the replicas have of `previous` into this schedule.
     pub(super) fn succeed(&mut self, previous: Self) {
+        // The replicas also lack the changes that `previous` has not sent yet.
         self.changed = previous.changed;
         let starts = previous.stored.spans.keys().chain(self.stored.spans.keys());
         let differs =
@@ -347,7 +361,7 @@ impl Schedule {
         let spans = self.stored.spans.values();
         let neighbours = spans.clone().zip(spans.skip(1));
         let closest = neighbours.min_by_key(|(left, right)| right.offsets.end - left.offsets.start);
-        let Some((left, right)) = closest else { return };
+        let (left, right) = closest.expect("a schedule at its limit has at least two spans");
         let is_cached_whole = self.is_cached_whole(left) && self.is_cached_whole(right);
         let merged = Span {
             offsets: left.offsets.start..right.offsets.end,
@@ -357,20 +371,23 @@ impl Schedule {
             recount: left.recount.max(right.recount),
         };
         let starts = [left.offsets.start, right.offsets.start];
-        let taken = starts.into_iter().filter_map(|start| self.take(start));
+        let taken = starts.into_iter().map(|start| self.take(start));
         let mut slots: Vec<Slot> = taken.flat_map(|(_, cache)| cache).collect();
         slots.sort_unstable();
+        // If either cache is partial, their union may skip slots, so the span must be read again.
         slots.truncate(if is_cached_whole { CACHED_MAX } else { 0 });
         slots.shrink_to_fit();
         self.put(merged, slots.into());
     }
 
-    /// Removes a span, and returns it with its cache.
-    fn take(&mut self, start: u64) -> Option<(Span, VecDeque<Slot>)> {
-        let span = self.stored.spans.remove(&start)?;
-        self.order.remove(&(span.first, start));
+    /// Removes an existing span, and returns it with its cache. Every change takes a span and puts
+    /// it back, which keeps `order` and `changed` consistent with the spans.
+    fn take(&mut self, start: u64) -> (Span, VecDeque<Slot>) {
+        let span = self.stored.spans.remove(&start).expect("a span is stored under its start");
+        let was_ordered = self.order.remove(&(span.first, start));
+        debug_assert!(was_ordered, "invariant violated: the span at {start} is not in the order");
         self.changed.insert(start);
-        Some((span, self.caches.remove(&start).unwrap_or_default()))
+        (span, self.caches.remove(&start).unwrap_or_default())
     }
 
     /// Inserts a span, unless it has no pending records.
@@ -379,6 +396,7 @@ impl Schedule {
             return;
         }
         let start = span.offsets.start;
+        // Without a cache, the previous `first` remains a valid lower bound.
         if let Some(first) = cache.front() {
             span.first = *first;
             self.caches.insert(start, cache);
