@@ -22,8 +22,8 @@ use crate::offline::{bootstrap, take_over};
 use crate::pacer::{PacedQueue, Pacer};
 use crate::throttle::CatchUpRateLimiters;
 use crate::transport::{
-    ClusterSecret, ConnectionClass, Endpoint, HEARTBEAT_INTERVAL, Handler, HandlerResult, Hello,
-    Limits, PeerTls, Request, Transport, TransportOptions,
+    ClusterSecret, ConnectionClass, Endpoint, HEARTBEAT_INTERVAL, Handler, HandlerResult,
+    HandshakeRejection, Hello, Limits, PeerTls, Request, Transport, TransportOptions,
 };
 use crate::{CallError, Group, GroupHealth, GroupSpec, Machine, Member, NodeId, Role, Timing};
 use bytes::Bytes;
@@ -595,6 +595,18 @@ impl Node {
     /// Returns the peer's reason if it rejected the last connection attempt.
     pub fn rejection_reason(&self, node: NodeId) -> Option<String> {
         self.inner.transport.rejection_reason(node)
+    }
+
+    /// Returns the peer's rejection of the last connection attempt.
+    #[doc(hidden)]
+    pub fn rejection(&self, node: NodeId) -> Option<HandshakeRejection> {
+        self.inner.transport.rejection(node)
+    }
+
+    /// Returns whether the peer aborted the last handshake, as it does if it has another secret.
+    #[doc(hidden)]
+    pub fn refuses_secret(&self, node: NodeId) -> bool {
+        self.inner.transport.refuses_secret(node)
     }
 
     /// Returns the first peer that connected expecting this node to have a different disk id, if any.

@@ -7,7 +7,7 @@
 use super::backoff::{Backoff, HEALTHY_AFTER};
 use super::calls::PendingCalls;
 use super::frame::MessageRole;
-use super::handshake::{self, HandshakeResponse};
+use super::handshake::{self, HandshakeRejection, HandshakeResponse};
 use super::lane::ConnectionClass;
 use super::local::LocalNodeContext;
 use super::network::{OutboundNetwork, Socket};
@@ -30,7 +30,7 @@ enum DialError {
     /// The peer's host refused the connection: no process listens on the port.
     ConnectionRefused(String),
     /// The peer rejected the handshake.
-    Rejected(String),
+    Rejected(HandshakeRejection),
     /// Any other failure; the peer may be slow or partitioned away.
     Failed(String),
 }
@@ -38,9 +38,9 @@ enum DialError {
 impl DialError {
     fn reason(&self) -> &str {
         match self {
-            Self::ConnectionRefused(reason) | Self::Rejected(reason) | Self::Failed(reason) => {
-                reason
-            }
+            Self::ConnectionRefused(reason)
+            | Self::Rejected(HandshakeRejection { reason, .. })
+            | Self::Failed(reason) => reason,
         }
     }
 }
@@ -110,7 +110,9 @@ pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, class: Co
                                 peer.on_exited(&local);
                             }
                         }
-                        DialError::Rejected(_) => peer.on_rejected(class, &reason),
+                        DialError::Rejected(HandshakeRejection { code, .. }) => {
+                            peer.on_rejected(class, &HandshakeRejection { code, reason });
+                        }
                         DialError::Failed(_) => peer.on_dial_failed(class, &reason),
                     }
                 }
@@ -131,12 +133,15 @@ async fn dial(
         let hello = local.hello(peer.node, peer.disk());
         let mut socket = connect(local, peer.node, address).await?;
         let secret = tls::handshake_secret(&socket, &local.secret);
-        match handshake::initiate(&mut socket, class, &hello, &secret).await? {
+        let response = handshake::initiate(&mut socket, class, &hello, &secret).await;
+        let is_denied = |error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+        peer.set_refuses_secret(response.as_ref().is_err_and(is_denied));
+        match response? {
             HandshakeResponse::Accepted => {
                 peer.mark_authenticated();
                 Ok(socket)
             }
-            HandshakeResponse::Rejected(reason) => Err(DialError::Rejected(reason)),
+            HandshakeResponse::Rejected(rejection) => Err(DialError::Rejected(rejection)),
             HandshakeResponse::OlderVersion => {
                 let reason = "the peer runs an older version that cannot authenticate with the cluster secret";
                 Err(DialError::Failed(reason.to_owned()))

@@ -63,7 +63,8 @@ pub struct Hello {
 
 /// The coarse rejection reason that is sent to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RejectionCode {
+#[non_exhaustive]
+pub enum RejectionCode {
     /// The reason is recorded only in the acceptor's log.
     NotAdmitted,
     /// The acceptor is not the node that the dialler wants to reach.
@@ -113,11 +114,14 @@ impl RejectionCode {
     }
 }
 
-/// A rejection: the coarse reason for the peer, and the detailed reason for the local log.
+/// A rejected handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct HandshakeRejection {
-    pub(super) code: RejectionCode,
-    pub(super) reason: String,
+#[non_exhaustive]
+pub struct HandshakeRejection {
+    /// The coarse reason, which is all that the acceptor sends.
+    pub code: RejectionCode,
+    /// The description for the local log.
+    pub reason: String,
 }
 
 impl Hello {
@@ -209,7 +213,7 @@ pub(super) enum HandshakeResponse {
     /// The connection is established.
     Accepted,
     /// The peer rejected the connection for the given coarse reason.
-    Rejected(String),
+    Rejected(HandshakeRejection),
     /// The peer supports only the version without proofs.
     OlderVersion,
 }
@@ -269,7 +273,7 @@ pub(super) async fn initiate(
     if rejection == RejectionCode::SelfConnection {
         Err(io::Error::other(message))
     } else {
-        Ok(HandshakeResponse::Rejected(message))
+        Ok(HandshakeResponse::Rejected(HandshakeRejection { code: rejection, reason: message }))
     }
 }
 

@@ -105,7 +105,11 @@ async fn handshake_and_its_result_round_trip() {
         (RejectionCode::WrongCluster, "another cluster"),
     ] {
         let (verdict, _) = run_handshake(&secret(), Some(rejection)).await;
-        let HandshakeResponse::Rejected(reason) = verdict.unwrap() else { panic!("{rejection:?}") };
+        let HandshakeResponse::Rejected(HandshakeRejection { code, reason }) = verdict.unwrap()
+        else {
+            panic!("{rejection:?}")
+        };
+        assert_eq!(code, rejection);
         assert!(reason.contains(fragment), "{reason}");
     }
 }

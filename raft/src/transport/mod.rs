@@ -60,6 +60,8 @@ pub use counters::Counters;
 pub use frame::MESSAGE_BYTES_MAX;
 pub use handler::{Handler, HandlerResult, ProtocolViolation, Request};
 pub use handshake::Hello;
+#[doc(hidden)]
+pub use handshake::{HandshakeRejection, RejectionCode};
 pub use lane::{ConnectionClass, PerClass};
 pub use limits::*;
 pub use local::PeerEvent;
@@ -218,7 +220,15 @@ impl Transport {
 
     /// Returns the peer's reason if it rejected the last handshake.
     pub fn rejection_reason(&self, node: NodeId) -> Option<String> {
-        self.peers.get(node)?.rejection_reason()
+        self.rejection(node).map(|rejection| rejection.reason)
+    }
+
+    pub(crate) fn rejection(&self, node: NodeId) -> Option<HandshakeRejection> {
+        self.peers.get(node)?.rejection()
+    }
+
+    pub(crate) fn refuses_secret(&self, node: NodeId) -> bool {
+        self.peers.get(node).is_some_and(|peer| peer.refuses_secret())
     }
 
     /// Returns the first authenticated peer that expected this node to have a different disk id, if any.

@@ -1,6 +1,7 @@
 //! The local state for each peer: its addresses, pending calls and liveness.
 
 use super::calls::PendingCalls;
+use super::handshake::HandshakeRejection;
 use super::handshake::Hello;
 use super::lane::{ConnectionClass, PerClass};
 use super::local::{LocalNodeContext, PeerEvent};
@@ -265,8 +266,16 @@ impl Peer {
         self.liveness().reachable()
     }
 
-    pub(super) fn rejection_reason(&self) -> Option<String> {
-        self.liveness().rejection_reason().map(str::to_owned)
+    pub(super) fn rejection(&self) -> Option<HandshakeRejection> {
+        self.liveness().rejection().cloned()
+    }
+
+    pub(super) fn refuses_secret(&self) -> bool {
+        self.liveness().refuses_secret
+    }
+
+    pub(super) fn set_refuses_secret(&self, refuses: bool) {
+        self.liveness().refuses_secret = refuses;
     }
 
     /// Returns the peer's name for log messages.
@@ -313,8 +322,9 @@ impl Peer {
         tracing::debug!(peer = %self.node, lane = ?class, "dial failed: {reason}");
     }
 
-    pub(super) fn on_rejected(&self, class: ConnectionClass, reason: &str) {
-        if self.liveness().on_rejected(class, reason) {
+    pub(super) fn on_rejected(&self, class: ConnectionClass, rejection: &HandshakeRejection) {
+        if self.liveness().on_rejected(class, rejection) {
+            let reason = &rejection.reason;
             tracing::warn!(peer = %self.node, "{} rejected this node: {reason}", self.name());
         } else {
             tracing::debug!(peer = %self.node, lane = ?class, "rejected again");

@@ -7,6 +7,7 @@
 //! A peer that is only slow or partitioned away stays `Up`; the election timeout handles that case. `Down` is
 //! definite: the peer's host reports that no process listens on the port.
 
+use super::handshake::HandshakeRejection;
 use super::lane::{ConnectionClass, PerClass};
 
 /// The liveness state of a peer, derived from connection events. It has no side effects; the caller logs and publishes
@@ -15,7 +16,9 @@ use super::lane::{ConnectionClass, PerClass};
 pub(super) struct PeerLiveness {
     state: LivenessState,
     links: PerClass<LinkState>,
-    last_rejection: Option<String>,
+    last_rejection: Option<HandshakeRejection>,
+    /// Whether the peer aborted the last handshake when it received this node's proof.
+    pub(super) refuses_secret: bool,
 }
 
 /// The state of one connection.
@@ -69,10 +72,14 @@ impl PeerLiveness {
     }
 
     /// Records a rejected handshake. Returns whether the reason differs from the previous one.
-    pub(super) fn on_rejected(&mut self, class: ConnectionClass, reason: &str) -> bool {
-        self.on_broken(class, reason);
-        let is_new = self.last_rejection.as_deref() != Some(reason);
-        self.last_rejection = Some(reason.to_owned());
+    pub(super) fn on_rejected(
+        &mut self,
+        class: ConnectionClass,
+        rejection: &HandshakeRejection,
+    ) -> bool {
+        self.on_broken(class, &rejection.reason);
+        let is_new = self.last_rejection.as_ref() != Some(rejection);
+        self.last_rejection = Some(rejection.clone());
         is_new
     }
 
@@ -101,9 +108,9 @@ impl PeerLiveness {
         *self.links.of(class) == LinkState::Connected
     }
 
-    /// Returns the peer's rejection reason, unless it has accepted a connection since.
-    pub(super) fn rejection_reason(&self) -> Option<&str> {
-        self.last_rejection.as_deref()
+    /// Returns the peer's rejection, unless it has accepted a connection since.
+    pub(super) fn rejection(&self) -> Option<&HandshakeRejection> {
+        self.last_rejection.as_ref()
     }
 
     fn any_connected(&self) -> bool {
@@ -115,6 +122,7 @@ impl PeerLiveness {
 mod tests {
     use super::ConnectionClass::{Control, Data};
     use super::*;
+    use crate::transport::RejectionCode;
 
     #[test]
     fn only_the_first_connection_reports_the_peer_as_up() {
@@ -165,13 +173,15 @@ mod tests {
 
     #[test]
     fn repeated_rejection_reason_is_reported_once() {
+        let [cluster, disk] = [RejectionCode::WrongCluster, RejectionCode::NotAdmitted]
+            .map(|code| HandshakeRejection { code, reason: format!("{code:?}") });
         let mut liveness = PeerLiveness::default();
-        assert!(liveness.on_rejected(Control, "other cluster"));
-        assert!(!liveness.on_rejected(Data, "other cluster"));
-        assert!(liveness.on_rejected(Control, "other disk"));
-        assert_eq!(liveness.rejection_reason(), Some("other disk"));
+        assert!(liveness.on_rejected(Control, &cluster));
+        assert!(!liveness.on_rejected(Data, &cluster));
+        assert!(liveness.on_rejected(Control, &disk));
+        assert_eq!(liveness.rejection(), Some(&disk));
         liveness.on_connected(Control);
-        assert_eq!(liveness.rejection_reason(), None);
-        assert!(liveness.on_rejected(Control, "other disk"), "a connection clears the last reason");
+        assert_eq!(liveness.rejection(), None);
+        assert!(liveness.on_rejected(Control, &disk), "a connection clears the last reason");
     }
 }

@@ -76,7 +76,7 @@ impl Probe {
                 HandshakeResponse::Accepted => {
                     Ok(Self { socket, decoder: FrameDecoder::default(), next_correlation: 0 })
                 }
-                HandshakeResponse::Rejected(reason) => Err(reason),
+                HandshakeResponse::Rejected(rejection) => Err(rejection.reason),
                 HandshakeResponse::OlderVersion => Err("the peer runs an older version".to_owned()),
             })
         };

@@ -36,9 +36,7 @@ pub(super) async fn watch(
             }
         }
         let unreachable = broker.cluster().unreachable();
-        let is_rejected =
-            unreachable.iter().any(|reason| reason.contains("different cluster secret"));
-        if let Some(suspicion) = suspicion.take_if(|_| is_rejected) {
+        if let Some(suspicion) = suspicion.take_if(|_| broker.cluster().is_secret_refused()) {
             tracing::error!("other nodes reject this node, probably because {suspicion}");
         }
         let is_warning_due = warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL);

@@ -3,6 +3,7 @@
 
 use super::repair::has_no_replicas;
 use super::{Cluster, NodeStartupOptions, Register};
+use raft::transport::{HandshakeRejection, RejectionCode};
 use raft::{GroupId, Member, Membership, NodeId, Role, Step};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{BrokerState, Command, Image, User, identity};
@@ -102,11 +103,11 @@ impl Cluster {
             ));
         }
         others.into_iter().filter(|peer| *peer != self.router.id()).find_map(|peer| {
-            let reason = self.router.node().rejection_reason(peer)?;
+            let HandshakeRejection { code, reason, .. } = self.router.node().rejection(peer)?;
             // A replacement may have taken over the address of a former member, which says nothing about this node. Before
             // this node has joined, the same response means that `--initial` is wrong.
             let has_joined = !self.router.peers().cluster().is_nil();
-            if has_joined && reason.ends_with(&format!("is not node {peer}")) {
+            if has_joined && code == RejectionCode::WrongNode {
                 return None;
             }
             Some(match peer {

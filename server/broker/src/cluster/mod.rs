@@ -243,18 +243,26 @@ impl Cluster {
 
     /// Describes each currently unreachable node, with the address that was tried and the error.
     pub fn unreachable(&self) -> Vec<String> {
+        let describe = |(node, reason)| match node {
+            NodeId::WHOEVER => format!("the cluster to join ({reason})"),
+            node => format!("node {node} ({reason})"),
+        };
+        self.unreachable_peers().into_iter().map(describe).collect()
+    }
+
+    /// Returns whether a peer is unreachable because it does not accept this node's cluster secret.
+    #[doc(hidden)]
+    pub fn is_secret_refused(&self) -> bool {
+        self.unreachable_peers().iter().any(|(node, _)| self.router.node().refuses_secret(*node))
+    }
+
+    fn unreachable_peers(&self) -> Vec<(NodeId, String)> {
         let image = self.image();
         let has_joined = image.broker(self.router.id()).is_some();
         let removed: Vec<NodeId> = image.removed().collect();
         let failures = self.router.node().unreachable().into_iter();
         let failures = failures.filter(|(node, _)| !removed.contains(node));
-        let relevant = failures.filter(|(node, _)| !has_joined || *node != NodeId::WHOEVER);
-        relevant
-            .map(|(node, reason)| match node {
-                NodeId::WHOEVER => format!("the cluster to join ({reason})"),
-                node => format!("node {node} ({reason})"),
-            })
-            .collect()
+        failures.filter(|(node, _)| !has_joined || *node != NodeId::WHOEVER).collect()
     }
 
     /// Returns whether this node has peers and all of them have authenticated with the cluster secret since it started.
