@@ -13,7 +13,6 @@ import http.client
 import json
 import os
 import shutil
-import socket
 import statistics
 import subprocess
 import sys
@@ -25,28 +24,18 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
+from launcher import demo, free_port, running
+
 MIB = 1 << 20
 KEY, SECRET = "key", "secretsecret"
 OTTLA = sys.argv[1]
 
 
 @contextmanager
-def running(*words: str) -> Iterator["subprocess.Popen[bytes]"]:
-    with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
-        try:
-            yield process
-        finally:
-            process.terminate()
-
-
-@contextmanager
-def node(work: Path) -> Iterator[str]:
+def node() -> Iterator[str]:
     """Runs a cluster of one node, and yields its HTTP address."""
-    with tempfile.TemporaryDirectory(dir=work) as data:
-        words = ["demo", "--nodes", "1", "--any-port", "--data", f"{data}/demo", "--format", "json"]
-        with running(OTTLA, *words) as process:
-            assert process.stdout
-            yield json.loads(process.stdout.readline())["nodes"][0]["http"]
+    with demo(OTTLA, "--quiet", nodes=1) as cluster:
+        yield cluster.nodes[0]["http"]
 
 
 class Api:
@@ -113,8 +102,7 @@ def server_rates(work: Path, endpoint: str, gib: int) -> tuple[float, float]:
 
 
 def throughput(work: Path, gateway: str, gib: int) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    address = f"127.0.0.1:{free_port()}"
     os.environ.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET, AWS_ALLOW_HTTP="true")
     os.environ.update(AWS_REGION="us-east-1", AWS_ENDPOINT_URL=f"http://{address}")
     (work / "s3/bucket").mkdir(parents=True)
@@ -126,8 +114,8 @@ def throughput(work: Path, gateway: str, gib: int) -> None:
         print(f"{name}: {rate:.0f} MiB/s, {rate / server_rate:.2f} of the server's rate, {memory} MiB, {cpu:.0f} CPU s")
 
     serve = ["--quiet", "--access", KEY, "--secret", SECRET, "--port", address, "posix", str(work / "s3")]
-    with running(gateway, *serve):
-        with node(work) as source:
+    with running(gateway, *serve, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
+        with node() as source:
             fill(source, gib)
             os.sync()
             write, read = server_rates(work, f"http://{address}", gib)
@@ -135,20 +123,21 @@ def throughput(work: Path, gateway: str, gib: int) -> None:
             report("backup", write, "--server", source, "backup", "create", "s3://bucket/b")
         report("verify", read, "backup", "verify", "s3://bucket/b")
         for flags in ([], ["--skip-verify"]):
-            with node(work) as target:
+            with node() as target:
                 restore = ["--server", target, "backup", "restore", "s3://bucket/b", *flags]
                 report(" ".join(["restore", *flags]), read, *restore)
 
 
-def lag(work: Path, seconds: int) -> None:
+def lag(seconds: int) -> None:
     """Measures the time from the source's acknowledgement of a batch until the target has it."""
     with ExitStack() as stack:
-        source, target = stack.enter_context(node(work)), stack.enter_context(node(work))
+        source, target = stack.enter_context(node()), stack.enter_context(node())
         producer, watcher = Api(source), Api(target)
         topic_id = producer.call("PUT", "/v1/topics/t", {"partitions": 1})["id"]
         producer.commit(topic_id, range(10_000), 0)
-        timed(OTTLA, "--server", target, "mirror", "--from", source, "--once")
-        stack.enter_context(running(OTTLA, "--server", target, "mirror", "--from", source))
+        mirror = [OTTLA, "--server", target, "mirror", "--from", source]
+        timed(*mirror, "--once")
+        stack.enter_context(running(*mirror, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
         batch = json.dumps({"records": [{"value": "x" * 100}] * 200}).encode()
         acknowledged: list[tuple[int, float]] = []
         seen: list[tuple[int, float]] = []
@@ -189,7 +178,7 @@ def lag(work: Path, seconds: int) -> None:
 
 def scaling(work: Path) -> None:
     for topics, groups in [(250, 1), (1000, 1), (1, 2500), (1, 10_000)]:
-        with node(work) as source, node(work) as restored, node(work) as mirrored:
+        with node() as source, node() as restored, node() as mirrored:
             api, place = Api(source), str(work / f"backup-{topics}-{groups}")
             for number in range(topics):
                 topic_id = api.call("PUT", f"/v1/topics/t{number}", {})["id"]
@@ -211,7 +200,7 @@ def main() -> None:
             case ["throughput", gateway, *gib]:
                 throughput(Path(work), gateway, int(gib[0]) if gib else 10)
             case ["lag", *seconds]:
-                lag(Path(work), int(seconds[0]) if seconds else 60)
+                lag(int(seconds[0]) if seconds else 60)
             case ["scaling"]:
                 scaling(Path(work))
             case _:

@@ -7,14 +7,14 @@ import os
 import re
 import statistics
 import struct
-import subprocess
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
+
+import launcher
 
 MIB = 1 << 20
 BATCHES = "application/vnd.kafka.recordbatch.v2"
@@ -132,14 +132,8 @@ def demo(ottla: str, nodes: int, is_tiered: bool, defaults: dict[str, str] | Non
         settings |= {"OTTLA_TIER_LOCATION": f"{os.environ['TEST_BUCKET']}/bench", "OTTLA_RETENTION_CHECK_MS": "1000"}
     if defaults:
         settings["OTTLA_NEW_TOPIC_SETTINGS"] = ",".join(f"{name}={value}" for name, value in defaults.items())
-    with tempfile.TemporaryDirectory() as data:
-        command = [ottla, "--quiet", "demo", "--nodes", str(nodes), "--any-port", "--data", f"{data}/demo", "--format", "json"]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | settings) as process:
-            try:
-                assert process.stdout
-                yield Cluster(json.loads(process.stdout.readline())["nodes"], is_tiered, Path(data))
-            finally:
-                process.terminate()
+    with launcher.demo(ottla, "--quiet", nodes=nodes, env=settings) as started:
+        yield Cluster(started.nodes, is_tiered, started.data)
 
 
 def read(leader: str, partition: int, mib: int) -> Iterator[int]:

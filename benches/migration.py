@@ -9,7 +9,6 @@ scaling     The time of `--once` for N and 4N topics and groups.
 
 import argparse
 import http.client
-import json
 import os
 import signal
 import socket
@@ -20,7 +19,10 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
+
+import launcher
 
 ROOT = Path(__file__).resolve().parent.parent
 JARS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "clients/java"
@@ -31,6 +33,8 @@ PARTITIONS = 6
 DEADLINE = 300
 
 Process = subprocess.Popen[bytes]
+# A suspended copier would not handle SIGTERM.
+running = partial(launcher.running, stop=signal.SIGKILL, stdout=subprocess.DEVNULL)
 
 
 def timed(*words: str) -> float:
@@ -38,15 +42,6 @@ def timed(*words: str) -> float:
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     assert done.returncode == 0, f"{words}\n{done.stdout}{done.stderr}"
     return time.monotonic() - began
-
-
-@contextmanager
-def running(*words: str, stdout: int = subprocess.DEVNULL, stop: int = signal.SIGKILL) -> Iterator[Process]:
-    with subprocess.Popen(words, stdout=stdout) as process:
-        try:
-            yield process
-        finally:
-            process.send_signal(stop)
 
 
 def until(process: Process, condition: Callable[[], bool]) -> None:
@@ -73,8 +68,7 @@ def install_kafka() -> None:
 
 @contextmanager
 def kafka_broker(work: Path) -> Iterator[str]:
-    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
-        port, controller = first.getsockname()[1], second.getsockname()[1]
+    port, controller = launcher.free_port(), launcher.free_port()
     settings = {
         "process.roles": "broker,controller",
         "node.id": 1,
@@ -126,13 +120,10 @@ class Target:
 
 
 @contextmanager
-def ottla_node(work: Path, binary: str, source: str) -> Iterator[Target]:
-    with tempfile.TemporaryDirectory(dir=work) as data:
-        words = ["--quiet", "demo", "--nodes", "1", "--any-port", "--data", f"{data}/demo", "--format", "json"]
-        with running(binary, *words, stdout=subprocess.PIPE, stop=signal.SIGTERM) as demo:
-            assert demo.stdout
-            node = json.loads(demo.stdout.readline())["nodes"][0]
-            yield Target(binary, source, node["http"], node["kafka"])
+def ottla_node(binary: str, source: str) -> Iterator[Target]:
+    with launcher.demo(binary, "--quiet", nodes=1) as cluster:
+        [node] = cluster.nodes
+        yield Target(binary, source, node["http"], node["kafka"])
 
 
 def seed(source: str, prefix: str, topics: int, partitions: int, groups: int) -> None:
@@ -219,14 +210,14 @@ def cutover(target: Target, topics: int) -> None:
         print(f"promote of {topics} topics and groups: {timed(*target.mirror('cutover', 'promote')):.2f} s")
 
 
-def scaling(work: Path, binary: str, source: str, topics: int, groups: int) -> None:
+def scaling(binary: str, source: str, topics: int, groups: int) -> None:
     times = []
     for added, total in ((1, 1), (3, 4)):
         seed(source, f"scale-{total}", added * topics, 1, added * groups)
         samples = []
         # The best of three runs leaves out the broker's warm-up, which would flatter the ratio.
         for _ in range(3):
-            with ottla_node(work, binary, source) as target:
+            with ottla_node(binary, source) as target:
                 samples.append(timed(*target.mirror("scale", "--once")))
         times.append(min(samples))
         print(f"--once for {total * topics} topics and {total * groups} groups: {times[-1]:.2f} s")
@@ -246,13 +237,13 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory, kafka_broker(Path(directory)) as source:
         work = Path(directory)
         if options.only in (None, "throughput"):
-            with ottla_node(work, options.ottla, source) as target:
+            with ottla_node(options.ottla, source) as target:
                 throughput(work, target, options.mib, options.rounds)
         if options.only in (None, "cutover"):
-            with ottla_node(work, options.ottla, source) as target:
+            with ottla_node(options.ottla, source) as target:
                 cutover(target, options.topics)
         if options.only in (None, "scaling"):
-            scaling(work, options.ottla, source, options.topics, options.groups)
+            scaling(options.ottla, source, options.topics, options.groups)
 
 
 if __name__ == "__main__":

@@ -9,17 +9,17 @@ Usage: schemas.py OTTLA lookups KARAPACE   lookups by id, against the Karapace w
 import json
 import os
 import re
-import socket
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
+
+from launcher import demo, free_port, request, running
 
 OTTLA = sys.argv[1]
 PAIRS = 7
@@ -30,24 +30,8 @@ BATCH_RECORDS = 600
 BATCHES = "application/vnd.kafka.recordbatch.v2"
 
 
-@contextmanager
-def cluster(nodes: int) -> Iterator[list[dict[str, str]]]:
-    """Runs a temporary cluster, and yields the addresses of its nodes."""
-    with tempfile.TemporaryDirectory() as data:
-        command = [OTTLA, "demo", "--nodes", str(nodes), "--any-port", "--data", f"{data}/demo", "--format", "json"]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
-            try:
-                assert process.stdout
-                yield json.loads(process.stdout.readline())["nodes"]
-            finally:
-                process.terminate()
-
-
 def call(method: str, url: str, body: object = None, accept: str = "application/json") -> bytes:
-    data = None if body is None else json.dumps(body).encode()
-    headers = {"content-type": "application/json", "accept": accept}
-    with urllib.request.urlopen(urllib.request.Request(url, data, headers, method=method)) as response:
-        return bytes(response.read())
+    return request(method, url, body, {"accept": accept})
 
 
 def schema(number: int) -> dict[str, str]:
@@ -78,9 +62,9 @@ def compare(name: str, measured: Callable[[], float], baseline: Callable[[], flo
 
 
 def lookups(karapace: str) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
-    with cluster(1) as [node]:
+    port = free_port()
+    with demo(OTTLA, "--quiet", nodes=1) as cluster:
+        [node] = cluster.nodes
         call("POST", f"http://{node['http']}/subjects/s/versions", schema(0))
         ours, theirs = (f"http://{address}/schemas/ids/1" for address in [node["http"], f"127.0.0.1:{port}"])
         settings = {
@@ -90,23 +74,20 @@ def lookups(karapace: str) -> None:
             "KARAPACE_PORT": str(port),
             "KARAPACE_LOG_LEVEL": "ERROR",
         }
-        with subprocess.Popen([karapace], env=os.environ | settings, stdout=subprocess.DEVNULL) as process:
-            try:
-                # Karapace reads the topic again after it has become the primary.
-                is_ready = False
-                while not is_ready and process.poll() is None:
-                    time.sleep(1)
-                    with suppress(OSError):
-                        is_ready = json.loads(call("GET", f"http://127.0.0.1:{port}/master_available"))["master_available"]
-                compare("lookups", partial(request_rate, ours), partial(request_rate, theirs))
-            finally:
-                process.terminate()
+        with running(karapace, env=os.environ | settings, stdout=subprocess.DEVNULL) as process:
+            # Karapace reads the topic again after it has become the primary.
+            is_ready = False
+            while not is_ready and process.poll() is None:
+                time.sleep(1)
+                with suppress(OSError):
+                    is_ready = json.loads(call("GET", f"http://127.0.0.1:{port}/master_available"))["master_available"]
+            compare("lookups", partial(request_rate, ours), partial(request_rate, theirs))
 
 
 def load() -> None:
     """A node reads a topic that it does not own at the first request, so that request times the replay."""
-    with cluster(3) as nodes:
-        topic = f"http://{nodes[0]['http']}/v1/topics/_schemas"
+    with demo(OTTLA, "--quiet", nodes=3) as cluster:
+        topic = f"http://{cluster.nodes[0]['http']}/v1/topics/_schemas"
         call("PUT", topic, {"partitions": 1})
         for first in range(1, SCHEMAS, 10):
             records = []
@@ -115,7 +96,7 @@ def load() -> None:
                 key = {"keytype": "SCHEMA", **place, "magic": 1}
                 records.append({"key": key, "value": {**place, "id": number, **schema(number)}})
             call("POST", f"{topic}/records", {"records": records})
-        for node in nodes:
+        for node in cluster.nodes:
             started = time.monotonic()
             call("GET", f"http://{node['http']}/schemas/ids/{SCHEMAS}")
             print(f"load: {time.monotonic() - started:.2f} s")
@@ -133,8 +114,8 @@ def batch_rate(base: str, script: Path, is_validated: bool) -> float:
 
 
 def validation() -> None:
-    with cluster(3) as nodes, tempfile.TemporaryDirectory() as work:
-        base = f"http://{nodes[0]['http']}"
+    with demo(OTTLA, "--quiet", nodes=3) as cluster, tempfile.TemporaryDirectory() as work:
+        base = f"http://{cluster.nodes[0]['http']}"
         call("POST", f"{base}/subjects/t-value/versions", schema(0))
         values = [{field: f"{field[-1]}-{number:07}" for field in FIELDS} for number in range(BATCH_RECORDS)]
         records = [{"value_schema": {"id": 1, "decoded": value}} for value in values]

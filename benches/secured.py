@@ -22,6 +22,8 @@ from functools import reduce
 from operator import getitem
 from pathlib import Path
 
+import launcher
+
 OTTLA = str(Path(os.environ.pop("OTTLA", "target/release/ottla")).resolve())
 ROUNDS = 11
 LOADS = {
@@ -103,10 +105,9 @@ def tenants():
 
 
 def share(folder):
-    demo = start(f"demo --secure --any-port --data {folder}/data --format json")
-    try:
-        node = json.loads(demo.stdout.readline())["nodes"][0]
-        security = f"{folder}/data/security"
+    with launcher.demo(OTTLA, "--quiet", "--secure", nodes=3) as demo:
+        node = demo.nodes[0]
+        security = demo.data / "security"
         cluster = {"OTTLA_SERVER": f"https://{node['http']}", "OTTLA_CA": f"{security}/ca.crt"}
         admin = {**cluster, "OTTLA_CREDENTIALS": f"{security}/admin.password"}
         tenant = {}
@@ -136,9 +137,6 @@ def share(folder):
         for kind, reports in zip(runs, each):
             latencies = (f"{median(reports, 'written', 'latency_ms', p):8.2f}" for p in ["p50", "p99"])
             print(f"{kind:20}", *latencies, change(reports, each[0], "written", "latency_ms", "p99"))
-    finally:
-        demo.send_signal(signal.SIGINT)
-        demo.communicate()
 
 
 {"cost": cost, "tenants": tenants}[sys.argv[1]](*sys.argv[2:])
