@@ -7,13 +7,15 @@ Usage: slow_link.py OTTLA GATEWAY [MIB], with the programs of Ottla and versityg
 import asyncio
 import base64
 import contextlib
-import json
 import os
-import socket
+import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "benches"))
+from launcher import demo, free_port, running
 
 OTTLA, GATEWAY = sys.argv[1:3]
 MIB = int(sys.argv[3]) if len(sys.argv) > 3 else 100
@@ -42,18 +44,6 @@ async def slow_link(address):
 
     server = await asyncio.start_server(connect, "127.0.0.1", 0)
     return f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-
-
-async def start(stack, *words):
-    process = await asyncio.create_subprocess_exec(*words, stdout=-1, stderr=asyncio.subprocess.DEVNULL)
-    stack.push_async_callback(process.wait)
-    stack.callback(process.terminate)
-    return process
-
-
-async def node(stack, data):
-    demo = await start(stack, OTTLA, "demo", "--nodes", "1", "--any-port", "--data", data, "--format", "json")
-    return json.loads(await demo.stdout.readline())["nodes"][0]["http"]
 
 
 async def ottla(server, line, text=b""):
@@ -88,8 +78,7 @@ async def mirror(source, target, what, through):
 
 
 async def main(work):
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        s3 = f"127.0.0.1:{free.getsockname()[1]}"
+    s3 = f"127.0.0.1:{free_port()}"
     (work / "s3/bucket").mkdir(parents=True)
     (work / "credentials").write_text("[slow]\naws_access_key_id = key\naws_secret_access_key = secretsecret\n")
     (work / "config").write_text("[profile slow]\nregion = us-east-1\n")
@@ -98,10 +87,12 @@ async def main(work):
     os.environ.update(AWS_PROFILE="slow", AWS_ALLOW_HTTP="true", AWS_EC2_METADATA_DISABLED="true")
     os.environ.update(AWS_SHARED_CREDENTIALS_FILE=str(work / "credentials"), AWS_CONFIG_FILE=str(work / "config"))
     os.environ["AWS_ENDPOINT_URL"] = f"http://{await slow_link(s3)}"
-    async with contextlib.AsyncExitStack() as stack:
+    with contextlib.ExitStack() as stack:
         keys = ["--access", "key", "--secret", "secretsecret"]
-        await start(stack, GATEWAY, "--quiet", *keys, "--port", s3, "posix", work / "s3")
-        source, restored, pulled, pushed = [await node(stack, work / f"node-{at}") for at in range(4)]
+        gateway = [GATEWAY, "--quiet", *keys, "--port", s3, "posix", work / "s3"]
+        stack.enter_context(running(*gateway, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+        clusters = [stack.enter_context(demo(OTTLA, "--quiet", nodes=1)) for _ in range(4)]
+        source, restored, pulled, pushed = (cluster.nodes[0]["http"] for cluster in clusters)
         await ottla(source, "topic create t --partitions 8")
         text = base64.b64encode(os.urandom(MIB * 3 << 18))
         lines = b"".join(text[at : at + 1000] + b"\n" for at in range(0, len(text), 1000))

@@ -6,7 +6,6 @@ import atexit
 import base64
 import http.server
 import json
-import os
 import shutil
 import ssl
 import subprocess
@@ -14,6 +13,8 @@ import sys
 import tempfile
 import threading
 import time
+from contextlib import ExitStack
+from pathlib import Path
 
 import confluent_kafka
 import kafka
@@ -22,6 +23,9 @@ from aiokafka.abc import AbstractTokenProvider as AioTokenProvider
 from aiokafka.errors import TopicAuthorizationFailedError as AioNotAllowed
 from kafka.errors import KafkaError, TopicAuthorizationFailedError
 from kafka.sasl.oauth import AbstractTokenProvider
+
+sys.path.append(str(Path(__file__).resolve().parents[3] / "benches"))
+import launcher
 
 DEADLINE = 90
 OTTLA = sys.argv[1]
@@ -71,18 +75,14 @@ provider = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Provider)
 ISSUER = f"http://127.0.0.1:{provider.server_port}"
 threading.Thread(target=provider.serve_forever, daemon=True).start()
 
-demo = subprocess.Popen(
-    [OTTLA, "demo", "--secure", "--any-port", "--data", f"{WORK}/data", "--format", "json"],
-    stdout=subprocess.PIPE,
-    env={**os.environ, "OTTLA_OIDC_ISSUER": ISSUER},
-)
-atexit.register(demo.wait)
-atexit.register(demo.terminate)
-started = json.loads(demo.stdout.readline())
-SERVER = started["nodes"][0]["kafka"]
-CA = f"{WORK}/data/security/ca.crt"
-ADMIN = ["--server", f"https://{started['nodes'][0]['http'].split('//')[-1]}", "--ca", CA]
-ADMIN += ["--credentials", f"{WORK}/data/security/admin.password"]
+stack = ExitStack()
+demo = stack.enter_context(launcher.demo(OTTLA, "--secure", nodes=3, env={"OTTLA_OIDC_ISSUER": ISSUER}))
+# Exit handlers run in reverse order, so the demo stops before tempfile removes its directory.
+atexit.register(stack.close)
+SERVER = demo.nodes[0]["kafka"]
+CA = f"{demo.data}/security/ca.crt"
+ADMIN = ["--server", f"https://{demo.nodes[0]['http'].split('//')[-1]}", "--ca", CA]
+ADMIN += ["--credentials", f"{demo.data}/security/admin.password"]
 
 
 def ottla(*words):

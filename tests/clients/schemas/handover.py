@@ -6,30 +6,24 @@
 import contextlib
 import json
 import os
-import socket
 import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
 
 import httpx
 
+sys.path.append(str(Path(__file__).resolve().parents[3] / "benches"))
+from launcher import demo, free_port, running
+
 OTTLA, KARAPACE = sys.argv[1:]
 DEADLINE = 300
-
-
-def start(stack, command, **options):
-    process = stack.enter_context(subprocess.Popen(command, **options))
-    stack.callback(process.terminate)
-    return process
 
 
 @contextlib.contextmanager
 def karapace(kafka, topic):
     """Runs Karapace on a topic, and yields its client once it accepts changes."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
+    port = free_port()
     settings = {
         "KARAPACE_BOOTSTRAP_URI": kafka,
         "KARAPACE_KARAPACE_REGISTRY": "true",
@@ -39,8 +33,7 @@ def karapace(kafka, topic):
         "KARAPACE_GROUP_ID": f"karapace-{port}",
         "KARAPACE_LOG_LEVEL": "ERROR",
     }
-    with contextlib.ExitStack() as stack:
-        process = start(stack, [KARAPACE], env=os.environ | settings)
+    with running(KARAPACE, env=os.environ | settings) as process:
         client = httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=DEADLINE)
         end = time.monotonic() + DEADLINE
         while True:
@@ -107,10 +100,7 @@ def contents(registry):
     return found
 
 
-def main(stack):
-    work = stack.enter_context(tempfile.TemporaryDirectory())
-    command = [OTTLA, "demo", "--any-port", "--nodes", "1", "--data", f"{work}/data", "--format", "json"]
-    node = json.loads(start(stack, command, stdout=subprocess.PIPE).stdout.readline())["nodes"][0]
+def main(node):
     url = f"http://{node['http']}"
     ottla = httpx.Client(base_url=url, timeout=DEADLINE)
 
@@ -141,5 +131,5 @@ def main(stack):
         subprocess.run([sys.executable, verdicts, url, str(other.base_url), "1", "200"], check=True)
 
 
-with contextlib.ExitStack() as exit_stack:
-    main(exit_stack)
+with demo(OTTLA, nodes=1) as cluster:
+    main(cluster.nodes[0])

@@ -14,7 +14,6 @@ import http.server
 import importlib
 import json
 import os
-import socket
 import ssl
 import subprocess
 import sys
@@ -36,23 +35,15 @@ from confluent_kafka.schema_registry.json_schema import JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
+sys.path.append(str(Path(__file__).resolve().parents[3] / "benches"))
+from launcher import demo, free_port, running
+
 OTTLA, KIND, PROGRAM = sys.argv[1:]
 HERE = Path(__file__).resolve().parent
 DEADLINE = 300
 CREDENTIALS = "ottla:secret"
 ORDER_ID = 2**63 - 1
 PLACED_AT = datetime.datetime(2030, 1, 2, 3, 4, 5, 678000, datetime.UTC)
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
-
-
-def start(stack, command, **options):
-    process = stack.enter_context(subprocess.Popen(command, **options))
-    stack.callback(process.terminate)
-    return process
 
 
 def start_proxy(stack, work, target):
@@ -103,7 +94,7 @@ def start_registry(stack, work, port, url, kafka):
     else:
         command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-jar", PROGRAM]
         settings = {"QUARKUS_HTTP_HOST": "127.0.0.1", "QUARKUS_HTTP_PORT": str(port), "LOG_LEVEL": "WARN"}
-    registry = start(stack, command, cwd=work, env=os.environ | settings)
+    registry = stack.enter_context(running(*command, cwd=work, env=os.environ | settings))
 
     def accepts_a_schema():
         assert registry.poll() is None, "the registry exited"
@@ -200,9 +191,7 @@ def main(stack):
     port = free_port()
     url = f"http://127.0.0.1:{port}" + ("/apis/ccompat/v6" if KIND == "apicurio" else "")
     settings = start_proxy(stack, work, url)
-    command = [OTTLA, "demo", "--any-port", "--nodes", "1", "--data", work / "data", "--format", "json"]
-    demo = start(stack, command, env=os.environ | settings, stdout=subprocess.PIPE)
-    node = json.loads(demo.stdout.readline())["nodes"][0]
+    [node] = stack.enter_context(demo(OTTLA, nodes=1, env=settings)).nodes
     registry = start_registry(stack, work, port, url, node["kafka"])
     cluster, client = Cluster(node), SchemaRegistryClient({"url": url, "timeout": DEADLINE})
     avro(cluster, client)

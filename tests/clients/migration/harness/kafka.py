@@ -4,12 +4,13 @@ import struct
 from pathlib import Path
 from typing import NamedTuple
 
+from launcher import free_port
+
 from .cluster import Cluster, metadata
 from .processes import (
     DEADLINE,
     WORK,
     Process,
-    free_port,
     java,
     listens,
     output_of,

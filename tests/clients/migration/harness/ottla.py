@@ -6,26 +6,27 @@ import os
 import shlex
 import signal
 import subprocess
-import urllib.request
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import launcher
+
 from .cluster import Cluster
-from .processes import DEADLINE, WORK, Process, output_of
+from .processes import DEADLINE, Process, output_of
 
 
 class Ottla(Cluster):
     def __init__(self, binary, nodes=1, secure=False):
-        data = WORK / "ottla"
-        words = [binary, "demo", "--nodes", str(nodes), "--any-port", "--data", data, "--format", "json"]
-        demo = Process([*words, "--secure"] if secure else words)
-        atexit.register(demo.stop)
-        started = demo.until("Ottla is ready", lambda: [it for it in demo.output().split("\n")[:-1] if '"nodes"' in it])
-        self.nodes = json.loads(started[0])["nodes"]
+        stack = ExitStack()
+        flags = ["--secure"] if secure else []
+        demo = stack.enter_context(launcher.demo(binary, "--quiet", *flags, nodes=nodes))
+        # Exit handlers run in reverse order, so the demo stops before tempfile removes its directory.
+        atexit.register(stack.close)
+        self.nodes = demo.nodes
         self.command = [binary, "--server", ",".join(node["http"] for node in self.nodes)]
         login = {}
         if secure:
-            authority, credentials = data / "security/ca.crt", data / "security/admin.password"
+            authority, credentials = demo.data / "security/ca.crt", demo.data / "security/admin.password"
             self.command += ["--ca", authority, "--credentials", credentials]
             user, password = credentials.read_text().strip().split(":", 1)
             login = {"security.protocol": "SASL_SSL", "ssl.ca.location": str(authority), "sasl.mechanism": "PLAIN"}
@@ -55,9 +56,7 @@ class Ottla(Cluster):
         return json.loads(output_of([*self.command, "--format", "json", *words]))
 
     def get(self, path):
-        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with direct.open(f"http://{self.nodes[0]['http']}{path}", timeout=DEADLINE) as response:
-            return json.load(response)
+        return json.loads(launcher.request("GET", f"http://{self.nodes[0]['http']}{path}", timeout=DEADLINE))
 
     def mirror(self, *flags):
         return Process([*self.command, "mirror", *flags])

@@ -2,7 +2,6 @@
 
 import atexit
 import itertools
-import os
 import shutil
 import signal
 import socket
@@ -12,16 +11,14 @@ import tempfile
 import time
 from pathlib import Path
 
+from launcher import DIE_WITH_PARENT
+
 DEADLINE = 180
 WORK = Path(tempfile.mkdtemp(prefix="ottla-migration-"))
 atexit.register(shutil.rmtree, WORK, ignore_errors=True)
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
 
-# On Linux, this ends the children even if the suite is killed.
-_TIED = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
 _files = itertools.count()
-# These are below the ephemeral range, so no outgoing connection takes the port of a broker that is down.
-_ports = itertools.count(12_000 + os.getpid() % 400 * 20)
 
 
 def until(what, condition):
@@ -31,15 +28,6 @@ def until(what, condition):
         assert time.monotonic() < end, f"not within {DEADLINE} s: {what}"
         time.sleep(0.2)
     return result
-
-
-def free_port():
-    for port in _ports:
-        try:
-            with socket.create_server(("127.0.0.1", port)):
-                return port
-        except OSError:
-            continue
 
 
 def listens(port):
@@ -73,7 +61,7 @@ class Process:
     def __init__(self, words):
         self.log = WORK / f"{next(_files)}.log"
         with self.log.open("w") as log:
-            self.child = subprocess.Popen([*_TIED, *words], stdin=subprocess.PIPE, stdout=log, stderr=log)
+            self.child = subprocess.Popen([*DIE_WITH_PARENT, *words], stdin=subprocess.PIPE, stdout=log, stderr=log)
         atexit.register(self.kill)
 
     def __enter__(self):
