@@ -10,13 +10,15 @@ import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 import urllib.parse
-import urllib.request
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "benches"))
+import launcher
 
 OTTLA = sys.argv[1]
 DEADLINE = 300
@@ -26,13 +28,8 @@ HAS_OPENSSL = shutil.which("openssl") is not None
 FOLDER = f"{WORK}/security"
 # A value that is found in the files of a log.
 FIRST_VALUE = b"the first value of all"
-processes = {}
-
-
-def port():
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        return free.getsockname()[1]
+CLUSTER = launcher.Cluster(Path(WORK))
+processes, stop = CLUSTER.processes, CLUSTER.stop
 
 
 def eventually(what, condition):
@@ -49,31 +46,16 @@ def eventually(what, condition):
 
 
 def ask(address, path, body=None, method=None):
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(f"http://{address}{path}", data, {"content-type": "application/json"}, method=method)
-    with urllib.request.urlopen(request, timeout=30) as answer:
-        return json.loads(answer.read() or b"null")
+    method = method or ("GET" if body is None else "POST")
+    return json.loads(launcher.request(method, f"http://{address}{path}", body, timeout=30) or b"null")
 
 
-PEERS = {node: port() for node in (1, 2, 3)}
-HTTP = {node: f"127.0.0.1:{port()}" for node in PEERS}
-SECURED = f"127.0.0.1:{port()}"
+PEERS, HTTP = CLUSTER.peer, CLUSTER.http
+SECURED = f"127.0.0.1:{launcher.free_port()}"
 
 
 def start(node):
-    data = f"{WORK}/node-{node}"
-    os.makedirs(data, exist_ok=True)
-    initial = ",".join(f"{peer}=127.0.0.1:{at}" for peer, at in PEERS.items())
-    words = ["server", "--node-id", str(node), "--data", data, "--http", HTTP[node], "--initial", initial]
-    words += ["--peer", f"127.0.0.1:{PEERS[node]}", "--kafka", "none"]
-    with open(f"{WORK}/log-{node}", "a") as log:
-        processes[node] = subprocess.Popen([OTTLA, *words], stdout=log, stderr=log)
-
-
-def stop(name, how=signal.SIGKILL):
-    process = processes.pop(name)
-    process.send_signal(how)
-    process.wait()
+    CLUSTER.start(node, OTTLA, kafka="none")
 
 
 def healthy():
@@ -99,7 +81,7 @@ def rules():
 
 
 def start_prometheus():
-    address = f"127.0.0.1:{port()}"
+    address = f"127.0.0.1:{launcher.free_port()}"
     targets = json.dumps(list(HTTP.values()))
     with open(f"{WORK}/prometheus.yaml", "w") as file:
         file.write(
@@ -114,8 +96,7 @@ def start_prometheus():
                 f"      basic_auth: {{ username: admin, password_file: {WORK}/password }} }}\n"
             )
     words = [f"--config.file={WORK}/prometheus.yaml", f"--storage.tsdb.path={WORK}/tsdb", f"--web.listen-address={address}"]
-    with open(f"{WORK}/log-prometheus", "w") as log:
-        processes["prometheus"] = subprocess.Popen(["prometheus", *words], stdout=log, stderr=log)
+    CLUSTER.spawn("prometheus", "prometheus", *words)
     return address
 
 
@@ -264,8 +245,7 @@ def start_secured():
         only.write(file.read().strip().partition(":")[2])
     words = ["server", "--data", f"{WORK}/secured", "--secure", f"{FOLDER}/node-1", "--http", SECURED]
     words += ["--peer", "127.0.0.1:0", "--kafka", "none"]
-    with open(f"{WORK}/log-secured", "w") as log:
-        processes["secured"] = subprocess.Popen([OTTLA, *words], stdout=log, stderr=log)
+    CLUSTER.spawn("secured", OTTLA, *words)
 
 
 def age_certificate():
@@ -380,8 +360,7 @@ def main():
 try:
     main()
 finally:
-    for name in list(processes):
-        stop(name)
+    CLUSTER.close()
     if IS_ROOT:
         subprocess.run(["umount", f"{WORK}/node-1"], check=False)
     shutil.rmtree(WORK, ignore_errors=True)

@@ -9,7 +9,7 @@ committed record must be in the log exactly once, no aborted one may be visible,
 import itertools
 import json
 import random
-import socket
+import signal
 import subprocess
 import sys
 import tempfile
@@ -17,7 +17,6 @@ import threading
 import time
 import traceback
 import urllib.error
-import urllib.request
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
@@ -34,6 +33,9 @@ from confluent_kafka import (
     TopicPartition,
 )
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "benches"))
+import launcher
+
 DEADLINE_S = 300
 NODES = (1, 2, 3)
 PARTITIONS = 4
@@ -46,51 +48,25 @@ KAFKA_GROUPS = {
 }
 
 
-class Cluster:
+class Cluster(launcher.Cluster):
     """Three nodes on a loopback address of their own, each of which can run either binary."""
 
     def __init__(self, work: Path) -> None:
-        self.work = work
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
-        host = f"127.{random.randint(1, 254)}.{random.randint(1, 254)}.1"
-        held = [socket.create_server((host, 0)) for _ in range(3 * len(NODES))]
-        addresses = (f"{host}:{listener.getsockname()[1]}" for listener in held)
-        self.http, self.kafka, self.peer = ({node: next(addresses) for node in NODES} for _ in range(3))
-        for listener in held:
-            listener.close()
+        super().__init__(work, host=f"127.{random.randint(1, 254)}.{random.randint(1, 254)}.1")
         (work / "secret").write_text("the secret of this test cluster")
 
-    def start(self, node: int, binary: str) -> None:
-        flags = {
-            "node-id": node,
-            "data": self.work / f"node-{node}",
-            "http": self.http[node],
-            "kafka": self.kafka[node],
-            "peer": self.peer[node],
-            "initial": ",".join(f"{other}={address}" for other, address in self.peer.items()),
-            "cluster-secret-file": self.work / "secret",
-            "coordinators": 2,
-            # Small segments make both versions write checkpoints that the other one must read.
-            "segment-bytes": 65536,
-        }
-        with (self.work / f"node-{node}.log").open("ab") as log:
-            words = [binary, "server", *(f"--{name}={value}" for name, value in flags.items())]
-            self.processes[node] = subprocess.Popen(words, stdout=log, stderr=log)
+    def start_version(self, node: int, binary: str) -> None:
+        # Small segments make both versions write checkpoints that the other one must read.
+        self.start(node, binary, cluster_secret_file=self.work / "secret", coordinators=2, segment_bytes=65536)
 
-    def stop(self, node: int) -> None:
-        self.processes[node].terminate()
-        status = self.processes[node].wait(DEADLINE_S)
-        del self.processes[node]
+    def shut_down(self, node: int) -> None:
+        status = self.stop(node, signal.SIGTERM)
         assert status == 0, f"node {node} exited with {status}"
 
     def request(self, node: int, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
         """Returns the JSON of a successful response, or None if the request can be retried."""
-        data = None if body is None else json.dumps(body).encode()
-        headers = {"content-type": "application/json", **(headers or {})}
-        request = urllib.request.Request(f"http://{self.http[node]}{path}", data, headers, method=method)
         try:
-            with urllib.request.urlopen(request, timeout=60) as response:
-                return json.loads(response.read() or b"{}")
+            return json.loads(launcher.request(method, f"http://{self.http[node]}{path}", body, headers, timeout=60) or b"{}")
         except urllib.error.HTTPError as error:
             assert error.code >= 500 or error.code == 429, f"{method} {path}: {error.code} {error.read()!r}"
         except (OSError, HTTPException):
@@ -330,7 +306,7 @@ def require_parked(load: Load, node: int, receipt: str) -> None:
 
 def run(cluster: Cluster, old: str, new: str) -> None:
     for node in NODES:
-        cluster.start(node, old)
+        cluster.start_version(node, old)
     assert cluster.ottla(old, "cluster", "health", "--exit-when-healthy").returncode == 0
     for topic, partitions in (("load", PARTITIONS), ("atomic", PARTITIONS), ("across", PARTITIONS), ("parked", 1)):
         assert cluster.ottla(old, "topic", "create", topic, "-p", str(partitions)).returncode == 0
@@ -347,8 +323,8 @@ def run(cluster: Cluster, old: str, new: str) -> None:
         load.until(
             f"node {node} can be stopped", lambda: all((cluster.request(asked, "GET", path) or {}).get("safe") for asked in NODES)
         )
-        cluster.stop(node)
-        cluster.start(node, binary)
+        cluster.shut_down(node)
+        cluster.start_version(node, binary)
         load.until(f"node {node} is back", lambda: (cluster.request(node, "GET", "/v1/cluster/health") or {}).get("healthy"))
         load.until(f"node {node} has the metadata", lambda: cluster.request(node, "GET", "/v1/topics"))
         if across.end(commit=step % 4 != 2):
@@ -383,8 +359,8 @@ def run(cluster: Cluster, old: str, new: str) -> None:
     finally:
         load.http_member.kill()
     if newest > before:
-        cluster.stop(1)
-        cluster.start(1, old)
+        cluster.shut_down(1)
+        cluster.start_version(1, old)
         assert cluster.processes[1].wait(DEADLINE_S) != 0, "the old version started after finalize"
     print(f"upgraded, rolled back, upgraded and finalized; each of {count} records is stored once, and every group read it")
 
@@ -400,9 +376,7 @@ def main() -> None:
                 print(f"== {log.name}", *log.read_text().splitlines()[-40:], sep="\n", file=sys.stderr)
             raise
         finally:
-            for process in cluster.processes.values():
-                process.kill()
-                process.wait()
+            cluster.close()
 
 
 if __name__ == "__main__":
