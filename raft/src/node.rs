@@ -42,6 +42,8 @@ use uuid::Uuid;
 
 /// How long a shutdown waits for leadership transfers.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a leadership transfer checks that its successor is still connected.
+const SUCCESSOR_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// How long a shutdown waits for in-flight peer calls, most of which are forwarded to the new leaders.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The capacity of a core's message queue. When it is full, proposers wait.
@@ -653,7 +655,6 @@ impl Node {
     pub fn transfer_leaderships(&self) -> BoxFuture<'_, ()> {
         async move {
             let groups = self.groups();
-            // If this is the last running node, no transfer can succeed and the timeout ends the wait.
             drop(timeout(TRANSFER_TIMEOUT, join_all(groups.iter().map(transfer_leadership))).await);
         }
         .boxed()
@@ -677,25 +678,41 @@ impl Node {
     }
 }
 
-/// Transfers a group's leadership to an in-sync follower and waits until this replica has stepped down.
+/// Transfers a group's leadership to an in-sync follower and waits until this replica has stepped
+/// down. Returns early if no such follower is connected.
 async fn transfer_leadership(group: &Group) {
-    let Some(replicas) = group.replicas() else { return };
-    let candidates: Vec<NodeId> = replicas
+    let mut roles = group.watch_role();
+    let stepped_down = |role: &Role| !matches!(role, Role::Leading { .. } | Role::Taking { .. });
+    // The successor may stop before it takes over, for example if the whole cluster is stopping.
+    while let Some(successor) = choose_successor(group) {
+        if group.transfer_leader(successor).await.is_err() {
+            return;
+        }
+        while is_connected(group, successor) {
+            // The wait also ends if the group is dropped, and this replica then no longer leads it.
+            if timeout(SUCCESSOR_CHECK_INTERVAL, roles.wait_for(stepped_down)).await.is_ok() {
+                return;
+            }
+        }
+    }
+}
+
+fn choose_successor(group: &Group) -> Option<NodeId> {
+    let candidates: Vec<NodeId> = group
+        .replicas()?
         .iter()
         .filter(|replica| replica.voter && replica.in_sync)
         .map(|replica| replica.member.node)
+        // A follower that has stopped still counts as in sync for an election timeout.
+        .filter(|node| is_connected(group, *node))
         .collect();
-    let count = u64::try_from(candidates.len()).unwrap_or(1).max(1);
     // Spread the groups over the followers.
-    let index = usize::try_from(group.id().get() % count).unwrap_or(0);
-    let Some(to) = candidates.get(index) else { return };
-    if group.transfer_leader(*to).await.is_ok() {
-        let mut roles = group.watch_role();
-        let stepped_down =
-            |role: &Role| !matches!(role, Role::Leading { .. } | Role::Taking { .. });
-        // An error means that the group was dropped, so this replica no longer leads it.
-        drop(roles.wait_for(stepped_down).await);
-    }
+    let index = usize::try_from(group.id().get()).unwrap_or(0).checked_rem(candidates.len())?;
+    candidates.get(index).copied()
+}
+
+fn is_connected(group: &Group, node: NodeId) -> bool {
+    group.inner.transport.is_connected(node, ConnectionClass::Control)
 }
 
 /// Stops a group's core and supervisor.

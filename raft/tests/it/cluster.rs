@@ -526,3 +526,27 @@ async fn quiescent_group_fails_over_when_only_the_leader_replica_closes() {
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|node| *node != leader).collect();
     assert_ne!(cluster.leader_among(1, &others).await, leader);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_is_not_transferred_to_a_follower_that_has_stopped() {
+    for (stopped, remaining) in [(NodeId(1), NodeId(3)), (NodeId(3), NodeId(1))] {
+        let mut cluster = Cluster::new(3);
+        // The stopped follower then counts as in sync, and only a transfer changes the leader.
+        cluster.timing.election_min = Duration::from_mins(10);
+        cluster.timing.election_max = Duration::from_mins(11);
+        cluster.start_all().await;
+        cluster.open(1, FlushPolicy::Always).await;
+        let leader = cluster.leader_among(1, &[NodeId(2)]).await;
+        wait_until("both followers are in sync", async || {
+            let followers = cluster.group(leader, 1).replicas()?;
+            followers.iter().all(|follower| follower.in_sync).then_some(())
+        })
+        .await;
+        cluster.stop(stopped).await;
+        let node = cluster.node(leader);
+        wait_until("the connection has closed", async || node.reachable(stopped).err()).await;
+        node.transfer_leaderships().await;
+        cluster.leader_among(1, &[remaining]).await;
+        cluster.check_invariants(1);
+    }
+}
