@@ -3,11 +3,10 @@
 //! A connection carries one request at a time, and must be dropped if an exchange fails or is cancelled.
 
 use crate::transport::{Failure, Transport};
-use crate::{Config, Error, ErrorKind, frame};
+use crate::{Error, ErrorKind, frame};
 use bytes::Bytes;
 use protocol::kafka::{ApiRow, ErrorCode, Malformed, Request, api_versions};
 use std::ops::RangeInclusive;
-use std::time::Duration;
 
 /// The versions of `ApiVersions` to try. Kafka has had version 3 since 2.4, and every broker has version 0.
 const NEGOTIATION_VERSIONS: [i16; 2] = [3, 0];
@@ -39,14 +38,9 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects and negotiates versions. The caller authenticates.
-    pub(crate) async fn open(
-        address: &str,
-        config: &Config,
-        timeout: Duration,
-    ) -> Result<Self, Failure> {
-        let transport = Transport::connect(address, config.tls.as_ref(), timeout).await?;
-        let client_id = config.client_id().to_owned();
+    /// Negotiates versions on a new transport. The caller authenticates.
+    pub(crate) async fn open(transport: Transport, client_id: &str) -> Result<Self, Failure> {
+        let client_id = client_id.to_owned();
         let mut connection = Self { transport, client_id, correlation_id: 0, offered: Vec::new() };
         connection.offered = connection.negotiate().await?;
         Ok(connection)

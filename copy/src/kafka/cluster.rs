@@ -1,7 +1,7 @@
 //! Finds the brokers of a Kafka cluster, and retries requests with fresh metadata.
 
-use super::inventory::TopicSettings;
 use super::layout::{Layout, derive_id};
+use super::settings::Translated;
 use crate::error::{Error, ErrorKind};
 use client::Backoff;
 use kafka_client::{Config, Pool};
@@ -31,6 +31,14 @@ pub struct KafkaCluster {
     pub(super) settings: Mutex<BTreeMap<Uuid, TopicSettings>>,
     /// How long transient errors are retried.
     retry_timeout: Duration,
+}
+
+/// The cached settings of a topic.
+#[derive(Debug)]
+pub(super) struct TopicSettings {
+    pub(super) read_at: Instant,
+    /// `None` if the user may not read them.
+    pub(super) translated: Option<Translated>,
 }
 
 impl KafkaCluster {

@@ -1,6 +1,6 @@
 //! Reads the offsets and settings of a Kafka cluster's topics.
 
-use super::cluster::KafkaCluster;
+use super::cluster::{KafkaCluster, TopicSettings};
 use super::codes::{check, is_denied, omitted};
 use super::layout::{Leader, Topic};
 use super::settings::{self, Translated};
@@ -35,14 +35,6 @@ pub(crate) enum Bound {
 
 /// Offsets by topic and partition.
 type Bounds = BTreeMap<String, BTreeMap<u32, u64>>;
-
-/// The cached settings of a topic.
-#[derive(Debug)]
-pub(super) struct TopicSettings {
-    read_at: Instant,
-    /// `None` if the user may not read them.
-    translated: Option<Translated>,
-}
 
 impl KafkaCluster {
     /// Describes the selected topics, except Kafka's internal ones.

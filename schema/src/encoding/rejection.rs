@@ -1,6 +1,5 @@
 //! The reason why a value cannot be encoded, and its place in the record.
 
-use super::Json;
 use crate::error::Error;
 use std::fmt::Display;
 
@@ -26,7 +25,7 @@ impl Rejection {
         Self { is_limit: true, ..Self::new(reason) }
     }
 
-    pub(crate) fn expected(what: impl Display, found: &Json<'_>) -> Self {
+    pub(crate) fn expected(what: impl Display, found: &impl Display) -> Self {
         Self::new(format_args!("expected {what}, found {found}"))
     }
 

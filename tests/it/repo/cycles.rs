@@ -12,20 +12,13 @@ const ALLOWED: &[(&str, &str)] = &[
 ];
 const ALLOWED_MAX: usize = 2;
 
-/// The root directory of each crate that is checked.
-const CRATES: &[&str] = &[
-    "client/src",
-    "jepsen/src",
-    "protocol/src",
-    "raft/src",
-    "server/broker/src",
-    "server/core/src",
-    "server/http/src",
-    "server/kafka/src",
-    "server/src",
-    "src",
-    "storage/src",
-];
+/// Returns the source directory of each crate of the workspace, and that of the fuzzer.
+fn source_directories() -> Vec<String> {
+    let manifest: toml::Table = toml::from_str(include_str!("../../../Cargo.toml")).unwrap();
+    let members = manifest["workspace"]["members"].as_array().unwrap();
+    let members = members.iter().map(|member| format!("{}/src", member.as_str().unwrap()));
+    members.chain(["src".to_owned(), "fuzz/src".to_owned()]).collect()
+}
 
 /// A module path, as its segments from the crate root.
 type Module = Vec<String>;
@@ -48,8 +41,8 @@ impl Crate {
                     dirs.push(path);
                 } else if path.extension().is_some_and(|extension| extension == "rs")
                     && !is_test_file(&path)
-// An alias is imported by the module that has its target.
-&& !path.ends_with("compat.rs")
+                    // An alias is imported by the module that has its target.
+                    && !path.ends_with("compat.rs")
                 {
                     let text = fs::read_to_string(&path).unwrap();
                     parsed.sources.insert(module_of(src, &path), strip_comments_and_tests(&text));
@@ -188,14 +181,14 @@ fn modules_have_no_circular_dependencies() {
     assert!(ALLOWED.len() <= ALLOWED_MAX, "too many cycles are allowed");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut cycles = BTreeSet::new();
-    for &src in CRATES {
-        for (dir, graph) in Crate::read(&root.join(src)).dependency_graphs() {
+    for src in source_directories() {
+        for (dir, graph) in Crate::read(&root.join(&src)).dependency_graphs() {
             for module in graph.keys() {
                 let cycle: Vec<String> = reachable(&graph, module)
                     .into_iter()
                     .filter(|other| reachable(&graph, other).contains(module))
                     .collect();
-                let path = [vec![src.to_owned()], dir.clone()].concat().join("/");
+                let path = [vec![src.clone()], dir.clone()].concat().join("/");
                 let allowed = cycle.iter().any(|member| {
                     ALLOWED.iter().any(|(name, _)| *name == format!("{path}/{member}"))
                 });

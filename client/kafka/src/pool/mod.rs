@@ -5,7 +5,7 @@
 //! - A call holds a permit, and connects only if no connection is idle, so the permits also bound the open connections.
 
 use crate::connection::{Call, Connection, Reply};
-use crate::transport::Failure;
+use crate::transport::{Failure, Transport};
 use crate::{Config, Error, ErrorKind, frame, sasl, tls};
 use parking_lot::Mutex;
 use protocol::kafka::{self, ApiRow, Request};
@@ -163,8 +163,13 @@ impl Pool {
         }))
     }
 
+    async fn open(&self, address: &str, config: &Config) -> Result<Connection, Failure> {
+        let transport = Transport::connect(address, config.tls.as_ref(), self.timeout).await?;
+        Connection::open(transport, config.client_id()).await
+    }
+
     async fn connect(&self, address: &str) -> Result<Session, Error> {
-        let mut connection = match Connection::open(address, &self.config, self.timeout).await {
+        let mut connection = match self.open(address, &self.config).await {
             Ok(connection) => connection,
             Err(Failure::Closed) => return Err(self.explain_closed_handshake(address).await),
             Err(Failure::Other(error)) => return Err(error),
@@ -193,7 +198,7 @@ impl Pool {
             );
         }
         // The probe sends only `ApiVersions`, and nothing from the user's settings.
-        match Connection::open(address, &Config::default(), self.timeout).await {
+        match self.open(address, &Config::default()).await {
             Ok(_) => tls::not_a_tls_listener(),
             Err(_) => closed.with_hint(
                 "check that the listener uses TLS, and whether it requires a client certificate",
@@ -205,7 +210,7 @@ impl Pool {
     async fn explain_closed_call(&self, address: &str, api: &ApiRow) -> Error {
         if self.config.sasl.is_none()
             && !self.has_succeeded.load(Ordering::Relaxed)
-            && let Ok(mut probe) = Connection::open(address, &self.config, self.timeout).await
+            && let Ok(mut probe) = self.open(address, &self.config).await
             && let Some(mechanisms) = sasl::enabled_mechanisms(&mut probe).await
         {
             let protocol = if self.config.tls.is_some() { "SASL_SSL" } else { "SASL_PLAINTEXT" };
