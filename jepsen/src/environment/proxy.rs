@@ -40,13 +40,15 @@ pub(crate) enum SourceIdentification {
 }
 
 impl SourceIdentification {
-    fn host(&self, local: SocketAddr, remote: SocketAddr) -> Option<Host> {
+    async fn host(&self, local: SocketAddr, remote: SocketAddr) -> Option<Host> {
         match self {
             Self::Fixed(host) => Some(*host),
             Self::Node(nodes) => {
                 let nodes = nodes.lock().clone();
                 let processes: Vec<u32> = nodes.values().copied().collect();
-                let owner = socket_owner::find_owner(local, remote, &processes)?;
+                let accepted = std::time::Instant::now();
+                let find = move || socket_owner::find_owner(local, remote, accepted, &processes);
+                let owner = tokio::task::spawn_blocking(find).await.ok()??;
                 nodes.iter().find(|(_, process)| **process == owner).map(|(host, _)| *host)
             }
         }
@@ -75,12 +77,13 @@ impl Proxy {
             let Ok((inbound, remote)) = self.listener.accept().await else { continue };
             let Ok(local) = self.listener.local_addr() else { return };
             number += 1;
-            let Some(from) = self.source.host(remote, local) else { continue };
+            let source = self.source.clone();
             let links = Arc::clone(&self.links);
             let target = self.target;
             let to = self.to;
             let seed = self.seed ^ (number << 8);
             connections.spawn(async move {
+                let Some(from) = source.host(remote, local).await else { return };
                 // Connection errors are expected under faults.
                 drop(forward(inbound, target, from, to, &links, seed).await);
             });
