@@ -1,6 +1,6 @@
 //! Validation against JSON Schema.
 
-use crate::{PREFIX, assert_rejected, encode, frame, nested, reference, stored};
+use super::{PREFIX, assert_rejected, encode, frame, nested, reference, stored};
 use schema::limits::{DEPTH_MAX, PATTERNS_MAX};
 use schema::{Format, Schema};
 use serde_json::{Map, Value, json};

@@ -1,6 +1,6 @@
 //! Schemas at and beyond the limits. Test threads have the same 2 MiB of stack as the server's.
 
-use crate::parse;
+use super::parse;
 use schema::Format::{Avro, Json, Protobuf};
 use schema::limits::{
     COMPARISON_DEPTH_MAX, COMPARISON_STEPS_MAX, DEFINITIONS_MAX, INCOMPATIBILITIES_MAX,

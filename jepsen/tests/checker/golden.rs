@@ -1,11 +1,4 @@
 //! Checks each history `golden/NAME.ndjson` against the expected verdict and anomaly names in `NAME.txt`.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::as_conversions,
-    missing_docs,
-    reason = "a test fails by panicking"
-)]
 
 use std::fs::{self, File};
 use std::io::BufReader;

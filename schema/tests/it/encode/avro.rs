@@ -1,6 +1,6 @@
 //! Encoding to Avro.
 
-use crate::{assert_rejected, assert_rest_proxy_form, nested, payload, reference, stored};
+use super::{assert_rejected, assert_rest_proxy_form, nested, payload, reference, stored};
 use schema::limits::DEPTH_MAX;
 use schema::{Format, Schema};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! Compares verdicts with those of `apache-avro`, on all pairs of a family of schemas. The family has no type aliases,
 //! references by name or logical types, which that checker does not resolve as Java does.
 
-use crate::{findings, parse};
+use super::{findings, parse};
 use apache_avro::Schema;
 use apache_avro::schema_compatibility::{Compatibility, SchemaCompatibility};
 use schema::Format;

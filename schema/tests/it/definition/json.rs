@@ -1,6 +1,6 @@
 //! The rules, the references and the identity of JSON Schemas.
 
-use crate::{assert_identities, assert_rejected, assert_verdicts, findings, parse, reference};
+use super::{assert_identities, assert_rejected, assert_verdicts, findings, parse, reference};
 use schema::Format::Json;
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! The rules and the identity of Protobuf schemas.
 
-use crate::{assert_identities, assert_rejected, assert_verdicts, findings, parse, reference};
+use super::{assert_identities, assert_rejected, assert_verdicts, findings, parse, reference};
 use schema::Format::Protobuf;
 
 fn message(body: &str) -> String {

@@ -1,6 +1,6 @@
 //! Conversions between Protobuf source text and descriptors.
 
-use crate::parse;
+use super::parse;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use prost_reflect::DescriptorPool;

@@ -1,5 +1,4 @@
 //! Tests of decoding, with valid and with hostile schemas and records.
-#![allow(clippy::unwrap_used, missing_docs, reason = "a test fails by panicking")]
 
 mod avro;
 mod protobuf;

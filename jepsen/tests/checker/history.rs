@@ -1,11 +1,4 @@
 //! Tests of the history file format: events round-trip, and a torn last line is skipped and reported.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::as_conversions,
-    missing_docs,
-    reason = "a test fails by panicking"
-)]
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,5 @@
 //! Tests of the parsing, identity and compatibility of schemas.
 
-#![cfg(test)]
-
 mod avro;
 mod avro_oracle;
 mod json;

@@ -1,8 +1,8 @@
 //! Whatever the decoders show can be encoded again, and is then shown in the same way.
 
-use crate::avro::{compile, logical};
-use crate::protobuf::message;
-use crate::{PREFIX, frame};
+use super::avro::{compile, logical};
+use super::protobuf::message;
+use super::{PREFIX, frame};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};

@@ -1,5 +1,4 @@
 //! Tests of encoding, with valid and with hostile schemas and values.
-#![allow(clippy::unwrap_used, missing_docs, reason = "a test fails by panicking")]
 
 mod avro;
 mod json;

@@ -1,11 +1,4 @@
 //! Tests that the checker accepts the model's histories and detects every mutation of them.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::as_conversions,
-    missing_docs,
-    reason = "a test fails by panicking"
-)]
 
 use jepsen::check::{Anomaly, Summary, Verdict, check};
 use jepsen::history::{Event, Header, Tail};

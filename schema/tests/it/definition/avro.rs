@@ -1,6 +1,6 @@
 //! The rules and the identity of Avro schemas.
 
-use crate::{assert_identities, assert_rejected, assert_verdicts, findings, parse, reference};
+use super::{assert_identities, assert_rejected, assert_verdicts, findings, parse, reference};
 use schema::Format::Avro;
 
 fn order(fields: &str) -> String {

@@ -1,6 +1,6 @@
 //! Encoding to Protobuf.
 
-use crate::{
+use super::{
     PREFIX, assert_rejected, assert_rest_proxy_form, frame, nested, payload, reference, stored,
 };
 use schema::limits::DEPTH_MAX;
