@@ -2,12 +2,10 @@
 
 use crate::member::KAFKA_PORT;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use bytes::Bytes;
 use futures::future::BoxFuture;
+use kafka_client::frame::{decode_response, encode_request};
 use parking_lot::Mutex;
-use protocol::kafka::{
-    Request, RequestHeader, encode, find_api, sasl_authenticate, sasl_handshake,
-};
+use protocol::kafka::{Request, sasl_authenticate, sasl_handshake};
 use raft::transport::{Network, Stream};
 use ring::{digest, hmac, pbkdf2};
 use std::collections::BTreeMap;
@@ -136,13 +134,10 @@ async fn authenticate(stream: &mut dyn Stream, message: String) -> io::Result<St
 }
 
 async fn call<R: Request>(stream: &mut dyn Stream, request: &R) -> io::Result<R::Response> {
-    let header =
-        RequestHeader { key: R::KEY, version: VERSION, correlation_id: 0, client_id: None };
-    let frame = header.encode(find_api(R::KEY).unwrap(), encode(request, VERSION, false));
-    stream.write_all(&frame.concat()).await?;
+    stream.write_all(&encode_request(VERSION, 0, "", request)).await?;
     stream.flush().await?;
     let mut response = vec![0; stream.read_u32().await? as usize];
     stream.read_exact(&mut response).await?;
-    // Skip the correlation id at the start of the response.
-    Ok(R::decode_response(Bytes::from(response).slice(4..), VERSION).unwrap())
+    let (_, response) = decode_response::<R>(VERSION, response.into()).unwrap();
+    Ok(response)
 }

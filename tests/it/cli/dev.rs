@@ -2,6 +2,7 @@
 
 use crate::harness::DEADLINE;
 use crate::harness::cli::{code_and_stderr, ottla};
+use crate::harness::http::client_builder;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read};
@@ -39,8 +40,7 @@ impl Dev {
     /// Sends one request, which must succeed without a retry. It is a POST if there is a body.
     async fn request(&self, path: &str, body: Option<Value>) -> Value {
         let url = format!("http://{}{path}", self.ready["http"].as_str().unwrap());
-        client::prepare_tls();
-        let client = reqwest::Client::builder().timeout(DEADLINE).build().unwrap();
+        let client = client_builder().build().unwrap();
         let request = body.map_or_else(|| client.get(&url), |body| client.post(&url).json(&body));
         let response = request.send().await.unwrap();
         let status = response.status();

@@ -1,8 +1,8 @@
 //! Transactions in the client library: atomic writes, lost responses, and the offsets of a consumer.
 
-use crate::harness::deaf::ResponseDroppingProxy;
 use crate::harness::embedded::{Cluster, DEADLINE};
 use crate::harness::eventually;
+use crate::harness::proxy::Proxy;
 use client::consumer::{AutoOffsetReset, Record, StartPosition};
 use client::producer::NewRecord;
 use client::{
@@ -95,7 +95,7 @@ async fn a_transaction_preserves_its_records_and_writes_all_or_none_of_them() {
 async fn a_transaction_whose_response_is_lost_commits_once() {
     let (cluster, client) = start_with_two_topics().await;
     let address = cluster.address(0).to_string();
-    let proxy = ResponseDroppingProxy::start(&address).await;
+    let proxy = Proxy::dropping_responses(&address).await;
     let failing_over = Client::new(&[proxy.address.clone(), address], DEADLINE);
     assert!(write_to_both(&failing_over, "first", "1").commit().await.unwrap().duplicate);
 

@@ -1,7 +1,7 @@
 //! Idempotent producers against real processes, with lost responses, kills and purges. Every record must be in the log
 //! exactly once and in order, and the producer must learn its offset.
 
-use crate::harness::deaf::ResponseDroppingProxy;
+use crate::harness::proxy::Proxy;
 use crate::harness::{Cluster, Options, eventually, on_engines};
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ const DROP_RESPONSE_EVERY: u32 = 3;
 struct SharedState {
     client: reqwest::Client,
     nodes: Vec<String>,
-    proxies: Vec<ResponseDroppingProxy>,
+    proxies: Vec<Proxy>,
     stop: AtomicBool,
     acked_batches: AtomicUsize,
     duplicates: AtomicUsize,
@@ -48,7 +48,7 @@ impl Producers {
         let nodes: Vec<String> = cluster.http_addresses();
         let shared = Arc::new(SharedState {
             client: cluster.client.clone(),
-            proxies: join_all(nodes.iter().map(|node| ResponseDroppingProxy::start(node))).await,
+            proxies: join_all(nodes.iter().map(|node| Proxy::dropping_responses(node))).await,
             nodes,
             stop: AtomicBool::new(false),
             acked_batches: AtomicUsize::new(0),

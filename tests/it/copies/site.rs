@@ -1,6 +1,7 @@
 //! Test helpers for the source or target cluster of a copy: running commands and reading back topics.
 
 use crate::harness::cli::{ottla, output_of};
+use crate::harness::http::metric_value;
 use crate::harness::{Cluster, Options, eventually};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -109,13 +110,9 @@ impl Site {
 
     /// Sends a request such as `GET /v1/topics`, and retries until the response is not a transient error.
     pub async fn send(&self, line: &str, body: Value) -> (StatusCode, Value) {
-        let (method, path) = line.split_once(' ').unwrap();
-        let method = method.parse::<Method>().unwrap();
-        let url = self.cluster.url(self.running_node(), path);
+        let client = self.cluster.http(self.running_node());
         eventually(line, async || {
-            let request = self.cluster.client.request(method.clone(), &url);
-            let response =
-                if body.is_null() { request } else { request.json(&body) }.send().await.ok()?;
+            let response = client.line(line, &body).send().await.ok()?;
             let status = response.status();
             let body = response.json().await.unwrap_or_default();
             (status != StatusCode::SERVICE_UNAVAILABLE && status != StatusCode::GATEWAY_TIMEOUT)
@@ -131,10 +128,7 @@ impl Site {
     }
 
     pub async fn metric(&self, node: usize, name: &str) -> u64 {
-        let request = self.cluster.client.get(self.cluster.url(node, "/metrics"));
-        let text = request.send().await.unwrap().text().await.unwrap();
-        let line = text.lines().find(|line| line.starts_with(name)).unwrap();
-        line.rsplit(' ').next().unwrap().parse().unwrap()
+        metric_value(&self.cluster.http(node).metrics().await, name)
     }
 
     pub async fn get(&self, path: &str) -> Value {

@@ -5,9 +5,9 @@ use crate::harness::broker::{
     Member, committed, coordinator, create_topic, deadline, group, join_request, polled_values,
     produce, topic_partition, topics,
 };
-use crate::harness::embedded::deaf::PeerProxies;
 use crate::harness::embedded::late::LateCall;
 use crate::harness::embedded::{Cluster, eventually, header};
+use crate::harness::proxy::PeerProxies;
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
 use server::broker::{Freshness, JoinGroup};

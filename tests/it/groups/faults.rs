@@ -3,6 +3,7 @@
 use crate::harness::consumers::{
     DeliveryTracker, FailoverClient, Member, MemberCommand, OffsetWatcher, REQUEST_TIMEOUT,
 };
+use crate::harness::http::client_builder;
 use crate::harness::load::{Load, WriteHistory};
 use crate::harness::{Cluster, Options, eventually};
 use serde_json::json;
@@ -72,7 +73,7 @@ async fn two_groups_lose_nothing_while_members_and_coordinators_fail() {
     let options = Options::three("segment").with_flag("--coordinators", 4);
     let mut cluster = Cluster::start(options).await;
     // The timeout keeps a producer from waiting indefinitely for a paused node.
-    cluster.client = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).build().unwrap();
+    cluster.client = client_builder().timeout(REQUEST_TIMEOUT).build().unwrap();
     cluster.create_topic(TOPIC, PARTITIONS, json!({})).await;
     let load = Load::start(&cluster, TOPIC, PARTITIONS);
     let fetched = Arc::<DeliveryTracker>::default();

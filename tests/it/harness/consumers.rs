@@ -5,6 +5,7 @@
 //! - a committed offset covers only delivered records and never decreases.
 
 use super::Cluster;
+use crate::harness::http::client_builder;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -35,8 +36,7 @@ pub struct JsonResponse {
 
 impl FailoverClient {
     pub fn new(cluster: &Cluster, current: usize) -> Self {
-        client::prepare_tls();
-        let http = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).build().unwrap();
+        let http = client_builder().timeout(REQUEST_TIMEOUT).build().unwrap();
         let addresses = cluster.http_addresses();
         Self { http, addresses, current }
     }

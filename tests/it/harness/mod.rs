@@ -7,11 +7,11 @@
 pub mod broker;
 pub mod cli;
 pub mod consumers;
-pub mod deaf;
 pub mod demo;
 pub mod embedded;
 pub mod http;
 pub mod load;
+pub mod proxy;
 pub mod records;
 pub mod transactions;
 
@@ -155,8 +155,7 @@ impl Cluster {
         let addresses = free_addresses(options.nodes * 3);
         let node = |(addresses, id)| Node::new(id, addresses, dir.path());
         let nodes = addresses.chunks(3).zip(1..).map(node).collect();
-        client::prepare_tls();
-        let client = reqwest::Client::builder().timeout(DEADLINE).build().unwrap();
+        let client = http::client_builder().build().unwrap();
         Self { nodes, client, scheme: "http", options, dir }
     }
 
@@ -301,6 +300,16 @@ impl Cluster {
         format!("{}://{}{path}", self.scheme, self.nodes[index].http)
     }
 
+    /// Returns a client for one node.
+    pub fn http(&self, index: usize) -> http::Client {
+        self.http_as(index, &self.client)
+    }
+
+    /// Returns a client for one node that has the credentials of `client`.
+    pub fn http_as(&self, index: usize, client: &reqwest::Client) -> http::Client {
+        http::Client::with_base(client.clone(), self.url(index, ""))
+    }
+
     pub async fn get(&self, index: usize, path: &str) -> Option<Value> {
         let response = self.client.get(self.url(index, path)).send().await.ok()?;
         if !response.status().is_success() {
@@ -338,16 +347,7 @@ impl Cluster {
         let body = json!({"partitions": partitions, "replication_factor": 3, "config": config});
         let index =
             (0..self.nodes.len()).find(|index| self.is_running(*index)).expect("a node runs");
-        let response = self
-            .client
-            .put(self.url(index, &format!("/v1/topics/{name}")))
-            .json(&body)
-            .send()
-            .await
-            .unwrap();
-        let status = response.status();
-        let text = response.text().await.unwrap();
-        assert_eq!(status, 201, "{text}");
+        self.http(index).create_topic(name, body).await;
     }
 
     /// Sends JSON records to node `index` until it accepts them. A retry may store them twice.

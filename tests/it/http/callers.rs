@@ -2,6 +2,7 @@
 //! responses sent before the request is complete, and the memory held by bodies and responses.
 
 use crate::harness::embedded::{Client, Cluster, DEADLINE, HttpServer, eventually, header};
+use crate::harness::http::client_builder;
 use crate::observability::memory::bodies_bytes;
 use protocol::ErrorKind;
 use reqwest::{Method, StatusCode};
@@ -327,7 +328,7 @@ async fn one_client_address_can_use_only_its_share_of_the_budget() {
     let response = client.post(RECORDS, OCTETS, body.clone()).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::TOO_MANY_REQUESTS);
     // Another address is not limited.
-    let other = reqwest::Client::builder().local_address(Some([127, 0, 0, 2].into()));
+    let other = client_builder().local_address(Some([127, 0, 0, 2].into()));
     let other = other.build().unwrap().post(format!("http://{}{RECORDS}", server.address));
     let response = other.header("content-type", OCTETS).body(body.clone()).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::OK);

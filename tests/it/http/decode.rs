@@ -111,9 +111,7 @@ impl Node {
     }
 
     async fn post(&self, path: &str, body: Value) -> Value {
-        let response = self.0.client.post(self.0.url(0, path)).json(&body).send().await.unwrap();
-        assert!(response.status().is_success(), "{path}: {}", response.text().await.unwrap());
-        response.json().await.unwrap()
+        self.0.http(0).call(&format!("POST {path}"), &body).await
     }
 
     async fn create(&self, topic: &str, records: &[Value]) {

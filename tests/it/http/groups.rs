@@ -1,6 +1,7 @@
 //! Consumer groups in the native HTTP API, through any node.
 
 use crate::harness::embedded::{Client, Cluster, eventually, header, start_one_node};
+use crate::harness::http;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,10 +60,7 @@ fn partitions_and_values(page: &Value) -> Vec<(u64, String)> {
 }
 
 async fn send_json(client: &Client, method: Method, path: &str, body: Value) -> (u16, Value) {
-    let response = client.request(method, path).json(&body).send().await.unwrap();
-    let status = response.status().as_u16();
-    let text = response.text().await.unwrap();
-    (status, serde_json::from_str(&text).unwrap_or(Value::Null))
+    http::send(client.request(method, path).json(&body)).await
 }
 
 fn offsets_by_partition(offsets: &Value) -> BTreeMap<u64, u64> {

@@ -3,6 +3,7 @@
 
 use crate::harness::embedded::events::{EVENTS, EventBlock, EventReader};
 use crate::harness::embedded::{Client, HttpServer, eventually, start_one_node};
+use crate::harness::http::metric_value;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use server::http::Limits;
@@ -189,11 +190,6 @@ async fn a_stream_delivers_each_partitions_backlog_completely_and_in_order() {
         assert_eq!(id, positions.join(","), "an event ID has the position in every partition");
     }
     cluster.stop().await;
-}
-
-fn metric_value(metrics: &str, name: &str) -> u64 {
-    let line = metrics.lines().find(|line| line.starts_with(name)).unwrap();
-    line.rsplit_once(' ').unwrap().1.parse().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,6 +12,7 @@ use crate::harness::embedded::{Cluster, DEADLINE, eventually};
 use crate::harness::records::batch_of;
 use crate::harness::{self, Options};
 use bytes::{Buf, Bytes};
+use kafka_client::frame::{decode_response, encode_request};
 use protocol::batch::RecordBatch;
 use protocol::kafka::{self as api, ErrorCode, Request, RequestHeader, encode, find_api};
 use raft::transport::Secured;
@@ -52,11 +53,7 @@ impl Connection {
 
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
         self.correlation_id += 1;
-        let client_id = Some("test".to_owned());
-        let header =
-            RequestHeader { key: R::KEY, version, correlation_id: self.correlation_id, client_id };
-        let body = encode(request, version, version >= R::FLEXIBLE);
-        let frame = header.encode(find_api(R::KEY).unwrap(), body).concat();
+        let frame = encode_request(version, self.correlation_id, "test", request);
         self.stream.write_all(&frame).await.unwrap();
         self.correlation_id
     }
@@ -66,12 +63,10 @@ impl Connection {
         let length = timeout(DEADLINE, self.stream.read_i32()).await.unwrap().unwrap();
         let mut frame = vec![0; usize::try_from(length).unwrap()];
         self.stream.read_exact(&mut frame).await.unwrap();
-        let mut frame = Bytes::from(frame);
-        let correlation_id = frame.get_i32();
         if version >= R::FLEXIBLE && R::KEY != api::api_versions::Request::KEY {
-            assert_eq!(frame.get_u8(), 0, "the header has no tagged fields");
+            assert_eq!(frame[4], 0, "the header has no tagged fields");
         }
-        (correlation_id, R::decode_response(frame, version).unwrap())
+        decode_response::<R>(version, frame.into()).unwrap()
     }
 
     pub async fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {

@@ -1,6 +1,7 @@
 //! A real node on a disk that fills up: it rejects records before anything fails, operations that free space still
 //! work, and it recovers automatically after another program has filled the disk.
 
+use crate::harness::http;
 use crate::harness::{Cluster, Options, eventually};
 use reqwest::Method;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -68,10 +69,7 @@ async fn start_on_disk(disk: &SmallDisk) -> Cluster {
 }
 
 async fn call_node(cluster: &Cluster, method: Method, path: &str, body: Value) -> (u16, Value) {
-    let request = cluster.client.request(method, cluster.url(0, path)).json(&body);
-    let response = request.send().await.unwrap();
-    let status = response.status().as_u16();
-    (status, serde_json::from_str(&response.text().await.unwrap()).unwrap_or_default())
+    http::send(cluster.http(0).request(method, path).json(&body)).await
 }
 
 async fn create_unreplicated_topic(cluster: &Cluster, topic: &str) {

@@ -73,18 +73,12 @@ impl Node {
 
     /// Sends a request such as `GET /v1/topics`. A null `body` is not sent.
     async fn send(&self, client: &Client, line: &str, body: &Value) -> reqwest::Response {
-        let (method, path) = line.split_once(' ').unwrap();
-        let request = client.request(method.parse().unwrap(), self.cluster.url(0, path));
-        if body.is_null() { request } else { request.json(body) }.send().await.unwrap()
+        self.cluster.http_as(0, client).line(line, body).send().await.unwrap()
     }
 
     /// Sends a request that must succeed, and returns the JSON body of the response.
     async fn send_ok(&self, client: &Client, line: &str, body: &Value) -> Value {
-        let response = self.send(client, line, body).await;
-        let status = response.status();
-        let text = response.text().await.unwrap();
-        assert!(status.is_success(), "{line}: {text}");
-        serde_json::from_str(&text).unwrap_or_default()
+        self.cluster.http_as(0, client).call(line, body).await
     }
 
     async fn send_as_admin(&self, line: &str, body: &Value) -> Value {

@@ -1,6 +1,7 @@
 //! Secured clusters: TLS between nodes and with clients, users, and permissions.
 
 use crate::harness::cli::{ottla, output_of};
+use crate::harness::http::client_builder;
 use crate::harness::{Cluster, Options, eventually};
 use crate::security::access_control::provider::Provider;
 use raft::transport::{ConnectionClass, Hello, PeerTls, Probe};
@@ -52,7 +53,8 @@ pub fn client(path: &Path, user: Option<(&str, &str)>) -> reqwest::Client {
     let ca = std::fs::read(path.join("ca.crt")).unwrap();
     let mut headers = reqwest::header::HeaderMap::new();
     if let Some((name, password)) = user {
-        let request = reqwest::Client::new().get("http://a").basic_auth(name, Some(password));
+        let request =
+            client_builder().build().unwrap().get("http://a").basic_auth(name, Some(password));
         headers = request.build().unwrap().headers().clone();
     }
     reqwest::Client::builder()

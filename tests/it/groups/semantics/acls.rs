@@ -39,17 +39,12 @@ impl Node {
 
     /// Sends a request such as `GET /v1/groups`, and returns the status and the body of the response.
     async fn send(&self, client: &Client, line: &str, body: Value) -> (u16, String) {
-        let (method, path) = line.split_once(' ').unwrap();
-        let request = client.request(method.parse().unwrap(), self.cluster.url(0, path));
-        let request = if body.is_null() { request } else { request.json(&body) };
-        let response = request.send().await.unwrap();
+        let response = self.cluster.http_as(0, client).line(line, &body).send().await.unwrap();
         (response.status().as_u16(), response.text().await.unwrap())
     }
 
     async fn send_ok(&self, client: &Client, line: &str, body: Value) -> Value {
-        let (status, text) = self.send(client, line, body).await;
-        assert!(status < 300, "{line}: {text}");
-        serde_json::from_str(&text).unwrap_or_default()
+        self.cluster.http_as(0, client).call(line, &body).await
     }
 
     async fn as_admin(&self, line: &str, body: Value) -> Value {

@@ -1,11 +1,11 @@
 //! TCP proxies between nodes that deliver one call after its caller has given up on it.
 
 use super::{Cluster, stable_leaders};
+use crate::harness::proxy::Proxy;
 use std::sync::{Arc, OnceLock};
 use tokio::io::{self, AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// The length of a handshake up to its connection class and the id of the node that dials.
@@ -14,7 +14,6 @@ const GREETING_BYTES: usize = 11;
 /// The network of a cluster in which one call is late.
 pub struct LateCall {
     state: Arc<State>,
-    _tasks: JoinSet<()>,
 }
 
 #[derive(Default)]
@@ -28,7 +27,7 @@ struct State {
 /// The connections of one class from one node to another.
 #[derive(Clone, PartialEq)]
 struct Link {
-    target: String,
+    target: usize,
     greeting: Vec<u8>,
 }
 
@@ -37,15 +36,16 @@ impl LateCall {
     pub async fn start_cluster() -> (Cluster, Self) {
         let mut cluster = Cluster::prepare(3, stable_leaders);
         let state = Arc::new(State::default());
-        let mut tasks = JoinSet::new();
-        for (listener, target) in cluster.intercept_peers().await {
-            tasks.spawn(run_proxy(listener, target, Arc::clone(&state)));
+        for node in 0..3 {
+            let state = Arc::clone(&state);
+            let forward = move |client, server| forward(client, server, node, Arc::clone(&state));
+            cluster.route_peers(node, Proxy::start(&cluster.configs[node].peer, forward).await);
         }
         for node in 0..3 {
             cluster.start_node(node).await;
         }
         cluster.wait_until_ready().await;
-        (cluster, Self { state, _tasks: tasks })
+        (cluster, Self { state })
     }
 
     /// Holds back the next request that contains `marker`. Its caller loses the connection, and
@@ -61,15 +61,12 @@ impl LateCall {
     }
 }
 
-async fn run_proxy(listener: TcpListener, target: String, state: Arc<State>) {
-    let mut connections = JoinSet::new();
-    while let Ok((client, _)) = listener.accept().await {
-        connections.spawn(forward(client, target.clone(), Arc::clone(&state)));
-    }
-}
-
-async fn forward(mut client: TcpStream, target: String, state: Arc<State>) -> io::Result<()> {
-    let mut server = TcpStream::connect(&target).await?;
+async fn forward(
+    mut client: TcpStream,
+    mut server: TcpStream,
+    target: usize,
+    state: Arc<State>,
+) -> io::Result<()> {
     let (client_reader, mut client_writer) = client.split();
     let (mut server_reader, server_writer) = server.split();
     let held = tokio::select! {
@@ -86,7 +83,7 @@ async fn forward(mut client: TcpStream, target: String, state: Arc<State>) -> io
 async fn forward_until_marker(
     mut client: ReadHalf<'_>,
     mut server: WriteHalf<'_>,
-    target: String,
+    target: usize,
     state: &State,
 ) -> io::Result<Vec<u8>> {
     let mut link = Link { target, greeting: Vec::new() };

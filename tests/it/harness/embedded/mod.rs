@@ -1,18 +1,14 @@
 //! An in-process cluster, and additional HTTP servers with custom limits in front of its brokers.
 
-pub mod deaf;
 pub mod events;
 pub mod late;
 
-use crate::harness::records::numbered_records;
-use reqwest::{Method, RequestBuilder, Response, StatusCode};
-use serde_json::Value;
+use crate::harness::proxy::Proxy;
 use server::Server;
 use server::broker::Broker;
 use server::config::{Config, InitialMember, KafkaListener};
 use server::http::{HostPolicy, HttpOptions, Limits};
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::path::Path;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -20,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::harness::free_addresses;
+pub use crate::harness::http::{Client, header};
 pub use crate::harness::{DEADLINE, eventually};
 
 /// Lengthens the election timeouts, so that a busy machine does not cause elections.
@@ -32,6 +29,7 @@ pub fn stable_leaders(config: &mut Config) {
 pub struct Cluster {
     pub servers: Vec<Option<Server>>,
     pub configs: Vec<Config>,
+    proxies: Vec<Proxy>,
     dir: TempDir,
 }
 
@@ -69,23 +67,16 @@ impl Cluster {
         };
         let mut configs: Vec<Config> = initial_members.iter().map(config).collect();
         configs.iter_mut().for_each(configure);
-        Self { servers: configs.iter().map(|_| None).collect(), configs, dir }
+        Self { servers: configs.iter().map(|_| None).collect(), configs, proxies: Vec::new(), dir }
     }
 
-    /// Makes the nodes dial new listeners instead of each other, and returns each listener with the
-    /// address of its node. Must be called before the nodes start.
-    async fn intercept_peers(&mut self) -> Vec<(TcpListener, String)> {
-        let mut listeners = Vec::new();
-        for node in 0..self.configs.len() {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let address = listener.local_addr().unwrap().to_string();
-            for config in &mut self.configs {
-                config.initial[node].peer.clone_from(&address);
-            }
-            self.configs[node].advertise_peer = Some(address);
-            listeners.push((listener, self.configs[node].peer.clone()));
+    /// Makes the other nodes reach `node` through a proxy. Must be called before the nodes start.
+    pub fn route_peers(&mut self, node: usize, proxy: Proxy) {
+        for config in &mut self.configs {
+            config.initial[node].peer.clone_from(&proxy.address);
         }
-        listeners
+        self.configs[node].advertise_peer = Some(proxy.address.clone());
+        self.proxies.push(proxy);
     }
 
     /// Waits until every running node is ready, knows all other nodes, and considers all running nodes alive.
@@ -172,103 +163,6 @@ impl HttpServer {
         self.shutdown.cancel();
         self.tasks.join_next().await.unwrap().unwrap().unwrap();
     }
-}
-
-/// An HTTP client for one node that does not follow redirects.
-#[derive(Clone)]
-pub struct Client {
-    http: reqwest::Client,
-    base: String,
-}
-
-impl Client {
-    pub fn new(address: SocketAddr) -> Self {
-        client::prepare_tls();
-        let http = reqwest::Client::builder()
-            .redirect(reqwest::redirect::Policy::none())
-            .timeout(DEADLINE)
-            .build()
-            .unwrap();
-        Self { http, base: format!("http://{address}") }
-    }
-
-    pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        self.http.request(method, format!("{}{path}", self.base))
-    }
-
-    pub fn get(&self, path: &str) -> RequestBuilder {
-        self.request(Method::GET, path)
-    }
-
-    pub fn post(
-        &self,
-        path: &str,
-        media_type: &str,
-        body: impl Into<reqwest::Body>,
-    ) -> RequestBuilder {
-        self.request(Method::POST, path).header("content-type", media_type).body(body)
-    }
-
-    /// Returns the JSON at `path`, and retries while the node responds with 503 or 504.
-    pub async fn json(&self, path: &str) -> Value {
-        let response = eventually("the node responds", async || {
-            let response = self.get(path).send().await.unwrap();
-            let transient = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
-            (!transient.contains(&response.status())).then_some(response)
-        })
-        .await;
-        assert_eq!(response.status(), StatusCode::OK, "{path}");
-        response.json().await.unwrap()
-    }
-
-    /// Creates a topic. Its partitions have leaders when this returns.
-    pub async fn create_topic(&self, name: &str, settings: Value) {
-        let request = self.request(Method::PUT, &format!("/v1/topics/{name}"));
-        let response = request.json(&settings).send().await.unwrap();
-        let status = response.status();
-        let body = response.text().await.unwrap();
-        assert_eq!(status, StatusCode::CREATED, "{name}: {body}");
-    }
-
-    pub async fn metrics(&self) -> String {
-        self.get("/metrics").send().await.unwrap().text().await.unwrap()
-    }
-
-    /// Waits until the metrics include all of `lines`, and returns them.
-    pub async fn wait_for_metrics(&self, lines: &[&str]) -> String {
-        eventually(&format!("the metrics include {lines:?}"), async || {
-            let text = self.metrics().await;
-            lines.iter().all(|line| text.lines().any(|found| found == *line)).then_some(text)
-        })
-        .await
-    }
-
-    /// Appends JSON records, which the node must accept.
-    pub async fn produce_records(&self, topic: &str, records: &[Value]) {
-        let request = self.request(Method::POST, &format!("/v1/topics/{topic}/records"));
-        let response =
-            request.json(&serde_json::json!({ "records": records })).send().await.unwrap();
-        assert_eq!(response.status(), StatusCode::OK);
-    }
-
-    /// Appends [`numbered_records`].
-    pub async fn produce_numbers(&self, topic: &str, partitions: u64, numbers: Range<u64>) {
-        self.produce_records(topic, &numbered_records(partitions, numbers)).await;
-    }
-
-    /// Appends values to partition 0.
-    pub async fn produce(&self, topic: &str, values: &[&str]) -> Response {
-        let records: Vec<Value> =
-            values.iter().map(|value| serde_json::json!({ "value": value })).collect();
-        let path = format!("/v1/topics/{topic}/partitions/0/records");
-        let body = serde_json::json!({ "records": records });
-        self.request(Method::POST, &path).json(&body).send().await.unwrap()
-    }
-}
-
-pub fn header(response: &Response, name: &str) -> String {
-    let value = response.headers().get(name).unwrap_or_else(|| panic!("no header {name}"));
-    value.to_str().unwrap().to_owned()
 }
 
 /// Starts one node with one topic.

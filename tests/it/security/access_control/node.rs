@@ -35,9 +35,7 @@ impl Node {
 
     /// Sends a request such as `GET /v1/topics`. A null `body` is not sent.
     pub async fn send(&self, client: &Client, line: &str, body: Value) -> Response {
-        let (method, path) = line.split_once(' ').unwrap();
-        let request = client.request(method.parse().unwrap(), self.url(path));
-        if body.is_null() { request } else { request.json(&body) }.send().await.unwrap()
+        self.cluster.http_as(0, client).line(line, &body).send().await.unwrap()
     }
 
     pub async fn status(&self, client: &Client, path: &str) -> u16 {
@@ -46,11 +44,7 @@ impl Node {
 
     /// Sends a request as the administrator, and requires it to succeed.
     pub async fn send_as_admin(&self, line: &str, body: Value) -> Value {
-        let response = self.send(&self.cluster.client, line, body).await;
-        let status = response.status();
-        let text = response.text().await.unwrap();
-        assert!(status.is_success(), "{line}: {text}");
-        serde_json::from_str(&text).unwrap_or_default()
+        self.cluster.http(0).call(line, &body).await
     }
 
     /// Runs a command as the administrator. Its arguments are separated by spaces.

@@ -22,8 +22,7 @@ async fn start_with_default_topic() -> Cluster {
 }
 
 async fn post(cluster: &Cluster, path: &str, body: Value) {
-    let response = cluster.client.post(cluster.url(0, path)).json(&body).send().await.unwrap();
-    assert!(response.status().is_success(), "{}", response.text().await.unwrap());
+    cluster.http(0).call(&format!("POST {path}"), &body).await;
 }
 
 /// Runs a shell command with `$OTTLA` set, and returns its standard output and standard error.
