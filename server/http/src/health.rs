@@ -9,8 +9,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use serde::Serialize;
 use server_core::error::{Error, ErrorKind};
+use std::sync::LazyLock;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 
@@ -161,6 +163,10 @@ async fn metrics_of_partitions(State(state): State<HttpState>) -> Result<Respons
     get, path = "/openapi.json", tag = "health",
     responses((status = 200, description = "OpenAPI 3.1", body = serde_json::Value))
 )]
-async fn openapi(State(state): State<HttpState>) -> Response {
-    json(state.openapi.clone())
+async fn openapi() -> Response {
+    // Most nodes are never asked for the description, so they do not render it at startup.
+    static JSON: LazyLock<Bytes> = LazyLock::new(|| {
+        serde_json::to_vec(&crate::description()).expect("all its keys are strings").into()
+    });
+    json(JSON.clone())
 }

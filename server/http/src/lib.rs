@@ -64,7 +64,6 @@ mod state;
 mod streaming;
 mod tier_health;
 
-use axum::Router;
 use axum::middleware::from_fn_with_state;
 use raft::transport::Endpoint;
 use server_broker::Broker;
@@ -102,9 +101,8 @@ pub async fn serve_with_registry(
     registry: Option<schema::Registry>,
     shutdown: CancellationToken,
 ) -> io::Result<()> {
-    let (api, description) = all_routes();
-    let openapi_json = serde_json::to_vec(&description).map_err(io::Error::other)?;
-    let state = HttpState::new(broker, options, registry, shutdown, openapi_json.into());
+    let (api, _) = all_routes().split_for_parts();
+    let state = HttpState::new(broker, options, registry, shutdown);
     let router = api
         .merge(console::routes())
         .method_not_allowed_fallback(middleware::guard::method_not_allowed)
@@ -118,16 +116,14 @@ pub async fn serve_with_registry(
 
 /// Returns the OpenAPI description that `/openapi.json` serves.
 pub fn description() -> utoipa::openapi::OpenApi {
-    all_routes().1
+    openapi::finalize(all_routes().into_openapi())
 }
 
-fn all_routes() -> (Router<HttpState>, utoipa::openapi::OpenApi) {
-    let (router, api) = OpenApiRouter::with_openapi(openapi::base())
+fn all_routes() -> OpenApiRouter<HttpState> {
+    OpenApiRouter::with_openapi(openapi::base())
         .merge(native::routes())
         .merge(rest2::routes())
         .merge(rest3::routes())
         .merge(registry::routes())
         .merge(health::routes())
-        .split_for_parts();
-    (router, openapi::finalize(api))
 }

@@ -58,8 +58,6 @@ pub(super) struct Inner {
     pub(super) metrics: HttpMetrics,
     /// Cancelled once the node is shutting down.
     pub(super) stopping: CancellationToken,
-    /// The serialized OpenAPI description.
-    pub(super) openapi: bytes::Bytes,
     /// Background tasks that can outlive a request.
     pub(super) tasks: Tasks,
     /// The rate limiter for the chunks of follow streams.
@@ -90,7 +88,6 @@ impl HttpState {
         HttpOptions { limits, access, console, other_metrics, tls }: HttpOptions,
         registry: Option<schema::Registry>,
         stopping: CancellationToken,
-        openapi: bytes::Bytes,
     ) -> Self {
         let limiter = DecompressionLimiter::new(limits.inflations_max, limits.inflation_wait_max);
         let limiter = Arc::new(limiter);
@@ -123,7 +120,6 @@ impl HttpState {
             broker,
             limits,
             stopping,
-            openapi,
             tasks: Tasks::new(),
         }))
     }

@@ -27,17 +27,27 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The timeout of every wait in a test. It is long enough for a heavily loaded machine.
 pub const DEADLINE: Duration = Duration::from_mins(5);
-/// The polling interval for conditions that have no event to wait for.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
+/// The number of coordinators, unless a test chooses it. Each of three nodes leads one, and further
+/// Raft groups would only cost time.
+const COORDINATORS: u32 = 3;
+
+/// Pauses a wait that has no event to wait for. A long wait polls less often, because polls take
+/// CPU time from the work that is awaited.
+async fn pause_poll(started: Instant) {
+    sleep((started.elapsed() / 4).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
+}
 
 /// Waits until `condition` returns a value. Panics with `description` at the deadline.
 pub async fn eventually<T>(description: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
+    let started = Instant::now();
     let waiting = async {
         loop {
             if let Some(value) = condition().await {
                 return value;
             }
-            sleep(POLL_INTERVAL).await;
+            pause_poll(started).await;
         }
     };
     timeout(DEADLINE, waiting)
@@ -196,6 +206,7 @@ impl Cluster {
             .args(self.options.flags.iter().map(|it| it.replace("{id}", &node.id.to_string())))
             // Disable replica balancing unless a test enables it with a flag.
             .env("OTTLA_BALANCE_EVERY_MS", "0")
+            .env("OTTLA_COORDINATORS", COORDINATORS.to_string())
             .stdin(Stdio::null());
         command
     }
@@ -322,6 +333,7 @@ impl Cluster {
     pub async fn wait_until_healthy(&self) {
         for index in (0..self.nodes.len()).filter(|index| self.is_running(*index)) {
             let mut last = Value::Null;
+            let started = Instant::now();
             let waiting = async {
                 loop {
                     if let Some(health) = self.get(index, "/v1/cluster/health").await {
@@ -330,7 +342,7 @@ impl Cluster {
                         }
                         last = health;
                     }
-                    sleep(POLL_INTERVAL).await;
+                    pause_poll(started).await;
                 }
             };
             let is_healthy = timeout(DEADLINE, waiting).await.is_ok();
@@ -418,7 +430,7 @@ impl Cluster {
                     let status = response.status();
                     let text = response.text().await.unwrap_or_default();
                     assert!(status.is_server_error(), "{path}: {status}: {text}");
-                    sleep(POLL_INTERVAL).await;
+                    pause_poll(started).await;
                     continue;
                 }
                 Err(error) => panic!("{path}: {error:?}\n{}", self.logs()),

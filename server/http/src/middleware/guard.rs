@@ -234,7 +234,7 @@ mod tests {
         let broker = server.broker().clone();
         let stopping = CancellationToken::new();
         let options = HttpOptions::default();
-        let state = HttpState::new(broker, options, None, stopping, bytes::Bytes::new());
+        let state = HttpState::new(broker, options, None, stopping);
         let router: Router = Router::new()
             .route("/livez", get(panicking_handler))
             .layer(from_fn_with_state(state.clone(), guard))

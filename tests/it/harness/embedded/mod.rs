@@ -4,6 +4,7 @@ pub mod events;
 pub mod late;
 
 use crate::harness::proxy::Proxy;
+use futures::future::try_join_all;
 use server::Server;
 use server::broker::Broker;
 use server::config::{Config, InitialMember, KafkaListener};
@@ -15,8 +16,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::harness::free_addresses;
 pub use crate::harness::http::{Client, header};
+use crate::harness::{COORDINATORS, free_addresses};
 pub use crate::harness::{DEADLINE, eventually};
 
 /// Lengthens the election timeouts, so that a busy machine does not cause elections.
@@ -63,6 +64,7 @@ impl Cluster {
             kafka: vec![KafkaListener::new("127.0.0.1:0")],
             initial: initial_members.clone(),
             segment_bytes: 1 << 20,
+            coordinators: COORDINATORS,
             ..Config::default()
         };
         let mut configs: Vec<Config> = initial_members.iter().map(config).collect();
@@ -124,9 +126,8 @@ impl Cluster {
     }
 
     pub async fn stop(mut self) {
-        for server in self.servers.iter_mut().filter_map(Option::take) {
-            server.shutdown().await.unwrap();
-        }
+        let running = self.servers.iter_mut().filter_map(Option::take);
+        try_join_all(running.map(Server::shutdown)).await.unwrap();
     }
 }
 
