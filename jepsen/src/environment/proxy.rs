@@ -46,7 +46,7 @@ impl SourceIdentification {
             Self::Node(nodes) => {
                 let nodes = nodes.lock().clone();
                 let processes: Vec<u32> = nodes.values().copied().collect();
-                let accepted = std::time::Instant::now();
+                let accepted = Instant::now();
                 let find = move || socket_owner::find_owner(local, remote, accepted, &processes);
                 let owner = tokio::task::spawn_blocking(find).await.ok()??;
                 nodes.iter().find(|(_, process)| **process == owner).map(|(host, _)| *host)
