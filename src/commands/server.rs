@@ -5,7 +5,7 @@ mod alias;
 use super::{kernel, systemd, tier_location};
 use crate::cli::args;
 use crate::cli::exit::Exit;
-use crate::cli::output::log::{JsonStderr, escaped_fields};
+use crate::cli::output::log::{JsonStderr, escaped_fields, private_target};
 use crate::cli::output::{Colour, Format, Notes, Output};
 use crate::is_stderr_coloured;
 use clap::FromArgMatches;
@@ -261,17 +261,6 @@ fn parse_targets(level: &str) -> Result<Targets, String> {
     Ok(filter.with_targets(private_targets))
 }
 
-/// Returns the target under which a module of `server`, such as `server::broker`, logs. Users name a module by its
-/// public path, but an event carries the path in the private crate that defines it.
-fn private_target(target: &str) -> Option<String> {
-    let path = target.strip_prefix("server::")?;
-    match path.split("::").next()? {
-        "broker" | "http" | "kafka" => Some(format!("server_{path}")),
-        "metrics" => Some(format!("server_http::node_{path}")),
-        _ => Some(format!("server_core::{path}")),
-    }
-}
-
 /// Applies changes of the log level while the server runs, and reloads the config file and the certificates on SIGHUP.
 ///
 /// `level` is the level that `filter` currently applies.
@@ -327,7 +316,7 @@ pub(super) fn init_logging(config: &Config) -> Result<LogFilterHandle, String> {
     let layer = fmt::layer().with_writer(io::stderr).with_ansi(is_stderr_coloured());
     let layer = match config.log_format {
         LogFormat::Text => layer.with_target(false).fmt_fields(escaped_fields()).boxed(),
-        LogFormat::Json => layer.with_writer(|| JsonStderr).json().flatten_event(true).boxed(),
+        LogFormat::Json => layer.with_writer(JsonStderr).json().flatten_event(true).boxed(),
     };
     let installed = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();
     // This fails only if an embedding process has installed its own subscriber, which then stays in use.

@@ -2,9 +2,34 @@
 
 use server::security::terminal::{escape_bytes, escape_json, escape_line};
 use std::io::{self, Write};
+use tracing::Metadata;
 use tracing_subscriber::field::MakeExt as _;
-use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::debug_fn;
+use tracing_subscriber::fmt::{FormatFields, MakeWriter};
+
+/// The prefixes of the server's modules: the public path, and the path in the private crate, which
+/// is the target of their events. The first match applies.
+const MODULE_PREFIXES: [(&str, &str); 5] = [
+    ("server::metrics", "server_http::node_metrics"),
+    ("server::broker", "server_broker"),
+    ("server::http", "server_http"),
+    ("server::kafka", "server_kafka"),
+    ("server::", "server_core::"),
+];
+
+/// Returns the target under which a module of `server`, such as `server::broker`, logs.
+pub(crate) fn private_target(module: &str) -> Option<String> {
+    MODULE_PREFIXES
+        .iter()
+        .find_map(|(public, private)| Some(format!("{private}{}", module.strip_prefix(public)?)))
+}
+
+/// Returns the public path of the module that logs under `target`, if the two differ.
+fn public_module(target: &str) -> Option<String> {
+    MODULE_PREFIXES
+        .iter()
+        .find_map(|(public, private)| Some(format!("{public}{}", target.strip_prefix(private)?)))
+}
 
 /// Formats the message and the fields of a text log line.
 pub(crate) fn escaped_fields() -> impl for<'writer> FormatFields<'writer> + Send + Sync + 'static {
@@ -20,12 +45,34 @@ pub(crate) fn escaped_fields() -> impl for<'writer> FormatFields<'writer> + Send
     field.delimited(" ")
 }
 
-/// Writes JSON log lines to standard error. Each write must be a whole line, as it is with `tracing_subscriber`.
+/// Writes JSON log lines to standard error, and adds the field `module` beside their `target`.
 pub(crate) struct JsonStderr;
 
-impl Write for JsonStderr {
+impl MakeWriter<'_> for JsonStderr {
+    type Writer = JsonLine;
+
+    fn make_writer(&self) -> JsonLine {
+        JsonLine { module: String::new() }
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> JsonLine {
+        let target = event.target();
+        JsonLine { module: public_module(target).unwrap_or_else(|| target.to_owned()) }
+    }
+}
+
+/// The writer of one event. Each write must be a whole line, as it is with `tracing_subscriber`.
+pub(crate) struct JsonLine {
+    module: String,
+}
+
+impl Write for JsonLine {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(escape_bytes(line, escape_json).as_bytes())?;
+        let mut text = escape_bytes(line, escape_json);
+        if let Some(fields) = text.strip_suffix("}\n") {
+            text = format!("{fields},\"module\":{}}}\n", serde_json::json!(self.module));
+        }
+        io::stderr().write_all(text.as_bytes())?;
         Ok(line.len())
     }
 

@@ -7,6 +7,7 @@ mod data;
 mod deployment;
 mod interface;
 mod level_five;
+mod names;
 mod ports;
 mod rust_api;
 mod security;

@@ -1,9 +1,9 @@
 //! Modules in one directory must not form a dependency cycle, because a reader would need all of them to understand
 //! one.
 
+use super::sources::{crate_directories, root, sources_below};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The intentional cycles, each given as one member module and a reason. At most [`ALLOWED_MAX`] are allowed.
 const ALLOWED: &[(&str, &str)] = &[
@@ -11,14 +11,6 @@ const ALLOWED: &[(&str, &str)] = &[
     ("storage/src/backing", "the logs and their commit thread share the backing storage"),
 ];
 const ALLOWED_MAX: usize = 2;
-
-/// Returns the source directory of each crate of the workspace, and that of the fuzzer.
-fn source_directories() -> Vec<String> {
-    let manifest: toml::Table = toml::from_str(include_str!("../../../Cargo.toml")).unwrap();
-    let members = manifest["workspace"]["members"].as_array().unwrap();
-    let members = members.iter().map(|member| format!("{}/src", member.as_str().unwrap()));
-    members.chain(["src".to_owned(), "fuzz/src".to_owned()]).collect()
-}
 
 /// A module path, as its segments from the crate root.
 type Module = Vec<String>;
@@ -33,20 +25,11 @@ struct Crate {
 impl Crate {
     fn read(src: &Path) -> Self {
         let mut parsed = Self::default();
-        let mut dirs: Vec<PathBuf> = vec![src.to_owned()];
-        while let Some(dir) = dirs.pop() {
-            for entry in fs::read_dir(&dir).unwrap() {
-                let path = entry.unwrap().path();
-                if path.is_dir() {
-                    dirs.push(path);
-                } else if path.extension().is_some_and(|extension| extension == "rs")
-                    && !is_test_file(&path)
-                    // An alias is imported by the module that has its target.
-                    && !path.ends_with("compat.rs")
-                {
-                    let text = fs::read_to_string(&path).unwrap();
-                    parsed.sources.insert(module_of(src, &path), strip_comments_and_tests(&text));
-                }
+        for source in sources_below(src, &[""]) {
+            // An alias is imported by the module that has its target.
+            if !is_test_file(&source.path) && !source.path.ends_with("compat.rs") {
+                let lines: Vec<&str> = source.code().map(|(_, line)| line).collect();
+                parsed.sources.insert(source.module(), lines.join("\n"));
             }
         }
         let modules: Vec<Module> = parsed.sources.keys().cloned().collect();
@@ -101,25 +84,10 @@ impl Crate {
     }
 }
 
-fn module_of(src: &Path, path: &Path) -> Module {
-    let relative = path.strip_prefix(src).unwrap().with_extension("");
-    let mut names: Module = relative.iter().map(|name| name.to_str().unwrap().to_owned()).collect();
-    if names.last().is_some_and(|last| ["mod", "lib", "main"].contains(&last.as_str())) {
-        names.pop();
-    }
-    names
-}
-
 /// Returns whether a file contains unit tests or their fixtures.
 fn is_test_file(path: &Path) -> bool {
     let stem = path.file_stem().unwrap().to_str().unwrap();
     stem.ends_with("tests") || stem == "fixtures"
-}
-
-/// Returns `text` without its comment lines and unit tests.
-fn strip_comments_and_tests(text: &str) -> String {
-    let lines = text.lines().take_while(|line| !line.starts_with("#[cfg(test)]"));
-    lines.filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns every path in `code`, with grouped imports expanded.
@@ -179,16 +147,16 @@ fn reachable(graph: &BTreeMap<String, BTreeSet<String>>, from: &str) -> BTreeSet
 #[test]
 fn modules_have_no_circular_dependencies() {
     assert!(ALLOWED.len() <= ALLOWED_MAX, "too many cycles are allowed");
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut cycles = BTreeSet::new();
-    for src in source_directories() {
-        for (dir, graph) in Crate::read(&root.join(&src)).dependency_graphs() {
+    for package in crate_directories(root()).into_iter().chain([root().join("fuzz")]) {
+        let src = package.strip_prefix(root()).unwrap().join("src");
+        for (dir, graph) in Crate::read(&root().join(&src)).dependency_graphs() {
             for module in graph.keys() {
                 let cycle: Vec<String> = reachable(&graph, module)
                     .into_iter()
                     .filter(|other| reachable(&graph, other).contains(module))
                     .collect();
-                let path = [vec![src.clone()], dir.clone()].concat().join("/");
+                let path = [vec![src.display().to_string()], dir.clone()].concat().join("/");
                 let allowed = cycle.iter().any(|member| {
                     ALLOWED.iter().any(|(name, _)| *name == format!("{path}/{member}"))
                 });

@@ -1,52 +1,9 @@
 //! Checks the dependency rules that Cargo cannot enforce.
 
+use super::sources::{assert_no_violations, root, sources};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-
-pub(super) struct Source {
-    pub(super) path: PathBuf,
-    text: String,
-}
-
-impl Source {
-    /// Returns the numbered lines before the unit tests, without comments.
-    pub(super) fn code(&self) -> impl Iterator<Item = (usize, &str)> {
-        self.text
-            .lines()
-            .enumerate()
-            .take_while(|(_, line)| !line.starts_with("#[cfg(test)]"))
-            .filter(|(_, line)| !line.trim_start().starts_with("//"))
-            .map(|(number, line)| (number + 1, line))
-    }
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
-
-pub(super) fn sources(dirs: &[&str]) -> Vec<Source> {
-    let mut found = Vec::new();
-    let mut dirs: Vec<PathBuf> = dirs.iter().map(|dir| root().join(dir)).collect();
-    while let Some(dir) = dirs.pop() {
-        for entry in fs::read_dir(&dir).into_iter().flatten() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                dirs.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let text = fs::read_to_string(&path).unwrap();
-                let path = path.strip_prefix(root()).unwrap().to_owned();
-                found.push(Source { path, text });
-            }
-        }
-    }
-    assert!(!found.is_empty(), "no sources found below {}", root().display());
-    found
-}
-
-pub(super) fn assert_no_violations(violations: &[String], rule: &str) {
-    assert!(violations.is_empty(), "{rule}:\n  {}", violations.join("\n  "));
-}
 
 #[test]
 fn crates_do_not_use_forbidden_dependencies() {

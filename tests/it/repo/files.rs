@@ -1,6 +1,6 @@
 //! Files from users are read through the `textfile` crate, so that every file accepts the same encodings.
 
-use super::dependencies::{assert_no_violations, sources};
+use super::sources::{assert_no_violations, sources};
 
 /// The calls that read a file or standard input without `textfile`.
 const DIRECT_READS: &[&str] =

@@ -5,3 +5,4 @@ pub mod dependencies;
 pub mod examples;
 pub mod files;
 pub mod sabotage;
+pub mod sources;
