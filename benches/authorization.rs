@@ -4,9 +4,9 @@
 //! cargo bench --bench authorization
 //! ```
 //!
-//! A request pays this cost once for each topic and group that it names: the node loads the latest users and ACLs,
-//! finds the user's compiled permissions, and looks up the resource name in them. Each figure is the median of 2,001
-//! runs.
+//! A request pays this cost once for each topic and group that it names: the node loads the latest
+//! users and ACLs, finds the user's compiled permissions, and looks up the resource name in them.
+//! Each figure is the median of 2,001 runs.
 #![allow(
     clippy::unwrap_used,
     clippy::print_stdout,
@@ -27,11 +27,13 @@ use uuid::Uuid;
 
 const RULES: u32 = 1000;
 const RUNS: usize = 2001;
-/// Decisions per run. A run is kept short so that other processes on a busy machine seldom interrupt it.
+/// Decisions per run. A run is kept short so that other processes on a busy machine seldom
+/// interrupt it.
 const DECISIONS: u32 = 500;
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// Returns a read ACL for the topic with this number. Even numbers give a prefix ACL, and multiples of 10 a deny ACL.
+/// Returns a read ACL for the topic with this number. Even numbers give a prefix ACL, and multiples
+/// of 10 a deny ACL.
 fn rule(number: u32) -> Rule {
     Rule {
         principal: "User:alice".to_owned(),

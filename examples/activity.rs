@@ -1,5 +1,5 @@
-//! Website activity tracking: each HTTP request is an event keyed by its visitor, and a consumer aggregates statistics
-//! as the events arrive.
+//! Website activity tracking: each HTTP request is an event keyed by its visitor, and a consumer
+//! aggregates statistics as the events arrive.
 //!
 //! ```sh
 //! cargo run --example activity

@@ -40,7 +40,8 @@ async fn example() -> Outcome<()> {
     cluster.stop().await
 }
 
-/// Reads the entire topic as a member of `group`. Returns the number of records and how many of them match `predicate`.
+/// Reads the entire topic as a member of `group`. Returns the number of records and how many of
+/// them match `predicate`.
 async fn receive(
     cluster: &Cluster,
     group: &str,

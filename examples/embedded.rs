@@ -1,5 +1,5 @@
-//! An embedded broker: one node that runs inside the application, is used through its Rust API, and is also reachable
-//! over HTTP.
+//! An embedded broker: one node that runs inside the application, is used through its Rust API, and
+//! is also reachable over HTTP.
 //!
 //! ```sh
 //! cargo run --example embedded

@@ -1,5 +1,5 @@
-//! Batch processing: selects one day's records by timestamp, prints a summary of them, and exits. Later records are
-//! left for the next run.
+//! Batch processing: selects one day's records by timestamp, prints a summary of them, and exits.
+//! Later records are left for the next run.
 //!
 //! ```sh
 //! cargo run --example etl
@@ -19,7 +19,8 @@ use std::process::ExitCode;
 
 const LOG: &str = include_str!("data/nasa-1995.log");
 const PARTITIONS: u32 = 3;
-/// The day to process, as a half-open range of RFC 3339 times. The space center's time zone is four hours behind UTC.
+/// The day to process, as a half-open range of RFC 3339 times. The space center's time zone is four
+/// hours behind UTC.
 const DAY: (&str, &str) = ("1995-07-01T00:00:00-04:00", "1995-07-02T00:00:00-04:00");
 
 #[tokio::main]
@@ -38,7 +39,8 @@ async fn example() -> Outcome<()> {
     }
     producer.close().await?;
 
-    // Extract: read each partition from the day's first record up to the first record of the next day.
+    // Extract: read each partition from the day's first record up to the first record of the next
+    // day.
     let mut consumer = Consumer::builder(cluster.servers()).build()?;
     let start = parse_millis(DAY.0)?;
     let end = parse_millis(DAY.1)?;

@@ -1,5 +1,6 @@
-//! Consume, transform, produce: splits lines into words exactly once. Each transaction writes the words of one poll and
-//! commits the consumer's offsets. The first worker stops in the middle of a poll, and a second one takes over.
+//! Consume, transform, produce: splits lines into words exactly once. Each transaction writes the
+//! words of one poll and commits the consumer's offsets. The first worker stops in the middle of a
+//! poll, and a second one takes over.
 //!
 //! ```sh
 //! cargo run --example exactly_once
@@ -77,7 +78,8 @@ async fn process_poll(consumer: &mut Consumer) -> Outcome<usize> {
             Ok(_) => return Ok(lines.len()),
             // The same transaction can be sent any number of times, and takes effect once.
             Err(error) if error.is_transient() => eprintln!("retrying: {error}"),
-            // The group has given the partition to another worker, which processes these lines instead.
+            // The group has given the partition to another worker, which processes these lines
+            // instead.
             Err(error) if error.is_fenced() => {
                 consumer.seek_to_committed()?;
                 return Ok(0);
@@ -87,7 +89,8 @@ async fn process_poll(consumer: &mut Consumer) -> Outcome<usize> {
     }
 }
 
-/// Counts the committed records of a topic. Transaction markers take offsets too, so the end offset is larger.
+/// Counts the committed records of a topic. Transaction markers take offsets too, so the end offset
+/// is larger.
 async fn count_records(client: &Client, topic: TopicName) -> Outcome<u32> {
     let offsets = client.log_offsets(&topic, PartitionId(0)).await?.readable(Isolation::Committed);
     let mut consumer = client.consumer().build()?;

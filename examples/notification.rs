@@ -1,5 +1,6 @@
-//! Change notification: after each update, the producer publishes a notice that contains only the partition and offset
-//! of the updated record. A consumer that needs the contents fetches the record from there.
+//! Change notification: after each update, the producer publishes a notice that contains only the
+//! partition and offset of the updated record. A consumer that needs the contents fetches the
+//! record from there.
 //!
 //! ```sh
 //! cargo run --example notification

@@ -1,12 +1,14 @@
-//! An exactly-once consume-transform-produce pipeline. The worker can be killed at any moment and restarted without
-//! losing or duplicating output.
+//! An exactly-once consume-transform-produce pipeline. The worker can be killed at any moment and
+//! restarted without losing or duplicating output.
 //!
-//! The worker splits each record of `sentences` into words and appends them to the partition of `words` with the same
-//! number. The last record of each output batch has a header with the next input offset. That record is the worker's
-//! checkpoint, and it is written atomically with the output. Each append is conditional (`If-Match`) on the checkpoint
-//! still being the last record, so neither a lost response nor a second worker can cause duplicates.
+//! The worker splits each record of `sentences` into words and appends them to the partition of
+//! `words` with the same number. The last record of each output batch has a header with the next
+//! input offset. That record is the worker's checkpoint, and it is written atomically with the
+//! output. Each append is conditional (`If-Match`) on the checkpoint still being the last record,
+//! so neither a lost response nor a second worker can cause duplicates.
 //!
-//! The example runs the worker as a child process, has it abort midway, restarts it, and verifies the output.
+//! The example runs the worker as a child process, has it abort midway, restarts it, and verifies
+//! the output.
 //!
 //! ```sh
 //! cargo run --example pipeline
@@ -90,7 +92,8 @@ async fn spawn_worker(cluster: &Cluster, die_after: u64) -> Outcome<std::process
     Ok(command.args(["--die-after", &die_after.to_string()]).status().await?)
 }
 
-/// Runs the worker, which resumes from the checkpoint in the output and processes the remaining input.
+/// Runs the worker, which resumes from the checkpoint in the output and processes the remaining
+/// input.
 async fn run_worker(die_after: String) -> Outcome<()> {
     let servers = flag("--server").ok_or("a worker needs --server")?;
     let servers: Vec<String> = servers.split(',').map(str::to_owned).collect();
@@ -152,7 +155,8 @@ async fn load_checkpoint(
     Ok(Checkpoint { last_output: i64::try_from(last)?, next_input })
 }
 
-/// Appends `words` with the new checkpoint on the last one. Fails if the output has changed since `checkpoint` was read.
+/// Appends `words` with the new checkpoint on the last one. Fails if the output has changed since
+/// `checkpoint` was read.
 async fn append(
     client: &Client,
     output: &TopicName,

@@ -1,4 +1,5 @@
-//! A producer that uses plain HTTP: it sends several records in one request and prints the offset of each.
+//! A producer that uses plain HTTP: it sends several records in one request and prints the offset
+//! of each.
 //!
 //! ```sh
 //! ottla demo &
@@ -30,10 +31,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let status = response.status();
     let response: Value = response.json().await?;
     if !status.is_success() {
-        // `outcome` distinguishes records that were certainly not appended from records that may have been.
+        // `outcome` distinguishes records that were certainly not appended from records that may
+        // have been.
         return Err(format!("{status}: {} ({})", response["message"], response["outcome"]).into());
     }
-    // Status 207 means that only some records were appended. Each row reports the result for one record.
+    // Status 207 means that only some records were appended. Each row reports the result for one
+    // record.
     for row in response["offsets"].as_array().into_iter().flatten() {
         println!(
             "partition {} offset {} error {}",

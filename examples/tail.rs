@@ -1,6 +1,6 @@
-//! A consumer that follows all partitions of a topic over plain HTTP, with one long poll per partition. It survives
-//! broker failures without losing or repeating a record, because it advances its position only after printing a
-//! response, and any broker can serve the next request.
+//! A consumer that follows all partitions of a topic over plain HTTP, with one long poll per
+//! partition. It survives broker failures without losing or repeating a record, because it advances
+//! its position only after printing a response, and any broker can serve the next request.
 //!
 //! ```sh
 //! cargo run --example tail -- orders
@@ -62,7 +62,8 @@ async fn follow(http: reqwest::Client, brokers: Vec<String>, path: String) {
     }
 }
 
-/// Long-polls for records starting at `offset`. Returns the response and the next offset, or `None` on failure.
+/// Long-polls for records starting at `offset`. Returns the response and the next offset, or `None`
+/// on failure.
 async fn fetch_page(
     http: &reqwest::Client,
     broker: &str,

@@ -1,5 +1,6 @@
-//! Stream processing: counts words as the text arrives, and writes each updated count to a second topic, keyed by the
-//! word. A consumer that reads that topic to the end has the current count of every word.
+//! Stream processing: counts words as the text arrives, and writes each updated count to a second
+//! topic, keyed by the word. A consumer that reads that topic to the end has the current count of
+//! every word.
 //!
 //! ```sh
 //! cargo run --example word_count

@@ -1,5 +1,5 @@
-//! A work queue: three workers share the jobs of a single partition. A job that fails is retried after a back-off, and
-//! one that can never succeed goes to a dead-letter topic.
+//! A work queue: three workers share the jobs of a single partition. A job that fails is retried
+//! after a back-off, and one that can never succeed goes to a dead-letter topic.
 //!
 //! ```sh
 //! cargo run --example work_queue

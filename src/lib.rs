@@ -10,7 +10,8 @@
 //!   consume      prints records without gaps or duplicates, optionally as a group member
 //!   search       prints the records that match conditions, which the brokers evaluate
 //!   group        list, describe, reset, delete
-//!   queue        create, alter, list, describe, delete, receive, ack, release, reject, extend, redrive, reset
+//!   queue        create, alter, list, describe, delete, receive, ack, release, reject, extend,
+//!                redrive, reset
 //!   transaction  list, describe, abort
 //!   schema       list, describe, get, register, check, delete, compatibility, mode
 //!   config       cluster-wide broker settings that need no restart
@@ -33,11 +34,12 @@
 //!   version
 //! ```
 //!
-//! All commands except `server`, `dev`, `inspect`, `log` and `recover metadata` are clients. They access the cluster only
-//! through its HTTP API ([`client`]), print through [`output`], and return an [`Exit`] or a [`Failure`].
+//! All commands except `server`, `dev`, `inspect`, `log` and `recover metadata` are clients. They
+//! access the cluster only through its HTTP API ([`client`]), print through [`output`], and return
+//! an [`Exit`] or a [`Failure`].
 //!
-//! The public modules [`server`], [`broker`], [`config`] and the other re-exports keep programs written for the first
-//! release compiling.
+//! The public modules [`server`], [`broker`], [`config`] and the other re-exports keep programs
+//! written for the first release compiling.
 
 mod bench;
 pub mod cli;
@@ -87,7 +89,8 @@ struct GlobalArgs {
     #[arg(long, global = true, display_order = 900, env = "OTTLA_TIMEOUT", default_value = "30s")]
     #[arg(value_name = "TIME", value_parser = cli::duration::parse)]
     timeout: Duration,
-    /// Output format; with json, each result is one JSON value and an error is one JSON object on standard error
+    /// Output format; with json, each result is one JSON value and an error is one JSON object on
+    /// standard error
     #[arg(
         long,
         global = true,
@@ -104,7 +107,8 @@ struct GlobalArgs {
 /// The flags that control notes, progress and colour.
 #[derive(Debug, Args)]
 struct DisplayArgs {
-    /// Suppress notes, progress and confirmations; print only requested results, warnings and errors
+    /// Suppress notes, progress and confirmations; print only requested results, warnings and
+    /// errors
     #[arg(long, short, global = true, display_order = 900)]
     quiet: bool,
     #[command(flatten)]
@@ -121,7 +125,8 @@ struct NoColour {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a short demonstration: start three local nodes, write a book, kill a node half-way, and verify the data
+    /// Run a short demonstration: start three local nodes, write a book, kill a node half-way, and
+    /// verify the data
     Tour,
     /// Run a local cluster until Ctrl-C
     Demo(commands::demo::DemoArgs),
@@ -196,7 +201,8 @@ enum Command {
     Context(commands::context::ContextCommand),
     /// Check this machine and a cluster for problems, and suggest fixes
     Doctor(commands::doctor::DoctorArgs),
-    /// Show the node that owns a data directory and the voters of each log, and verify that the data is readable
+    /// Show the node that owns a data directory and the voters of each log, and verify that the
+    /// data is readable
     Inspect(commands::inspect::InspectArgs),
     /// Examine the logs in a node's data directory
     #[command(subcommand)]
@@ -215,8 +221,9 @@ enum Command {
 
 /// Parses the command line, runs the command on a new runtime, and returns the exit code.
 ///
-/// This is not an `async fn`, because the body of an async function is compiled in the crate that polls it. It should
-/// be compiled once in this crate, not again in the binary and in every test and example.
+/// This is not an `async fn`, because the body of an async function is compiled in the crate that
+/// polls it. It should be compiled once in this crate, not again in the binary and in every test
+/// and example.
 pub fn main() -> ExitCode {
     let cli = match Cli::read() {
         Ok(cli) => cli,
@@ -233,8 +240,8 @@ pub fn main() -> ExitCode {
 }
 
 impl Cli {
-    /// Parses the arguments of this process. For a help request or a usage error, prints the text and returns the exit
-    /// code as the error.
+    /// Parses the arguments of this process. For a help request or a usage error, prints the text
+    /// and returns the exit code as the error.
     pub fn read() -> Result<Self, ExitCode> {
         cli::args::parse()
     }
@@ -368,10 +375,12 @@ fn init_client_logging() {
         .with_target(false)
         .fmt_fields(output::log::escaped_fields())
         .without_time();
-    // Silence the certificate verifier: an untrusted certificate already fails the command with a message and a hint.
+    // Silence the certificate verifier: an untrusted certificate already fails the command with a
+    // message and a hint.
     let filter = Targets::new()
         .with_default(LevelFilter::WARN)
         .with_target("rustls_platform_verifier", LevelFilter::OFF);
-    // This fails only if an embedding process has installed its own subscriber, which then stays in use.
+    // This fails only if an embedding process has installed its own subscriber, which then stays in
+    // use.
     drop(tracing_subscriber::registry().with(filter).with(layer).try_init());
 }

@@ -15,8 +15,8 @@ struct ActivityResponse {
 }
 
 impl Client {
-    /// Returns up to `limit` of the most recent events since `since_ms` (milliseconds since the Unix epoch), oldest
-    /// first.
+    /// Returns up to `limit` of the most recent events since `since_ms` (milliseconds since the
+    /// Unix epoch), oldest first.
     pub async fn events(&self, since_ms: i64, limit: usize) -> Result<Vec<EventView>, Error> {
         let path = format!("/v1/events?since_ms={since_ms}&limit={limit}");
         let EventsResponse { events } = self.call(&Call::get(path)).await?.json()?;

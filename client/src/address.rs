@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-/// Normalizes `host:port`, `http://host:port/` or `https://host:port/` to `host:port`. The error describes why the
-/// address is invalid.
+/// Normalizes `host:port`, `http://host:port/` or `https://host:port/` to `host:port`. The error
+/// describes why the address is invalid.
 pub fn address(text: &str) -> Result<String, String> {
     let text = text.trim();
     let authority = match text.split_once("://") {

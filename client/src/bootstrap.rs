@@ -1,4 +1,5 @@
-//! How a producer or consumer gets its client: it creates one from broker addresses, or shares an existing one.
+//! How a producer or consumer gets its client: it creates one from broker addresses, or shares an
+//! existing one.
 
 use crate::{Client, Error, Security, address};
 use std::fmt;

@@ -15,7 +15,8 @@ pub struct Handshake {
     pub certificate: Option<Vec<u8>>,
 }
 
-/// A reassignment request for `/v1/moves`. `partitions` uses the format of Kafka's reassignment tools.
+/// A reassignment request for `/v1/moves`. `partitions` uses the format of Kafka's reassignment
+/// tools.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovePlan {
     /// The partitions to move, each with its new brokers.
@@ -63,8 +64,8 @@ impl Client {
         self.call(&call.repeatable().forward_timeout()).await?.json()
     }
 
-    /// Moves all replicas off a broker, whether or not it is running, and then removes it permanently. If `successor`
-    /// is set, that broker receives the replicas where possible.
+    /// Moves all replicas off a broker, whether or not it is running, and then removes it
+    /// permanently. If `successor` is set, that broker receives the replicas where possible.
     pub async fn decommission(
         &self,
         broker: u64,
@@ -91,9 +92,11 @@ impl Client {
         Ok(moves)
     }
 
-    /// Recovers the partitions that lost their quorum because the `lost` brokers are permanently gone.
+    /// Recovers the partitions that lost their quorum because the `lost` brokers are permanently
+    /// gone.
     ///
-    /// Pass the cluster ID in `cluster_id` to confirm the recovery. Without it, the call only reports what would be kept.
+    /// Pass the cluster ID in `cluster_id` to confirm the recovery. Without it, the call only
+    /// reports what would be kept.
     pub async fn recover(
         &self,
         lost: &[u64],

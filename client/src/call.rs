@@ -12,7 +12,8 @@ use std::time::Duration;
 
 /// The request header that lets partitions deduplicate a write that is sent more than once.
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
-/// The response header that reports the expected sequence number after a gap in a producer's sequence.
+/// The response header that reports the expected sequence number after a gap in a producer's
+/// sequence.
 const EXPECTED_SEQUENCE: &str = "producer-expected-seq";
 
 /// What a call waits for, where its method and path do not show that.
@@ -46,7 +47,8 @@ pub struct Call {
     body: Bytes,
     /// Whether the request is idempotent, and therefore safe to retry.
     idempotent: bool,
-    /// The expected offset of the partition's last record. The broker rejects the write if the offset differs.
+    /// The expected offset of the partition's last record. The broker rejects the write if the
+    /// offset differs.
     expected_last_offset: Option<i64>,
     /// The broker to try first.
     preferred_broker: Option<String>,
@@ -88,8 +90,8 @@ impl Call {
         }
     }
 
-    /// Adds a random idempotency key, which makes a write of records safe to retry. The partitions remember the key and
-    /// append the records only once.
+    /// Adds a random idempotency key, which makes a write of records safe to retry. The partitions
+    /// remember the key and append the records only once.
     pub fn with_idempotency_key(mut self) -> Self {
         self.idempotency_key = Some(random_key());
         self.repeatable()
@@ -101,8 +103,8 @@ impl Call {
         self
     }
 
-    /// Passes the client's timeout to the broker in `timeout_ms`. The broker times out slightly before the client, so
-    /// that the client receives the broker's explanation of the failure.
+    /// Passes the client's timeout to the broker in `timeout_ms`. The broker times out slightly
+    /// before the client, so that the client receives the broker's explanation of the failure.
     pub(super) fn forward_timeout(mut self) -> Self {
         self.timeout_forwarding = TimeoutForwarding::Enabled;
         self
@@ -127,13 +129,15 @@ impl Call {
         self
     }
 
-    /// Marks the request as idempotent, so that the client may retry it even though it is not a read.
+    /// Marks the request as idempotent, so that the client may retry it even though it is not a
+    /// read.
     pub fn repeatable(mut self) -> Self {
         self.idempotent = true;
         self
     }
 
-    /// Makes the write conditional on the partition's last record having this offset. `None` sets no condition.
+    /// Makes the write conditional on the partition's last record having this offset. `None` sets
+    /// no condition.
     pub fn only_if_last(mut self, offset: Option<i64>) -> Self {
         self.expected_last_offset = offset;
         self
@@ -168,8 +172,8 @@ impl Call {
         self.preferred_broker.as_deref()
     }
 
-    /// Returns the path and query. For a timed request, adds a `timeout_ms` derived from the client's timeout,
-    /// `timeout`.
+    /// Returns the path and query. For a timed request, adds a `timeout_ms` derived from the
+    /// client's timeout, `timeout`.
     pub(super) fn target(&self, timeout: Duration) -> String {
         if self.timeout_forwarding == TimeoutForwarding::Disabled {
             return self.target.clone();
@@ -208,8 +212,8 @@ pub(super) fn random_key() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-/// Returns the timeout to pass to a broker: slightly less than the client's, so that the broker's error arrives in
-/// time.
+/// Returns the timeout to pass to a broker: slightly less than the client's, so that the broker's
+/// error arrives in time.
 pub(super) fn server_timeout(client_timeout: Duration) -> Duration {
     (client_timeout / 10 * 9).min(TIMEOUT_MAX)
 }
@@ -241,7 +245,8 @@ impl CallResponse {
     pub(super) fn to_error(&self, broker: &str, call: &Call) -> Error {
         let status = self.status();
         let mut error: ErrorBody = serde_json::from_slice(self.body()).unwrap_or_else(|_| {
-            // A response to HEAD has no body, and a proxy in front of the broker has its own error format.
+            // A response to HEAD has no body, and a proxy in front of the broker has its own error
+            // format.
             ErrorBody {
                 error_code: status.as_u16().into(),
                 message: match self.text() {
@@ -264,7 +269,8 @@ impl CallResponse {
         Error::Refused { status: status.as_u16(), error, retry_after }
     }
 
-    /// Returns the first line of a plain-text body. Markup, such as a proxy's HTML error page, is useless in a message.
+    /// Returns the first line of a plain-text body. Markup, such as a proxy's HTML error page, is
+    /// useless in a message.
     fn text(&self) -> Option<String> {
         let line = std::str::from_utf8(&self.body).ok()?.trim().lines().next()?;
         let is_plain = !line.starts_with(['<', '{', '[']);
@@ -313,7 +319,8 @@ impl CallResponse {
         self.headers.get("preferred-replica")?.to_str().ok().map(str::to_owned)
     }
 
-    /// Returns the `host:port` of the partition's leader, if the response has a `Leader: 2; url="http://…"` header.
+    /// Returns the `host:port` of the partition's leader, if the response has a
+    /// `Leader: 2; url="http://…"` header.
     pub fn leader(&self) -> Option<String> {
         let (_, url) = self.headers.get("leader")?.to_str().ok()?.split_once("url=\"")?;
         let (_, url) = url.split_once("://")?;

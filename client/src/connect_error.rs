@@ -91,8 +91,8 @@ impl ConnectError {
     }
 }
 
-/// Finds the TLS error wrapped in `error`. An `io::Error` omits its payload from the `source` chain, so this function
-/// unwraps nested `io::Error` values explicitly.
+/// Finds the TLS error wrapped in `error`. An `io::Error` omits its payload from the `source`
+/// chain, so this function unwraps nested `io::Error` values explicitly.
 pub(super) fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
     let mut inner = error;
     loop {

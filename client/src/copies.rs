@@ -1,4 +1,5 @@
-//! The calls that backups, restores and mirrors use. All but [`Client::inventory`] and the credentials need feature level 2.
+//! The calls that backups, restores and mirrors use. All but [`Client::inventory`] and the
+//! credentials need feature level 2.
 
 use super::{Call, Client, Error};
 use protocol::api::{

@@ -1,4 +1,5 @@
-//! Numbers of records, which differ from numbers of offsets wherever a log has transactions or is compacted.
+//! Numbers of records, which differ from numbers of offsets wherever a log has transactions or is
+//! compacted.
 
 use crate::call::Call;
 use crate::{Client, Error};
@@ -14,7 +15,8 @@ impl Client {
         self.counts(topic, "").await
     }
 
-    /// Returns the number of records that a committed read of each given partition returns from the given offset.
+    /// Returns the number of records that a committed read of each given partition returns from the
+    /// given offset.
     pub async fn count_records_from(
         &self,
         topic: &TopicName,
@@ -29,14 +31,16 @@ impl Client {
         Ok(counts)
     }
 
-    /// Returns the offset of the first of a partition's last `count` records, or its log start if it has fewer.
+    /// Returns the offset of the first of a partition's last `count` records, or its log start if
+    /// it has fewer.
     pub async fn offset_of_last(
         &self,
         topic: &TopicName,
         partition: PartitionId,
         count: u64,
     ) -> Result<u64, Error> {
-        // Unlike a read, a count needs no permission to see the records. A broker of an earlier release does not have it.
+        // Unlike a read, a count needs no permission to see the records. A broker of an earlier
+        // release does not have it.
         if self.isolation() == Isolation::Committed
             && let Ok(counts) = self.counts(topic, &format!("?offsets={partition}:-{count}")).await
             && let Some(offset) = counts.first().and_then(|count| count.offset)

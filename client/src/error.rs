@@ -61,11 +61,13 @@ pub struct NoResponse {
     pub before: Option<String>,
 }
 
-/// The likely cause of a connection failure. Most causes point to a mistake in the broker's address.
+/// The likely cause of a connection failure. Most causes point to a mistake in the broker's
+/// address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoResponseCause {
-    /// The broker's certificate was issued by an untrusted CA, does not match the host name, or has expired; or the
-    /// broker rejected the client's certificate. [`NoResponse::connect_error`] tells these apart.
+    /// The broker's certificate was issued by an untrusted CA, does not match the host name, or has
+    /// expired; or the broker rejected the client's certificate. [`NoResponse::connect_error`]
+    /// tells these apart.
     Certificate,
     /// The address uses `https://`, but the broker does not use TLS.
     NotEncrypted,
@@ -106,7 +108,8 @@ fn source_chain(error: &reqwest::Error) -> impl Iterator<Item = &(dyn StdError +
     successors(Some(outermost), |&error| error.source())
 }
 
-/// Returns whether `error`, or an I/O error nested in it, shows that the peer closed the connection.
+/// Returns whether `error`, or an I/O error nested in it, shows that the peer closed the
+/// connection.
 fn is_closed_by_peer(error: &(dyn StdError + 'static)) -> bool {
     successors(error.downcast_ref::<io::Error>(), |outer| outer.get_ref()?.downcast_ref()).any(
         |error| {
@@ -155,7 +158,8 @@ pub struct ErrorBody {
     pub log_start_offset: Option<u64>,
     /// The offset after the last committed record. Set if the requested offset is out of range.
     pub high_watermark: Option<u64>,
-    /// The sequence number that the partition expects next. Set if the producer's sequence has a gap.
+    /// The sequence number that the partition expects next. Set if the producer's sequence has a
+    /// gap.
     #[serde(skip)]
     pub expected_sequence: Option<i32>,
 }
@@ -173,7 +177,8 @@ impl Error {
         };
         let obstacle = NoResponseCause::classify(error);
         let no_response = NoResponse { why: message, obstacle, before: None };
-        // In TLS 1.3, a client learns that its certificate was rejected only after it has sent the request.
+        // In TLS 1.3, a client learns that its certificate was rejected only after it has sent the
+        // request.
         let is_rejected = obstacle == Some(NoResponseCause::Certificate);
         if error.is_connect() || error.is_builder() || is_rejected {
             Self::NotSent(no_response)
@@ -195,7 +200,8 @@ impl Error {
         }
     }
 
-    /// Returns whether the error is transient, so that an idempotent call may succeed if it is retried later.
+    /// Returns whether the error is transient, so that an idempotent call may succeed if it is
+    /// retried later.
     pub fn is_transient(&self) -> bool {
         self.is_retriable() || self.may_have_succeeded()
     }
@@ -227,7 +233,8 @@ impl Error {
         }
     }
 
-    /// Returns whether the failure may be specific to the broker, so that another broker might succeed.
+    /// Returns whether the failure may be specific to the broker, so that another broker might
+    /// succeed.
     pub(super) fn is_broker_specific(&self) -> bool {
         match self {
             Self::NotSent(_) | Self::Unreachable { .. } | Self::Lost(_) => true,
@@ -236,8 +243,8 @@ impl Error {
         }
     }
 
-    /// Combines this error with the rejection of an earlier attempt of the same call. The broker's earlier error is
-    /// more informative than a later missing response.
+    /// Combines this error with the rejection of an earlier attempt of the same call. The broker's
+    /// earlier error is more informative than a later missing response.
     pub(super) fn with_previous(self, previous: Option<Self>, is_idempotent: bool) -> Self {
         let Some(rejection @ Self::Refused { .. }) = previous else { return self };
         match self {
@@ -260,8 +267,8 @@ impl Error {
         }
     }
 
-    /// Returns the reason for skipping the broker if the call can go to the next broker immediately, or else the error
-    /// itself.
+    /// Returns the reason for skipping the broker if the call can go to the next broker
+    /// immediately, or else the error itself.
     pub(super) fn into_skip_reason(self, is_idempotent: bool) -> Result<NoResponse, Self> {
         match self {
             Self::NotSent(reason) => Ok(reason),
@@ -285,13 +292,14 @@ impl Error {
         }
     }
 
-    /// Returns whether the requested offset is outside the partition's log, for example because the records were
-    /// removed.
+    /// Returns whether the requested offset is outside the partition's log, for example because the
+    /// records were removed.
     pub fn is_out_of_range(&self) -> bool {
         matches!(self, Self::Refused { status: 416, .. })
     }
 
-    /// Returns whether a group rejected offsets because the member was expelled or no longer owns a partition.
+    /// Returns whether a group rejected offsets because the member was expelled or no longer owns a
+    /// partition.
     pub fn is_fenced(&self) -> bool {
         [ErrorKind::UnknownMember, ErrorKind::StaleGeneration, ErrorKind::NotOwner]
             .iter()
@@ -311,7 +319,8 @@ impl Error {
         }
     }
 
-    /// Returns the sequence number that the partition expects next if the producer's sequence has a gap.
+    /// Returns the sequence number that the partition expects next if the producer's sequence has a
+    /// gap.
     pub fn expected_sequence(&self) -> Option<i32> {
         match self {
             Self::Refused { error, .. } => error.expected_sequence,
@@ -339,8 +348,8 @@ impl Error {
 
     /// Returns the retry delay requested by an overloaded broker (status 429).
     ///
-    /// The delay is ignored for other statuses: a broker that is waiting for a leader cannot predict how long that
-    /// takes, so the client's own backoff works better.
+    /// The delay is ignored for other statuses: a broker that is waiting for a leader cannot
+    /// predict how long that takes, so the client's own backoff works better.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Refused { status: 429, retry_after, .. } => *retry_after,

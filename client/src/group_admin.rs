@@ -18,7 +18,8 @@ pub enum ResetTo {
     Offset(u64),
     /// The first record at or after this time, in milliseconds since the Unix epoch.
     Timestamp(i64),
-    /// The committed offset, moved forward by this many records, or backward if the number is negative.
+    /// The committed offset, moved forward by this many records, or backward if the number is
+    /// negative.
     Shift(i64),
     /// This many records before the end of the partition.
     Last(u64),

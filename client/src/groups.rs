@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The maximum number of partitions per request, which is limited because they are listed in the URL.
+/// The maximum number of partitions per request, which is limited because they are listed in the
+/// URL.
 const PARTITIONS_PER_REQUEST_MAX: usize = 20;
 
 /// The settings with which a member joins a group. The member fetches its records itself.
@@ -23,8 +24,9 @@ pub struct NewMember {
     /// A pattern that excludes topics from `topic_pattern`. It must match the entire topic name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exclude_pattern: Option<String>,
-    /// Where the group starts in partitions without a committed offset: `earliest`, `latest` or `none`. The start
-    /// offset is stored when the member joins. If this is unset, the member must choose the offset itself.
+    /// Where the group starts in partitions without a committed offset: `earliest`, `latest` or
+    /// `none`. The start offset is stored when the member joins. If this is unset, the member must
+    /// choose the offset itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_offset_reset: Option<String>,
     /// The assignor that this member votes for.
@@ -140,14 +142,15 @@ impl Client {
             member: &'a NewMember,
         }
         let request = JoinRequest { delivery: "client", member };
-        // A retry is harmless: a member orphaned by a lost response expires after its session timeout.
+        // A retry is harmless: a member orphaned by a lost response expires after its session
+        // timeout.
         let call =
             Call::new(Method::POST, group_path(group, "/members")).repeatable().forward_timeout();
         self.call(&call.json(&request)).await?.json()
     }
 
-    /// Sends a heartbeat and returns the member's current assignment. Fails if no response arrives within
-    /// `timeout`.
+    /// Sends a heartbeat and returns the member's current assignment. Fails if no response arrives
+    /// within `timeout`.
     pub async fn heartbeat(
         &self,
         heartbeat: Heartbeat<'_>,
@@ -172,7 +175,8 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
-    /// Commits offsets atomically. Only the member that owns a partition can commit its offset while it is assigned.
+    /// Commits offsets atomically. Only the member that owns a partition can commit its offset
+    /// while it is assigned.
     pub async fn commit(
         &self,
         group: &str,

@@ -1,6 +1,6 @@
-//! A cache of each topic's partition count and partition leaders. The leaders are only a hint: any broker accepts any
-//! request, but sending it to the leader saves a network hop. A consumer with a rack records the replica in that rack
-//! instead.
+//! A cache of each topic's partition count and partition leaders. The leaders are only a hint: any
+//! broker accepts any request, but sending it to the leader saves a network hop. A consumer with a
+//! rack records the replica in that rack instead.
 
 use super::{Client, Error};
 use parking_lot::{Mutex, MutexGuard};
@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a cached topic stays valid. It is then looked up again, because it may have gained partitions.
+/// How long a cached topic stays valid. It is then looked up again, because it may have gained
+/// partitions.
 pub(super) const METADATA_AGE_MAX: Duration = Duration::from_mins(5);
 
 /// A cache of topic metadata. Clones share the same cache.
@@ -25,8 +26,8 @@ pub(super) struct MetadataCache {
 struct CachedTopic {
     /// The `host:port` of each partition's leader, if known.
     leaders: Vec<Option<String>>,
-    /// When the topic was looked up. If it never was, `leaders` holds only the leaders that responses reported, and its
-    /// length is not the partition count.
+    /// When the topic was looked up. If it never was, `leaders` holds only the leaders that
+    /// responses reported, and its length is not the partition count.
     loaded_at: Option<Instant>,
 }
 
@@ -36,8 +37,8 @@ impl MetadataCache {
         Self { client, topics: Arc::default() }
     }
 
-    /// Returns a topic's partition count. If the cache entry is missing or stale, reloads it along with the broker
-    /// list.
+    /// Returns a topic's partition count. If the cache entry is missing or stale, reloads it along
+    /// with the broker list.
     pub(super) async fn partitions(&self, topic: &TopicName) -> Result<u32, Error> {
         if let Some(cached) = self.topics().get(topic)
             && cached.loaded_at.is_some_and(|loaded_at| loaded_at.elapsed() < METADATA_AGE_MAX)
@@ -65,7 +66,8 @@ impl MetadataCache {
         leaders.get(usize::try_from(partition.0).ok()?)?.clone()
     }
 
-    /// Records the leader that a response reported. Pass `None` to forget the leader after a failed request.
+    /// Records the leader that a response reported. Pass `None` to forget the leader after a failed
+    /// request.
     pub(super) fn set_leader(
         &self,
         topic: &TopicName,

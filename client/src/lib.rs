@@ -9,7 +9,8 @@
 //! use client::{Client, Consumer, NewTopic, Producer, TopicName};
 //! use std::time::Duration;
 //!
-//! // `broker` is any broker of the cluster, such as "localhost:8080". The client discovers the others from it.
+//! // `broker` is any broker of the cluster, such as "localhost:8080". The client discovers the
+//! // others from it.
 //! let client = Client::new(std::slice::from_ref(&broker), Duration::from_secs(10));
 //! let new = NewTopic { partitions: Some(3), ..NewTopic::default() };
 //! client.create(&TopicName::new("orders")?, &new).await?;
@@ -43,8 +44,8 @@
 //!     └── leaders      a cache of each topic's partitions and their leaders
 //! ```
 //!
-//! Invariant: a write that may have reached a broker is retried only if that is safe, because it either has a [sequence
-//! number](Producer) or is idempotent.
+//! Invariant: a write that may have reached a broker is retried only if that is safe, because it
+//! either has a [sequence number](Producer) or is idempotent.
 
 mod activity;
 mod address;
@@ -108,18 +109,20 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The client skips a broker that does not accept a connection within this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a call may be pending before the client sends a liveness probe to its broker. The interval doubles after
-/// each probe.
+/// How long a call may be pending before the client sends a liveness probe to its broker. The
+/// interval doubles after each probe.
 const PROBE_DELAY: Duration = Duration::from_secs(1);
 /// The default timeout of a liveness probe. A broker that exceeds it is considered hung.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The minimum time that must remain to retry a rejected call, or a tenth of the call's timeout if that is less. A
-/// later retry would probably replace the broker's error with a timeout.
+/// The minimum time that must remain to retry a rejected call, or a tenth of the call's timeout if
+/// that is less. A later retry would probably replace the broker's error with a timeout.
 const RETRY_MARGIN_MAX: Duration = Duration::from_secs(1);
-/// The initial and maximum delay between two rounds of attempts over all brokers. The delay doubles after each round.
+/// The initial and maximum delay between two rounds of attempts over all brokers. The delay doubles
+/// after each round.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
-/// A client for a cluster, with a method for each API call. Clones share their connections and their list of brokers.
+/// A client for a cluster, with a method for each API call. Clones share their connections and
+/// their list of brokers.
 #[derive(Debug, Clone)]
 pub struct Client {
     http: reqwest::Client,
@@ -131,12 +134,14 @@ pub struct Client {
     security: Security,
     /// `http` or `https`.
     scheme: &'static str,
-    /// Whether requests may go to any host: there is no password, connections are encrypted, or the user specified
-    /// `http://`.
+    /// Whether requests may go to any host: there is no password, connections are encrypted, or the
+    /// user specified `http://`.
     allows_remote_hosts: bool,
-    /// Why no broker can be verified, on a machine without root certificates. Every call fails with it.
+    /// Why no broker can be verified, on a machine without root certificates. Every call fails with
+    /// it.
     root_certificate_error: Option<String>,
-    /// How long a broker may take to show that it is up, before a slow call moves to another broker.
+    /// How long a broker may take to show that it is up, before a slow call moves to another
+    /// broker.
     probe_timeout: Duration,
     /// The record of the calls in progress, if they are tracked.
     pending: Option<PendingCalls>,
@@ -149,8 +154,8 @@ pub struct Client {
 impl Client {
     /// Creates a client without credentials, which connects on first use.
     ///
-    /// `servers` lists one or more brokers of the cluster; see [`address()`] for the format. `timeout` limits each
-    /// call, including its retries.
+    /// `servers` lists one or more brokers of the cluster; see [`address()`] for the format.
+    /// `timeout` limits each call, including its retries.
     pub fn new(servers: &[String], timeout: Duration) -> Self {
         let client = Self::secured(servers, timeout, &Security::default());
         client.expect("building a client without certificates cannot fail")
@@ -158,8 +163,8 @@ impl Client {
 
     /// Creates a client for a cluster that requires TLS or authentication.
     ///
-    /// The client sends a password only over TLS or to the local machine, unless an address in `servers` explicitly
-    /// starts with `http://`.
+    /// The client sends a password only over TLS or to the local machine, unless an address in
+    /// `servers` explicitly starts with `http://`.
     pub fn secured(
         servers: &[String],
         timeout: Duration,
@@ -202,14 +207,14 @@ impl Client {
         })
     }
 
-    /// Returns a builder for a producer that shares this client's connections, brokers and credentials. The builder
-    /// has its own timeouts.
+    /// Returns a builder for a producer that shares this client's connections, brokers and
+    /// credentials. The builder has its own timeouts.
     pub fn producer(&self) -> producer::ProducerBuilder {
         producer::ProducerBuilder::new(Bootstrap::shared(self))
     }
 
-    /// Returns a builder for a consumer that shares this client's connections, brokers and credentials. The builder
-    /// has its own timeouts.
+    /// Returns a builder for a consumer that shares this client's connections, brokers and
+    /// credentials. The builder has its own timeouts.
     pub fn consumer(&self) -> consumer::ConsumerBuilder {
         consumer::ConsumerBuilder::new(Bootstrap::shared(self))
     }
@@ -237,26 +242,28 @@ impl Client {
 
     /// Returns a client that waits this long for a broker's liveness probe, instead of one second.
     ///
-    /// A call that is slow makes the client probe its broker, and move to another if the probe times out. On a link that bulk
-    /// transfers saturate, a short timeout would abandon transfers that are making progress.
+    /// A call that is slow makes the client probe its broker, and move to another if the probe
+    /// times out. On a link that bulk transfers saturate, a short timeout would abandon transfers
+    /// that are making progress.
     pub fn with_probe_timeout(&self, probe_timeout: Duration) -> Self {
         Self { probe_timeout, ..self.clone() }
     }
 
-    /// Returns a client that records its calls in `pending` until they complete, as do the producers and consumers that
-    /// share it. `None` disables tracking, which is the default.
+    /// Returns a client that records its calls in `pending` until they complete, as do the
+    /// producers and consumers that share it. `None` disables tracking, which is the default.
     pub fn with_tracking(&self, pending: Option<PendingCalls>) -> Self {
         Self { pending, ..self.clone() }
     }
 
-    /// Returns a client whose fetches, searches and timestamp lookups use this isolation level, as do the consumers that
-    /// share it. The default is [`Isolation::Committed`].
+    /// Returns a client whose fetches, searches and timestamp lookups use this isolation level, as
+    /// do the consumers that share it. The default is [`Isolation::Committed`].
     pub fn with_isolation(&self, isolation: Isolation) -> Self {
         Self { isolation, ..self.clone() }
     }
 
-    /// Returns a client whose fetches may be served by an in-sync replica in `rack`, as may those of the consumers that
-    /// share it. With an empty rack, which is the default, leaders serve all fetches.
+    /// Returns a client whose fetches may be served by an in-sync replica in `rack`, as may those
+    /// of the consumers that share it. With an empty rack, which is the default, leaders serve all
+    /// fetches.
     pub fn with_rack(&self, rack: &str) -> Self {
         Self { rack: (!rack.is_empty()).then(|| rack.into()), ..self.clone() }
     }
@@ -266,8 +273,8 @@ impl Client {
         self.isolation
     }
 
-    /// Returns the `isolation` parameter to append to a query. The default is omitted, because brokers of earlier
-    /// releases reject the parameter.
+    /// Returns the `isolation` parameter to append to a query. The default is omitted, because
+    /// brokers of earlier releases reject the parameter.
     fn isolation_parameter(&self) -> &'static str {
         match self.isolation {
             Isolation::Committed => "",
@@ -280,14 +287,14 @@ impl Client {
         self.timeout
     }
 
-    /// Sends a request, and retries it after retriable errors until the client's timeout expires. Fails immediately if
-    /// it cannot connect to any broker.
+    /// Sends a request, and retries it after retriable errors until the client's timeout expires.
+    /// Fails immediately if it cannot connect to any broker.
     pub async fn call(&self, call: &Call) -> Result<CallResponse, Error> {
         self.call_within(call, self.timeout).await
     }
 
-    /// Sends a request, and retries it after retriable errors until `timeout` expires. Fails immediately if it cannot
-    /// connect to any broker.
+    /// Sends a request, and retries it after retriable errors until `timeout` expires. Fails
+    /// immediately if it cannot connect to any broker.
     pub async fn call_within(&self, call: &Call, timeout: Duration) -> Result<CallResponse, Error> {
         let deadline = Instant::now() + timeout;
         let retry_margin = RETRY_MARGIN_MAX.min(timeout / 10);
@@ -313,8 +320,9 @@ impl Client {
 
     /// Sends a request without retrying error responses.
     ///
-    /// Tries each broker in turn while that is safe: either no broker can have received the request, or it is
-    /// idempotent. Brokers that appear hung are tried again until `deadline`, because they may only be slow.
+    /// Tries each broker in turn while that is safe: either no broker can have received the
+    /// request, or it is idempotent. Brokers that appear hung are tried again until `deadline`,
+    /// because they may only be slow.
     pub async fn send(&self, call: &Call, deadline: Instant) -> Result<CallResponse, Error> {
         let attempt = self.pending.as_ref().and_then(|pending| pending.begin(call));
         let result = self.send_to_any(call, deadline, attempt.as_ref()).await;
@@ -335,7 +343,8 @@ impl Client {
             let mut last_reason = NoResponse::from("no address was given".to_owned());
             let mut any_hung = false;
             let brokers = self.broker_order(call.preferred_broker());
-            // Abandon a hung broker only if there is another broker and the request is safe to repeat.
+            // Abandon a hung broker only if there is another broker and the request is safe to
+            // repeat.
             let may_abandon = brokers.len() > 1 && call.is_idempotent();
             for broker in brokers {
                 if let Some(attempt) = attempt {
@@ -362,7 +371,8 @@ impl Client {
                     self.demote(&broker);
                 }
                 let reason = error.into_skip_reason(call.is_idempotent())?;
-                // A failed handshake affects every broker, so it explains more than one broker that is down.
+                // A failed handshake affects every broker, so it explains more than one broker that
+                // is down.
                 if !last_reason.obstacle.is_some_and(NoResponseCause::is_handshake_failure) {
                     last_reason = reason;
                 }
@@ -376,13 +386,14 @@ impl Client {
         }
     }
 
-    /// Completes when a liveness probe of `broker` times out. A slow call is not abandoned while its broker responds to
-    /// probes.
+    /// Completes when a liveness probe of `broker` times out. A slow call is not abandoned while
+    /// its broker responds to probes.
     async fn wait_until_hung(&self, broker: &str) {
         let mut interval = PROBE_DELAY;
         loop {
             sleep(interval).await;
-            // If the broker has no usable URL, the call has already failed and moved to the next broker.
+            // If the broker has no usable URL, the call has already failed and moved to the next
+            // broker.
             let Ok(url) = self.url(broker, "/livez") else { return };
             let probe = self.http.get(url).send();
             if timeout(self.probe_timeout, probe).await.is_err() {
@@ -418,8 +429,8 @@ impl Client {
         }
     }
 
-    /// Builds the URL of `target` on `broker`. Fails if the address is invalid, or if the request cannot be sent there
-    /// securely.
+    /// Builds the URL of `target` on `broker`. Fails if the address is invalid, or if the request
+    /// cannot be sent there securely.
     fn url(&self, broker: &str, target: &str) -> Result<Url, NoResponse> {
         let address = address(broker)?;
         if let Some(reason) = self.root_certificate_error.clone() {
@@ -484,7 +495,8 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// Returns the next delay. A delay requested by the broker (`requested`) takes precedence, but is capped at 1 s.
+    /// Returns the next delay. A delay requested by the broker (`requested`) takes precedence, but
+    /// is capped at 1 s.
     pub fn next(&mut self, requested: Option<Duration>) -> Duration {
         let current = self.0;
         self.0 = (current * 2).min(BACKOFF.1);
@@ -536,7 +548,8 @@ mod tests {
         let servers = [&hung, &live].map(|listener| listener.local_addr().unwrap().to_string());
         let client = Client::new(&servers, Duration::from_mins(5));
         let serve = async {
-            // At first this broker hangs too: it responds to neither the call nor the liveness probe.
+            // At first this broker hangs too: it responds to neither the call nor the liveness
+            // probe.
             let _ignored = [live.accept().await.unwrap(), live.accept().await.unwrap()];
             loop {
                 let (mut socket, _) = live.accept().await.unwrap();

@@ -1,7 +1,9 @@
-//! Tracks the calls that a client is waiting for, so that a program can tell its user why it makes no progress.
+//! Tracks the calls that a client is waiting for, so that a program can tell its user why it makes
+//! no progress.
 //!
-//! Attempts with the same method and path count as one call until one of them succeeds or fails permanently. A call is
-//! therefore tracked across retries, whether the client or its caller makes them.
+//! Attempts with the same method and path count as one call until one of them succeeds or fails
+//! permanently. A call is therefore tracked across retries, whether the client or its caller makes
+//! them.
 
 use crate::{Call, CallKind, Error};
 use parking_lot::Mutex;
@@ -13,7 +15,8 @@ use tokio::time::Instant;
 
 /// The maximum number of tracked calls. Further calls are sent without being tracked.
 const CALLS_MAX: usize = 4096;
-/// The longest pause after which an attempt still counts as a retry. It exceeds the maximum backoff.
+/// The longest pause after which an attempt still counts as a retry. It exceeds the maximum
+/// backoff.
 const RETRY_GAP_MAX: Duration = Duration::from_millis(1500);
 
 /// A call that has not completed yet.
@@ -34,7 +37,8 @@ pub struct PendingCall {
     pub error: Option<Error>,
 }
 
-/// The pending calls of a client and its clones; see [`Client::with_tracking`](crate::Client::with_tracking).
+/// The pending calls of a client and its clones; see
+/// [`Client::with_tracking`](crate::Client::with_tracking).
 #[derive(Debug, Clone, Default)]
 pub struct PendingCalls(Arc<Mutex<HashMap<Key, Entry>>>);
 

@@ -1,7 +1,8 @@
 //! Searches a topic on the brokers, which return only the matching records.
 //!
-//! A search covers a fixed range of offsets in each partition, and may take many requests. Each request continues from
-//! the offsets that the previous one reached, so every match is returned once even if a response is cut off.
+//! A search covers a fixed range of offsets in each partition, and may take many requests. Each
+//! request continues from the offsets that the previous one reached, so every match is returned
+//! once even if a response is cut off.
 
 use super::consumer::Record;
 use super::json_record::JsonRecord;
@@ -35,10 +36,11 @@ pub struct SearchFilter {
     pub key: Option<String>,
     /// A header as `name=value`, or only a name to match any value.
     pub header: Option<String>,
-    /// A field of a JSON value, as a JSON pointer (RFC 6901) and the expected value: `/customer/id=17`.
+    /// A field of a JSON value, as a JSON pointer (RFC 6901) and the expected value:
+    /// `/customer/id=17`.
     pub json: Option<String>,
-    /// Whether the conditions apply to the decoded JSON of records that name a schema in the brokers' schema registry.
-    /// Matches are still returned with their original bytes.
+    /// Whether the conditions apply to the decoded JSON of records that name a schema in the
+    /// brokers' schema registry. Matches are still returned with their original bytes.
     pub decode: bool,
 }
 
@@ -59,7 +61,8 @@ pub struct Search {
     client: Client,
     topic: TopicName,
     filter: SearchFilter,
-    /// The offsets that remain to be scanned. The start of a range passes its end if the broker scans further.
+    /// The offsets that remain to be scanned. The start of a range passes its end if the broker
+    /// scans further.
     ranges: BTreeMap<PartitionId, Range<u64>>,
     response: Option<SearchResponse>,
     undecoded_records: u64,
@@ -76,7 +79,8 @@ struct SearchResponse {
 }
 
 impl Client {
-    /// Starts a search of the given offsets in partitions of a topic. The first request is sent by [`Search::next`].
+    /// Starts a search of the given offsets in partitions of a topic. The first request is sent by
+    /// [`Search::next`].
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -124,12 +128,12 @@ impl Client {
 }
 
 impl Search {
-    /// Returns the next match or progress report, or `None` when all offsets have been scanned. The matches of a
-    /// partition are in offset order.
+    /// Returns the next match or progress report, or `None` when all offsets have been scanned. The
+    /// matches of a partition are in offset order.
     ///
     /// # Errors
-    /// Fails if a broker rejects the search, or if it makes no progress within the client's timeout. Calling this method
-    /// again resumes the search.
+    /// Fails if a broker rejects the search, or if it makes no progress within the client's
+    /// timeout. Calling this method again resumes the search.
     pub async fn next(&mut self) -> Result<Option<SearchEvent>, Error> {
         let limit = self.client.timeout();
         let mut last_error = None;
@@ -156,12 +160,14 @@ impl Search {
         })
     }
 
-    /// Returns the number of scanned records that name a schema but could not be decoded. See [`SearchFilter::decode`].
+    /// Returns the number of scanned records that name a schema but could not be decoded. See
+    /// [`SearchFilter::decode`].
     pub fn undecoded_records(&self) -> u64 {
         self.undecoded_records
     }
 
-    /// Returns the next event from one broker. After a failure that is specific to it, another broker is preferred.
+    /// Returns the next event from one broker. After a failure that is specific to it, another
+    /// broker is preferred.
     async fn attempt(&mut self) -> Result<Option<SearchEvent>, Error> {
         let client = self.client.clone();
         let brokers = self.client.broker_order(None);
@@ -246,7 +252,8 @@ impl Search {
         Ok(SearchResponse { broker: broker.to_owned(), partitions, undecoded_records: 0, lines })
     }
 
-    /// Advances past a matching record and returns it, unless it is outside the remaining range of its partition.
+    /// Advances past a matching record and returns it, unless it is outside the remaining range of
+    /// its partition.
     fn accept(&mut self, line: JsonRecord) -> Result<Option<Record>, Error> {
         let partition = PartitionId(line.partition);
         let Some(range) = self.ranges.get_mut(&partition).filter(|it| it.contains(&line.offset))
@@ -258,7 +265,8 @@ impl Search {
         Ok(Some(record))
     }
 
-    /// Applies a progress line of a request for `partitions`. Returns whether the rest of the response is useful.
+    /// Applies a progress line of a request for `partitions`. Returns whether the rest of the
+    /// response is useful.
     fn advance(
         &mut self,
         progress: &ProgressLine,
@@ -298,7 +306,8 @@ impl fmt::Debug for Search {
 }
 
 impl SearchResponse {
-    /// Returns the next line that is not a heartbeat. A complete response ends with a progress line or an error.
+    /// Returns the next line that is not a heartbeat. A complete response ends with a progress line
+    /// or an error.
     async fn next_line(&mut self) -> Result<Line, Error> {
         loop {
             match self.lines.next().await {

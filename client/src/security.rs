@@ -1,4 +1,5 @@
-//! Authentication in both directions: of the cluster to the client, and of the client to the cluster.
+//! Authentication in both directions: of the cluster to the client, and of the client to the
+//! cluster.
 
 use crate::Error;
 use base64::Engine as _;
@@ -7,15 +8,17 @@ use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Certificate, ClientBuilder};
 use std::fmt;
 
-/// A client's credentials and trusted CA certificates. The `Debug` output omits passwords, keys and certificates.
+/// A client's credentials and trusted CA certificates. The `Debug` output omits passwords, keys and
+/// certificates.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Security {
-    /// The trusted CA certificates in PEM format, or `None` to use the system's root certificates. Setting this enables
-    /// TLS for all connections.
+    /// The trusted CA certificates in PEM format, or `None` to use the system's root certificates.
+    /// Setting this enables TLS for all connections.
     pub authority: Option<Vec<u8>>,
     /// The user name and password to authenticate with.
     pub user: Option<(String, String)>,
-    /// A client certificate and its private key in PEM format, which authenticate the user instead of a password.
+    /// A client certificate and its private key in PEM format, which authenticate the user instead
+    /// of a password.
     pub certificate: Option<Vec<u8>>,
 }
 
@@ -31,14 +34,16 @@ impl fmt::Debug for Security {
 }
 
 impl Security {
-    /// Parses a `NAME:PASSWORD` line into a user name and a password. A leading byte order mark is ignored.
+    /// Parses a `NAME:PASSWORD` line into a user name and a password. A leading byte order mark is
+    /// ignored.
     pub fn parse_credentials(line: &str) -> Option<(String, String)> {
         let line = line.strip_prefix('\u{feff}').unwrap_or(line);
         let (name, password) = line.trim_end_matches(['\r', '\n']).split_once(':')?;
         (!name.is_empty()).then(|| (name.to_owned(), password.to_owned()))
     }
 
-    /// Applies these settings to a `reqwest` client builder. Set `is_encrypted` if the client connects with `https://`.
+    /// Applies these settings to a `reqwest` client builder. Set `is_encrypted` if the client
+    /// connects with `https://`.
     pub fn apply(
         &self,
         builder: ClientBuilder,
@@ -95,8 +100,8 @@ pub fn check_root_certificates() -> Result<(), String> {
 
 /// Installs this crate's cryptography provider as the process-wide default for `rustls`.
 ///
-/// Creating an Ottla client does this automatically. Call it explicitly if your program creates a `reqwest` client
-/// before any Ottla client, and `reqwest` was built without a TLS provider.
+/// Creating an Ottla client does this automatically. Call it explicitly if your program creates a
+/// `reqwest` client before any Ottla client, and `reqwest` was built without a TLS provider.
 #[expect(
     deprecated,
     reason = "the default provider takes twice as long to build; see docs/internals/decisions.md"

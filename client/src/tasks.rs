@@ -1,4 +1,5 @@
-//! The background tasks of one producer or consumer. They share one cancellation token and are joined on close.
+//! The background tasks of one producer or consumer. They share one cancellation token and are
+//! joined on close.
 
 use std::future::Future;
 use std::time::Duration;
@@ -27,7 +28,8 @@ impl Tasks {
         });
     }
 
-    /// Spawns a task that is not cancelled automatically. It must watch [`Tasks::shutdown_token`] itself.
+    /// Spawns a task that is not cancelled automatically. It must watch [`Tasks::shutdown_token`]
+    /// itself.
     pub(crate) fn spawn_graceful(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tracker.spawn(task);
     }

@@ -48,8 +48,9 @@ pub struct AppendRequest<'a> {
     pub acks: Acks,
     /// The `host:port` of the partition's leader, if known.
     pub leader: Option<String>,
-    /// The expected offset of the partition's last record, or -1 if no record may precede the batch. On a mismatch, the
-    /// append is [rejected](protocol::ErrorKind::EndMoved), so a retry never creates duplicates.
+    /// The expected offset of the partition's last record, or -1 if no record may precede the
+    /// batch. On a mismatch, the append is [rejected](protocol::ErrorKind::EndMoved), so a retry
+    /// never creates duplicates.
     pub after: Option<i64>,
 }
 
@@ -121,7 +122,8 @@ pub enum Acks {
     /// Respond once a majority of the replicas has the records.
     #[default]
     Quorum,
-    /// Respond once the leader has the records. They can be lost if the leader fails soon afterwards.
+    /// Respond once the leader has the records. They can be lost if the leader fails soon
+    /// afterwards.
     Leader,
     /// Respond immediately. The records can be lost without any error.
     None,
@@ -169,12 +171,14 @@ impl Client {
         Ok(report)
     }
 
-    /// Finalizes an upgrade by raising the cluster's feature level to the highest that all brokers support.
+    /// Finalizes an upgrade by raising the cluster's feature level to the highest that all brokers
+    /// support.
     pub async fn finalize(&self) -> Result<ClusterView, Error> {
         self.call(&Call::new(Method::POST, "/v1/cluster/finalize").forward_timeout()).await?.json()
     }
 
-    /// Lists all brokers and adds their addresses to the client, so that it can fail over to any of them.
+    /// Lists all brokers and adds their addresses to the client, so that it can fail over to any of
+    /// them.
     pub async fn discover(&self) -> Result<Vec<BrokerView>, Error> {
         #[derive(Deserialize)]
         struct BrokersResponse {
@@ -249,7 +253,8 @@ impl Client {
         response.json().map(|SettingsResponse { config }| config)
     }
 
-    /// Changes cluster-wide settings at run time. `Some` sets a value, and `None` restores the default.
+    /// Changes cluster-wide settings at run time. `Some` sets a value, and `None` restores the
+    /// default.
     pub async fn set_cluster_config(
         &self,
         changes: &BTreeMap<String, Option<String>>,
@@ -278,8 +283,9 @@ impl Client {
         self.call(&call.forward_timeout()).await?.json()
     }
 
-    /// Appends batches that [`Client::fetch`] returned from another log, preserving their offsets. Batches that the
-    /// partition already has are skipped. Returns the partition's new log start offset and high watermark.
+    /// Appends batches that [`Client::fetch`] returned from another log, preserving their offsets.
+    /// Batches that the partition already has are skipped. Returns the partition's new log start
+    /// offset and high watermark.
     pub async fn copy(
         &self,
         topic: &TopicName,
@@ -290,10 +296,11 @@ impl Client {
         self.call(&call.body(RECORD_BATCH, batches).repeatable()).await?.json()
     }
 
-    /// Returns a partition's log start offset and high watermark. The read is linearizable, so it reflects all earlier
-    /// acknowledged writes.
+    /// Returns a partition's log start offset and high watermark. The read is linearizable, so it
+    /// reflects all earlier acknowledged writes.
     ///
-    /// While a transaction is open, committed reads end earlier; see [`log_offsets`](Self::log_offsets).
+    /// While a transaction is open, committed reads end earlier; see
+    /// [`log_offsets`](Self::log_offsets).
     pub async fn offset_range(
         &self,
         topic: &TopicName,
@@ -304,7 +311,8 @@ impl Client {
         Ok(OffsetRange { log_start, high_watermark })
     }
 
-    /// Returns a partition's log start offset, last stable offset and high watermark. The read is linearizable.
+    /// Returns a partition's log start offset, last stable offset and high watermark. The read is
+    /// linearizable.
     pub async fn log_offsets(
         &self,
         topic: &TopicName,
@@ -324,8 +332,8 @@ impl Client {
         })
     }
 
-    /// Adds a cause to the error of a `log_offsets` call, whose HEAD response has no body to explain it. The usual cause is
-    /// that the partition has no leader.
+    /// Adds a cause to the error of a `log_offsets` call, whose HEAD response has no body to
+    /// explain it. The usual cause is that the partition has no leader.
     async fn with_reason(
         &self,
         mut error: Error,
@@ -356,8 +364,8 @@ impl Client {
         error
     }
 
-    /// Returns the offset of the first record at or after `timestamp` (milliseconds since the Unix epoch), or the end
-    /// of the partition if there is none.
+    /// Returns the offset of the first record at or after `timestamp` (milliseconds since the Unix
+    /// epoch), or the end of the partition if there is none.
     pub async fn offset_at(
         &self,
         topic: &TopicName,
@@ -367,7 +375,8 @@ impl Client {
         self.first_offset_from(topic, partition_id, &format!("@{timestamp}")).await
     }
 
-    /// Returns the offset of the first record that a read from `position` returns, or else the end of the log.
+    /// Returns the offset of the first record that a read from `position` returns, or else the end
+    /// of the log.
     pub(crate) async fn first_offset_from(
         &self,
         topic: &TopicName,
@@ -408,7 +417,8 @@ impl Client {
         struct FirstRecord {
             offset: Option<u64>,
         }
-        // The broker times out slightly before the client, so that the client receives the broker's error.
+        // The broker times out slightly before the client, so that the client receives the broker's
+        // error.
         let remaining = deadline.saturating_duration_since(Instant::now());
         let timeout = server_timeout(remaining).as_millis();
         let query = format!("/records?acks={}&timeout_ms={timeout}", request.acks.as_str());
@@ -423,7 +433,8 @@ impl Client {
         Ok(AppendResponse { base_offset, leader: response.leader() })
     }
 
-    /// Fetches batches from one partition. Fails over to other brokers, but does not retry error responses.
+    /// Fetches batches from one partition. Fails over to other brokers, but does not retry error
+    /// responses.
     pub async fn fetch(
         &self,
         request: FetchRequest<'_>,
@@ -432,7 +443,8 @@ impl Client {
         Ok(self.fetch_nearest(request, deadline).await?.0)
     }
 
-    /// Fetches as [`Client::fetch`] does, and also returns the `host:port` of the replica in the client's rack, if any.
+    /// Fetches as [`Client::fetch`] does, and also returns the `host:port` of the replica in the
+    /// client's rack, if any.
     pub(crate) async fn fetch_nearest(
         &self,
         request: FetchRequest<'_>,

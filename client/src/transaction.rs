@@ -1,6 +1,7 @@
 //! Atomic writes: records for several topics and the offsets of a group, committed in one request.
 //!
-//! Invariant: every attempt of a transaction has the same body and idempotency key, so at most one of them commits.
+//! Invariant: every attempt of a transaction has the same body and idempotency key, so at most one
+//! of them commits.
 
 use crate::call::random_key;
 use crate::producer::NewRecord;
@@ -13,7 +14,8 @@ use reqwest::Method;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-/// Collects the records and offsets of a [`Transaction`]. Nothing is sent until the transaction is committed.
+/// Collects the records and offsets of a [`Transaction`]. Nothing is sent until the transaction is
+/// committed.
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -124,7 +126,8 @@ impl Client {
 }
 
 impl TransactionBuilder {
-    /// Adds a record. The records of a partition are appended in the order in which they were added.
+    /// Adds a record. The records of a partition are appended in the order in which they were
+    /// added.
     pub fn push(&mut self, record: &NewRecord<'_>) -> &mut Self {
         let (key, key_encoding) = encode(record.key);
         let (value, value_encoding) = encode(record.value);
@@ -145,11 +148,12 @@ impl TransactionBuilder {
         self
     }
 
-    /// Commits the current positions of a consumer with the transaction, replacing any offsets that were set before.
+    /// Commits the current positions of a consumer with the transaction, replacing any offsets that
+    /// were set before.
     ///
-    /// The transaction fails if the group has taken a partition away from the consumer. Commit the output of each poll
-    /// before the next poll, because a poll can release partitions. After a failure, call
-    /// [`Consumer::seek_to_committed`] to process the records again.
+    /// The transaction fails if the group has taken a partition away from the consumer. Commit the
+    /// output of each poll before the next poll, because a poll can release partitions. After a
+    /// failure, call [`Consumer::seek_to_committed`] to process the records again.
     ///
     /// # Errors
     /// Fails if the consumer has no group, or if it commits automatically.
@@ -158,8 +162,8 @@ impl TransactionBuilder {
         Ok(self.offsets(group, committer.as_ref(), offsets))
     }
 
-    /// Commits offsets of a group with the transaction, replacing any that were set before. The group checks the member
-    /// and its generation as in [`Client::commit`].
+    /// Commits offsets of a group with the transaction, replacing any that were set before. The
+    /// group checks the member and its generation as in [`Client::commit`].
     pub fn offsets(
         &mut self,
         group: &str,
@@ -177,8 +181,9 @@ impl TransactionBuilder {
         self
     }
 
-    /// Sets the idempotency key, which is random by default. A key that is derived from the input, such as an order
-    /// number, also deduplicates the transaction if the application restarts and builds it again.
+    /// Sets the idempotency key, which is random by default. A key that is derived from the input,
+    /// such as an order number, also deduplicates the transaction if the application restarts and
+    /// builds it again.
     pub fn idempotency_key(&mut self, key: impl Into<String>) -> &mut Self {
         self.key = Some(key.into());
         self
@@ -204,16 +209,16 @@ impl TransactionBuilder {
 }
 
 impl Transaction {
-    /// Commits the transaction, and retries transient errors until the client's timeout expires. An empty transaction
-    /// succeeds without a request.
+    /// Commits the transaction, and retries transient errors until the client's timeout expires. An
+    /// empty transaction succeeds without a request.
     ///
-    /// It is safe to call this method again after an error or a cancellation, for as long as the cluster remembers the
-    /// idempotency key.
+    /// It is safe to call this method again after an error or a cancellation, for as long as the
+    /// cluster remembers the idempotency key.
     ///
     /// # Errors
-    /// If [`Error::outcome`] is [`WriteOutcome::NotAppended`], nothing took effect. Otherwise the transaction may have
-    /// been committed. While the error [is transient](Error::is_transient), call this method again instead of building
-    /// a new transaction.
+    /// If [`Error::outcome`] is [`WriteOutcome::NotAppended`], nothing took effect. Otherwise the
+    /// transaction may have been committed. While the error [is transient](Error::is_transient),
+    /// call this method again instead of building a new transaction.
     pub async fn commit(&mut self) -> Result<TransactionReceipt, Error> {
         let Some(call) = &self.call else {
             return Ok(TransactionReceipt::new(false, Some(Vec::new())));

@@ -56,7 +56,8 @@ impl Client {
 
     /// Aborts the open transaction of a transactional id. Fails if none is open.
     ///
-    /// The call is not repeated after a lost response, because it could then abort the producer's next transaction.
+    /// The call is not repeated after a lost response, because it could then abort the producer's
+    /// next transaction.
     pub async fn abort_transaction(&self, id: &str) -> Result<TransactionView, Error> {
         self.call(&Call::new(Method::POST, transaction_path(id, "/abort")?)).await?.json()
     }

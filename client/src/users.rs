@@ -30,8 +30,8 @@ pub struct AccessRule {
 pub struct AccessDecision {
     /// Whether the operation is allowed.
     pub allowed: bool,
-    /// The basis of the decision: `administrator` (the user has all permissions), `rules` (ACLs matched), or `default`
-    /// (no ACL matched).
+    /// The basis of the decision: `administrator` (the user has all permissions), `rules` (ACLs
+    /// matched), or `default` (no ACL matched).
     pub by: String,
     /// The ACLs that determined the decision.
     pub rules: Vec<AccessRule>,
@@ -44,8 +44,8 @@ pub struct QuotaEntry {
     pub user: Option<String>,
     /// The client ID, as sent in the Kafka protocol.
     pub client_id: Option<String>,
-    /// A client IP address, used instead of `user` and `client_id`, or `*` for the default quota of addresses without
-    /// their own.
+    /// A client IP address, used instead of `user` and `client_id`, or `*` for the default quota of
+    /// addresses without their own.
     pub ip: Option<String>,
     /// The maximum produce rate, in bytes per second.
     pub produce_bytes_per_second: Option<u64>,
@@ -103,7 +103,8 @@ impl Client {
         self.call(&call.repeatable()).await.map(drop)
     }
 
-    /// Creates or changes a user that has no password, because it authenticates by a certificate or a token.
+    /// Creates or changes a user that has no password, because it authenticates by a certificate or
+    /// a token.
     pub async fn set_user_without_password(
         &self,
         name: &str,
@@ -117,8 +118,8 @@ impl Client {
         self.call(&call.repeatable()).await.map(drop)
     }
 
-    /// Creates a token for a user that expires after `seconds`, or never if that is `None`. Returns the token's secret,
-    /// which cannot be retrieved later.
+    /// Creates a token for a user that expires after `seconds`, or never if that is `None`. Returns
+    /// the token's secret, which cannot be retrieved later.
     pub async fn create_token(
         &self,
         user: &str,
@@ -172,7 +173,8 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
-    /// Checks whether a user may perform an operation on a resource, and returns the reason for the decision.
+    /// Checks whether a user may perform an operation on a resource, and returns the reason for the
+    /// decision.
     pub async fn check_access(
         &self,
         user: &str,

@@ -4,7 +4,8 @@ use client::NoResponseCause;
 use server_core::error::WriteOutcome;
 use server_core::security::terminal::escape_line;
 
-/// The category of an [`Error`], from which a copy decides whether to retry, to plan again or to give up.
+/// The category of an [`Error`], from which a copy decides whether to retry, to plan again or to
+/// give up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
     /// An option, a name or an address is invalid.
@@ -66,8 +67,8 @@ impl Error {
         self
     }
 
-    /// Combines two errors, with one line for each message. The first one determines the kind and the hint, unless only
-    /// `other` comes from a write whose outcome is unknown.
+    /// Combines two errors, with one line for each message. The first one determines the kind and
+    /// the hint, unless only `other` comes from a write whose outcome is unknown.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         let message = format!("{}\n{}", self.message, other.message);
@@ -93,7 +94,8 @@ impl From<client::Error> for Error {
             Refused { status, .. } => ErrorKind::of_status(*status),
             Unreadable(_) | Invalid(_) | Closed => ErrorKind::Other,
         };
-        // A broker's message may contain line breaks, which would look like the boundaries between combined errors.
+        // A broker's message may contain line breaks, which would look like the boundaries between
+        // combined errors.
         let message = escape_line(&error.to_string()).into_owned();
         Self {
             kind,

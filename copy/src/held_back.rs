@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum number of topics that a request names. A longer selection is filtered from all topics.
+/// The maximum number of topics that a request names. A longer selection is filtered from all
+/// topics.
 const NAMED_TOPICS_MAX: usize = 20;
 
 /// The timeout of a lookup. It is short, because the lookup only annotates another answer.
@@ -58,7 +59,8 @@ pub async fn add_causes(client: &Client, held: &mut [HeldPartition]) {
     }
 }
 
-/// Returns the topic, the partition and the offset, which identify the transaction that holds a partition back.
+/// Returns the topic, the partition and the offset, which identify the transaction that holds a
+/// partition back.
 pub fn position(held: &HeldPartition) -> (&str, u32, u64) {
     (&held.topic, held.partition, held.last_stable_offset)
 }

@@ -9,8 +9,9 @@
 //!   acl held_back error report text
 //! ```
 //!
-//! The crate reaches Ottla clusters through their HTTP API, and uses the server's validators to check a plan before it changes
-//! anything. It prints nothing and handles no signals: the caller supplies a [`Reporter`], and a future that stops the work.
+//! The crate reaches Ottla clusters through their HTTP API, and uses the server's validators to
+//! check a plan before it changes anything. It prints nothing and handles no signals: the caller
+//! supplies a [`Reporter`], and a future that stops the work.
 //!
 //! It is private to the workspace, so its API may change in any release.
 

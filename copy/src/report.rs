@@ -5,7 +5,8 @@ use bucket::Wait;
 
 /// Receives the messages of a backup, a restore or a mirror.
 ///
-/// Messages contain names that clients have chosen, so an implementation must escape them for a terminal.
+/// Messages contain names that clients have chosen, so an implementation must escape them for a
+/// terminal.
 pub trait Reporter: Sync {
     /// Reports an event that needs no action.
     fn note(&self, note: &str);
@@ -13,7 +14,8 @@ pub trait Reporter: Sync {
     /// Reports a problem that concerns the user's data.
     fn warn(&self, warning: &str);
 
-    /// Reports lines of a plan. Each begins with `+` (create), `~` (change), `-` (remove), `=` (keep) or `!` (warning).
+    /// Reports lines of a plan. Each begins with `+` (create), `~` (change), `-` (remove), `=`
+    /// (keep) or `!` (warning).
     ///
     /// An error ends the copy, unless it is a continuous mirror that has already started.
     fn plan(&self, lines: &[String]) -> Result<(), Error>;
@@ -30,6 +32,7 @@ pub trait ProgressDisplay: Send + Sync {
     /// Replaces the description of the progress.
     fn set_message(&self, message: String);
 
-    /// Returns whether nobody sees the display. A continuous mirror then reports its progress in occasional notes.
+    /// Returns whether nobody sees the display. A continuous mirror then reports its progress in
+    /// occasional notes.
     fn is_hidden(&self) -> bool;
 }

@@ -1,5 +1,5 @@
-//! The cluster that an example runs against. This is the cluster given by `--server host:port,…`, or else an in-process
-//! cluster on free ports with a temporary data directory.
+//! The cluster that an example runs against. This is the cluster given by `--server host:port,…`,
+//! or else an in-process cluster on free ports with a temporary data directory.
 #![allow(dead_code, reason = "each example uses only part of this module")]
 
 use client::{Client, NewTopic, TopicName};
@@ -17,7 +17,8 @@ pub(crate) type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The time limit for a whole example.
 const EXAMPLE_TIMEOUT: Duration = Duration::from_mins(2);
-/// The timeout for the cluster to form and for client calls, followed by the interval between readiness checks.
+/// The timeout for the cluster to form and for client calls, followed by the interval between
+/// readiness checks.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 

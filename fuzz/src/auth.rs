@@ -1,4 +1,5 @@
-//! Fuzzes the parsers for authentication (SASL, signed tokens and certificates) and for the node's configuration file.
+//! Fuzzes the parsers for authentication (SASL, signed tokens and certificates) and for the node's
+//! configuration file.
 
 use crate::memory::MemoryBound;
 use jiter::JsonValue;
@@ -11,15 +12,17 @@ use server::security::{Mechanism, NameMapping, UserName, Verifier, certificate};
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// The memory bound for an authentication message, which is copied a few times as it is split and decoded.
+/// The memory bound for an authentication message, which is copied a few times as it is split and
+/// decoded.
 const MESSAGE_BOUND: MemoryBound = MemoryBound { per_byte: 100, fixed: 64 << 10 };
-/// The memory bound for the configuration file. Each key is compared with all flags, and an error includes the usage
-/// text.
+/// The memory bound for the configuration file. Each key is compared with all flags, and an error
+/// includes the usage text.
 const SETTINGS_BOUND: MemoryBound = MemoryBound { per_byte: 2000, fixed: 8 << 20 };
 const NOW: i64 = 1_700_000_000;
 
-/// Fuzzes the SASL message parsers. For SCRAM, a line feed separates the client's first and final messages, and `$` in
-/// the final message is replaced with the nonce from the server's challenge, which is random.
+/// Fuzzes the SASL message parsers. For SCRAM, a line feed separates the client's first and final
+/// messages, and `$` in the final message is replaced with the nonce from the server's challenge,
+/// which is random.
 pub fn sasl(input: &[u8]) {
     MESSAGE_BOUND.enforce(input.len(), || {
         if let Some((name, password)) = read_plain(input) {
@@ -64,8 +67,9 @@ fn base64(bytes: &[u8]) -> String {
     base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Fuzzes token validation. The input is a header and claims, separated by a line feed, and is signed unchanged with a
-/// trusted key. If the token is accepted, the reference JSON parser must find the same issuer and subject.
+/// Fuzzes token validation. The input is a header and claims, separated by a line feed, and is
+/// signed unchanged with a trusted key. If the token is accepted, the reference JSON parser must
+/// find the same issuer and subject.
 pub fn tokens(input: &[u8]) {
     drop(MESSAGE_BOUND.enforce(input.len(), || serde_json::from_slice::<KeySet>(input)));
     let mut parts = input.splitn(2, |byte| *byte == b'\n');

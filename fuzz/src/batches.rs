@@ -1,4 +1,5 @@
-//! Fuzzes record batch decoding and decompression, and compares the results with two other implementations.
+//! Fuzzes record batch decoding and decompression, and compares the results with two other
+//! implementations.
 
 use crate::memory::MemoryBound;
 use bytes::Bytes;
@@ -9,16 +10,18 @@ use rskafka::protocol::traits::ReadType;
 
 /// The limit on the decompressed size of a batch in these targets.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
-/// The memory bound for decoding a batch. In addition to its output, LZ4 needs 12.1 MiB for two blocks and its window.
+/// The memory bound for decoding a batch. In addition to its output, LZ4 needs 12.1 MiB for two
+/// blocks and its window.
 const BATCH_BOUND: MemoryBound =
     MemoryBound { per_byte: 64, fixed: 3 * DECOMPRESSED_BYTES_MAX + (13 << 20) };
-/// The byte offset of the batch length field. The CRC starts at `CRC_OFFSET` and covers the bytes from `CRC_END`.
+/// The byte offset of the batch length field. The CRC starts at `CRC_OFFSET` and covers the bytes
+/// from `CRC_END`.
 const LENGTH_OFFSET: usize = 8;
 const CRC_OFFSET: usize = 17;
 const CRC_END: usize = 21;
 
-/// Fuzzes a record batch. The length and CRC are corrected first, so that the input reaches the code behind these
-/// checks.
+/// Fuzzes a record batch. The length and CRC are corrected first, so that the input reaches the
+/// code behind these checks.
 pub fn batches(input: &[u8]) {
     let mut bytes = input.to_vec();
     fix_length_and_crc(&mut bytes);
@@ -32,7 +35,8 @@ pub fn batches(input: &[u8]) {
         Ok((batch, records)) => {
             assert_eq!(batch.validate_records(DECOMPRESSED_BYTES_MAX), Ok(()));
             compare_with_references(&batch, &records);
-            // Rebuilding is the slowest step, so it runs only for a deterministic sample of the inputs.
+            // Rebuilding is the slowest step, so it runs only for a deterministic sample of the
+            // inputs.
             if bytes[CRC_OFFSET] % 8 == 0 {
                 check_rebuild(&batch, &records);
             }
@@ -64,7 +68,8 @@ fn fix_length_and_crc(batch: &mut [u8]) {
 
 /// Checks that the other implementations decode the same records, if they accept the batch.
 fn compare_with_references(batch: &RecordBatch, records: &[Record]) {
-    // The other decoders allocate for the sizes that a batch declares, which Ottla's decoder has already validated.
+    // The other decoders allocate for the sizes that a batch declares, which Ottla's decoder has
+    // already validated.
     let codec = batch.compression();
     if codec != Compression::Zstd {
         let decoded = kafka_records::RecordBatchDecoder::decode(&mut batch.bytes().clone());
@@ -112,7 +117,8 @@ fn compare_with_references(batch: &RecordBatch, records: &[Record]) {
     }
 }
 
-/// Returns whether the other decoders may reject these records because a header has a non-UTF-8 name or a null value.
+/// Returns whether the other decoders may reject these records because a header has a non-UTF-8
+/// name or a null value.
 fn has_unsupported_header(records: &[Record]) -> bool {
     let mut headers = records.iter().flat_map(|record| &record.headers);
     headers.any(|header| header.value.is_none() || header.name.contains('\u{fffd}'))
@@ -151,8 +157,8 @@ fn check_rebuild(batch: &RecordBatch, records: &[Record]) {
     }
 }
 
-/// Fuzzes decompression, which must respect the size limit and the memory bound. The first byte selects the codec and
-/// the limit, and the rest is the compressed block.
+/// Fuzzes decompression, which must respect the size limit and the memory bound. The first byte
+/// selects the codec and the limit, and the rest is the compressed block.
 pub fn codecs(input: &[u8]) {
     let Some((selector, block)) = input.split_first() else { return };
     let codec = Compression::ALL[1 + usize::from(*selector) % 4];

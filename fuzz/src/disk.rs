@@ -9,7 +9,8 @@ use storage::engine::segment::HEADER_BYTES;
 use storage::engine::{Engine, Frame, KnownSegmentState, SegmentId};
 use storage::{EntryKind, GroupId, Header, Index, Offset, Position, Term};
 
-/// The memory bound for recovery, which uses two 1 MiB read buffers. The in-memory files count towards it too.
+/// The memory bound for recovery, which uses two 1 MiB read buffers. The in-memory files count
+/// towards it too.
 const RECOVERY_BOUND: MemoryBound = MemoryBound { per_byte: 64, fixed: 8 << 20 };
 const DIR: &str = "/data";
 const SEGMENT: SegmentId = SegmentId { group: GroupId::new(1), first: Index::ZERO };
@@ -17,8 +18,8 @@ const SEGMENT_BYTES: u64 = 16 << 10;
 /// The salt that seeds the checksums of the segment file.
 const SALT: u64 = 7;
 const FRAME_HEADER_BYTES: usize = 64;
-/// The offset of a frame header byte that is always zero on disk. In fuzz input, a nonzero value marks a torn frame,
-/// whose checksums are not corrected.
+/// The offset of a frame header byte that is always zero on disk. In fuzz input, a nonzero value
+/// marks a torn frame, whose checksums are not corrected.
 const TORN_FLAG_OFFSET: usize = 57;
 const PAGE_BYTES: usize = 4096;
 
@@ -62,8 +63,8 @@ fn fix_checksums(mut frames: &mut [u8]) {
     }
 }
 
-/// Fuzzes the recovery of a segment that was active when its node crashed. The first byte encodes the last index known
-/// to be durable, and the rest contains the frames.
+/// Fuzzes the recovery of a segment that was active when its node crashed. The first byte encodes
+/// the last index known to be durable, and the rest contains the frames.
 pub fn segments(input: &[u8]) {
     let Some((durable, frames)) = input.split_first() else { return };
     let mut frames = frames.to_vec();
@@ -75,8 +76,8 @@ pub fn segments(input: &[u8]) {
     check_recovery(&disk, known, input.len());
 }
 
-/// Checks that a recovered segment is readable, accepts another append, and yields the same entries in a second
-/// recovery.
+/// Checks that a recovered segment is readable, accepts another append, and yields the same entries
+/// in a second recovery.
 fn check_recovery(disk: &MemoryDisk, known: KnownSegmentState, input_bytes: usize) {
     let first = open_engine(disk).expect("the other files are intact");
     let mut headers = match RECOVERY_BOUND.enforce(input_bytes, || first.recover(SEGMENT, known)) {
@@ -120,8 +121,9 @@ fn read_headers(engine: &impl Engine, headers: &[Header]) -> Vec<Header> {
     actual
 }
 
-/// Fuzzes journal replay after a crash. The input describes the journal's two headers, its length-prefixed records, and
-/// the segment that they refer to. The engine must either reject the journal, or open and keep working.
+/// Fuzzes journal replay after a crash. The input describes the journal's two headers, its
+/// length-prefixed records, and the segment that they refer to. The engine must either reject the
+/// journal, or open and keep working.
 pub fn journal(input: &[u8]) {
     let Some((&[lap, salts, frame_count], mut records)) = input.split_first_chunk() else {
         return;
@@ -157,7 +159,8 @@ pub fn journal(input: &[u8]) {
     disk.put(&segment_path(), segment);
     disk.put(&Path::new(DIR).join("journal"), journal);
     match RECOVERY_BOUND.enforce(input.len(), || open_engine(&disk).map(drop)) {
-        // The journal was replayed into the segment. If that corrupted the segment, its checksums must detect it.
+        // The journal was replayed into the segment. If that corrupted the segment, its checksums
+        // must detect it.
         Ok(()) => check_recovery(
             &disk,
             KnownSegmentState { base_offset: Offset::ZERO, durable: None },

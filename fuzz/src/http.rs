@@ -1,12 +1,13 @@
-//! Fuzzes HTTP request headers and produce bodies, and compares the bodies with a second JSON parser.
+//! Fuzzes HTTP request headers and produce bodies, and compares the bodies with a second JSON
+//! parser.
 
 use crate::json::parse_reference;
 use crate::memory::MemoryBound;
 use jiter::JsonValue;
 use server::fuzzing::http::{Body, ReadRecord, entries, heads, records};
 
-/// The memory bound for parsing records. One input byte can yield an empty record, whose struct is stored in a growing
-/// vector.
+/// The memory bound for parsing records. One input byte can yield an empty record, whose struct is
+/// stored in a growing vector.
 const RECORDS_BOUND: MemoryBound = MemoryBound { per_byte: 200, fixed: 16 << 10 };
 const BODY_FORMATS: [Body; 5] =
     [Body::Native, Body::Lines, Body::V2Json, Body::V2Binary, Body::V2Text];
@@ -72,8 +73,9 @@ fn assert_same_record(body: Body, expected: &JsonValue<'_>, actual: &ReadRecord)
     }
 }
 
-/// Fuzzes the incremental parsers for REST Proxy v3 record streams and for request headers. The result must not depend
-/// on how the input is split into chunks. The first byte specifies the chunk size.
+/// Fuzzes the incremental parsers for REST Proxy v3 record streams and for request headers. The
+/// result must not depend on how the input is split into chunks. The first byte specifies the chunk
+/// size.
 pub fn streams(input: &[u8]) {
     let Some((chunk_size, bytes)) = input.split_first() else { return };
     let chunk_size = usize::from(*chunk_size).max(1);

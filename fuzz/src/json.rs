@@ -1,15 +1,17 @@
-//! Fuzzes timestamp parsing and the canonical JSON encoding of record keys, using a second JSON parser as a reference.
+//! Fuzzes timestamp parsing and the canonical JSON encoding of record keys, using a second JSON
+//! parser as a reference.
 
 use crate::memory::MemoryBound;
 use jiter::{JsonErrorType, JsonValue};
 use protocol::{canonical, timestamp};
 use serde_json::value::RawValue;
 
-/// The memory bound for canonicalization, which copies the text once and each of its strings once more.
+/// The memory bound for canonicalization, which copies the text once and each of its strings once
+/// more.
 const CANONICALIZE_BOUND: MemoryBound = MemoryBound { per_byte: 20, fixed: 4096 };
 
-/// Parses `json` with the reference parser. Returns `None` if the input exceeds a limit on number range or nesting that
-/// only the reference parser has; Ottla keeps numbers as text.
+/// Parses `json` with the reference parser. Returns `None` if the input exceeds a limit on number
+/// range or nesting that only the reference parser has; Ottla keeps numbers as text.
 pub fn parse_reference(json: &[u8]) -> Option<Result<JsonValue<'_>, String>> {
     match JsonValue::parse(json, false) {
         Ok(value) => Some(Ok(value)),
@@ -20,7 +22,8 @@ pub fn parse_reference(json: &[u8]) -> Option<Result<JsonValue<'_>, String>> {
     }
 }
 
-/// Checks that timestamps round-trip, and that canonicalizing JSON preserves its value and is idempotent.
+/// Checks that timestamps round-trip, and that canonicalizing JSON preserves its value and is
+/// idempotent.
 pub fn canonicalization(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     if let Ok(time) = timestamp::parse(text)

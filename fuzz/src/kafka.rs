@@ -7,8 +7,8 @@ use protocol::kafka::{
 };
 use std::fmt::Debug;
 
-/// The memory bound for a message. An array element can be a single byte on the wire but is a struct in memory, and
-/// exists twice while its vector grows.
+/// The memory bound for a message. An array element can be a single byte on the wire but is a
+/// struct in memory, and exists twice while its vector grows.
 const MESSAGE_BOUND: MemoryBound = MemoryBound { per_byte: 1500, fixed: 4096 };
 
 /// Fuzzes a request frame without its length prefix.
@@ -55,8 +55,8 @@ impl Visitor for RoundTripVisitor {
     }
 }
 
-/// Checks that a decoded message round-trips. The first encoding may differ from the input, because it omits tagged
-/// fields that have their default value.
+/// Checks that a decoded message round-trips. The first encoding may differ from the input, because
+/// it omits tagged fields that have their default value.
 fn check_round_trip<M: Field + PartialEq + Debug>(body: Bytes, version: i16, flexible: bool) {
     let decode = |bytes| M::read(&mut Input::new(bytes, version, flexible));
     let Ok(message) = MESSAGE_BOUND.enforce(body.len(), || decode(body)) else { return };
@@ -66,7 +66,8 @@ fn check_round_trip<M: Field + PartialEq + Debug>(body: Bytes, version: i16, fle
     assert_eq!(to_bytes(&decoded), encoded, "{message:?}");
 }
 
-/// Fuzzes consumer protocol subscriptions and assignments, which brokers decode to describe a group.
+/// Fuzzes consumer protocol subscriptions and assignments, which brokers decode to describe a
+/// group.
 pub fn members(input: &[u8]) {
     let bytes = Bytes::copy_from_slice(input);
     if let Ok(topics) =

@@ -7,8 +7,8 @@ use server::metadata::{MetadataMachine, Software};
 use server::partition::{PartitionMachine, ReplicatedState};
 use storage::codec::VALUE_BYTES_MAX;
 
-/// The memory bound for a command: its decoded value, the state change and the response. The codec also preallocates
-/// the declared length of a string.
+/// The memory bound for a command: its decoded value, the state change and the response. The codec
+/// also preallocates the declared length of a string.
 const COMMAND_BOUND: MemoryBound =
     MemoryBound { per_byte: 2000, fixed: VALUE_BYTES_MAX + (8 << 20) };
 
@@ -45,7 +45,8 @@ fn apply_commands<M: Machine>(mut input: &[u8], new_machine: impl Fn() -> M) {
         let (command, rest) =
             rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
         input = rest;
-        // A command that cannot be decoded must not change the state. On a real node, the error stops the node.
+        // A command that cannot be decoded must not change the state. On a real node, the error
+        // stops the node.
         drop(COMMAND_BOUND.enforce(command.len(), || machine.apply(position(index), command)));
         index += 1;
     }

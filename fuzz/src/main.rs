@@ -1,5 +1,5 @@
-//! Coverage-guided fuzzing of every decoder. `.ci/fuzz` builds and runs this program, and `docs/internals/fuzzing.md`
-//! describes the targets.
+//! Coverage-guided fuzzing of every decoder. `.ci/fuzz` builds and runs this program, and
+//! `docs/internals/fuzzing.md` describes the targets.
 //!
 //! ```text
 //!   kafka     Kafka protocol messages                 disk         segments and the journal
@@ -10,7 +10,8 @@
 //!   schemas   Avro, Protobuf and JSON Schema
 //! ```
 //!
-//! The environment variable `DECODER` selects the target. If it is unset, the program lists the targets.
+//! The environment variable `DECODER` selects the target. If it is unset, the program lists the
+//! targets.
 #![no_main]
 
 #[cfg(feature = "server")]

@@ -50,7 +50,8 @@ pub struct MemoryBound {
 }
 
 impl MemoryBound {
-    /// Runs `decode`, and panics if its peak memory use exceeds the bound for an input of `input_bytes` bytes.
+    /// Runs `decode`, and panics if its peak memory use exceeds the bound for an input of
+    /// `input_bytes` bytes.
     pub fn enforce<T>(self, input_bytes: usize, decode: impl FnOnce() -> T) -> T {
         let baseline = CURRENT_BYTES.load(Relaxed);
         PEAK_BYTES.store(baseline, Relaxed);

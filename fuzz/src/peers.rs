@@ -6,17 +6,17 @@ use raft::transport::Hello;
 use std::fmt::Debug;
 use storage::codec::VALUE_BYTES_MAX;
 
-/// The memory bound for a value. The codec preallocates the declared length of a string, up to its limit, and 1 MiB for
-/// each nested list.
+/// The memory bound for a value. The codec preallocates the declared length of a string, up to its
+/// limit, and 1 MiB for each nested list.
 const VALUE_BOUND: MemoryBound = MemoryBound { per_byte: 200, fixed: VALUE_BYTES_MAX + (4 << 20) };
-/// The memory bound for frames. The decoder preallocates the declared frame length, up to 1 MiB beyond the bytes
-/// received.
+/// The memory bound for frames. The decoder preallocates the declared frame length, up to 1 MiB
+/// beyond the bytes received.
 const FRAMES_BOUND: MemoryBound = MemoryBound { per_byte: 8, fixed: 4 << 20 };
 /// The size of a frame header, which contains the length and the checksum of the frame's messages.
 const FRAME_HEADER_BYTES: usize = 8;
 
-/// Fuzzes the frame decoder of a peer connection, after correcting the checksums. The first byte specifies the chunk
-/// size.
+/// Fuzzes the frame decoder of a peer connection, after correcting the checksums. The first byte
+/// specifies the chunk size.
 pub fn frames(input: &[u8]) {
     let Some((chunk_size, stream)) = input.split_first() else { return };
     let mut stream = stream.to_vec();
@@ -70,7 +70,8 @@ impl Codec {
     }
 }
 
-/// Fuzzes the request or the response of a broker-to-broker call. The first byte selects the call and the direction.
+/// Fuzzes the request or the response of a broker-to-broker call. The first byte selects the call
+/// and the direction.
 #[cfg(feature = "server")]
 pub fn calls(input: &[u8]) {
     let Some((selector, body)) = input.split_first() else { return };

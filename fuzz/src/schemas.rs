@@ -1,7 +1,8 @@
-//! Fuzzes the compilation and comparison of schemas, and the decoding and encoding of their records.
+//! Fuzzes the compilation and comparison of schemas, and the decoding and encoding of their
+//! records.
 //!
-//! An input is a schema's text, a zero byte and a payload. An input that starts with the zero byte uses a built-in schema
-//! with every kind of type.
+//! An input is a schema's text, a zero byte and a payload. An input that starts with the zero byte
+//! uses a built-in schema with every kind of type.
 
 use crate::json::parse_reference;
 use crate::memory::MemoryBound;
@@ -9,7 +10,8 @@ use schema::limits::{MESSAGE_MEMORY_MAX, RECORD_BYTES_MAX};
 use schema::{Budget, Definition, Format, Frame, Schema};
 use std::sync::LazyLock;
 
-/// The memory bound for compiling. The fixed part covers the built-in Protobuf files and the parsers' tables.
+/// The memory bound for compiling. The fixed part covers the built-in Protobuf files and the
+/// parsers' tables.
 const COMPILE_BOUND: MemoryBound = MemoryBound { per_byte: 4096, fixed: 16 << 20 };
 /// The memory bound for decoding. The output buffer grows by doubling, and is copied when it does.
 const DECODE_BOUND: MemoryBound =
@@ -49,7 +51,8 @@ pub fn protobuf(input: &[u8]) {
     run(&SCHEMA, input);
 }
 
-/// Fuzzes what the registry does with a schema of any format. The payload is tried as a second schema, and as JSON to encode.
+/// Fuzzes what the registry does with a schema of any format. The payload is tried as a second
+/// schema, and as JSON to encode.
 pub fn definitions(input: &[u8]) {
     let Ok(input) = std::str::from_utf8(input) else { return };
     let (text, payload) = input.split_once('\0').unwrap_or((input, ""));

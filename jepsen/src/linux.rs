@@ -1,4 +1,5 @@
-//! The system calls that only Linux has. On other systems they fail, so that the checker still compiles there.
+//! The system calls that only Linux has. On other systems they fail, so that the checker still
+//! compiles there.
 
 pub(crate) use calls::{enter_network_namespace, set_file_limit, sync_filesystem};
 

@@ -24,7 +24,8 @@ enum Command {
     Clients(clients::Arguments),
     /// Repeat runs until thousands of faults were injected; resumes where it was stopped
     Soak(soak::Arguments),
-    /// Run clusters deterministically on one thread in simulated time; the same seed gives the same run
+    /// Run clusters deterministically on one thread in simulated time; the same seed gives the same
+    /// run
     Simulate(simulate::Arguments),
     /// Check a history; exit code 0 is valid, 1 invalid, 2 unknown
     Check(check::Arguments),
@@ -63,7 +64,8 @@ fn main() -> ExitCode {
 mod tests {
     use super::*;
 
-    /// The documented commands take hours, so this only parses them. `.ci/nightly` runs the most important ones.
+    /// The documented commands take hours, so this only parses them. `.ci/nightly` runs the most
+    /// important ones.
     #[test]
     fn documented_commands_parse() {
         let lines = include_str!("../../docs/internals/fault-tests.md").lines();

@@ -1,5 +1,5 @@
-//! Writes a run's history as it happens. Each event gets its timestamp while the writer is locked, so the lines are in
-//! time order.
+//! Writes a run's history as it happens. Each event gets its timestamp while the writer is locked,
+//! so the lines are in time order.
 
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::ReceiptStatus;
@@ -119,7 +119,8 @@ impl Recorder {
         self.record(Process::Observer, Kind::Info, Operation::Transaction(step), Detail::default());
     }
 
-    /// Returns the number of commits (`ok`) and aborts (`fail`) so far in the `transactions` workload.
+    /// Returns the number of commits (`ok`) and aborts (`fail`) so far in the `transactions`
+    /// workload.
     pub fn transactions(&self) -> Tally {
         self.lock().counts.transactions
     }

@@ -1,8 +1,9 @@
 //! Timeouts that scale with the machine's load.
 //!
-//! A timeout exists to detect conditions that never become true. It must not expire just because the machine is busy,
-//! or the verdict would depend on the load. A timeout is therefore consumed in proportion to the CPU share that each
-//! process gets: with sixteen busy loops on two processors, it lasts more than eight times as long.
+//! A timeout exists to detect conditions that never become true. It must not expire just because
+//! the machine is busy, or the verdict would depend on the load. A timeout is therefore consumed in
+//! proportion to the CPU share that each process gets: with sixteen busy loops on two processors,
+//! it lasts more than eight times as long.
 
 use std::fs;
 use std::future::Future;
@@ -15,7 +16,8 @@ use tokio::time::{Instant, sleep, timeout};
 #[doc(hidden)]
 pub use crate::compat::timeouts::*;
 
-/// The file with the load averages over 1, 5 and 15 minutes, followed by `runnable processes/all processes`.
+/// The file with the load averages over 1, 5 and 15 minutes, followed by
+/// `runnable processes/all processes`.
 const LOADAVG_PATH: &str = "/proc/loadavg";
 /// The polling interval for conditions that have no notification.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -74,7 +76,8 @@ pub fn scaled_by_load(time: Duration) -> Duration {
     time.mul_f64(load_factor())
 }
 
-/// Whether time is simulated. Simulated time advances only when no task is runnable, so the load is irrelevant.
+/// Whether time is simulated. Simulated time advances only when no task is runnable, so the load is
+/// irrelevant.
 static IS_SIMULATED: AtomicBool = AtomicBool::new(false);
 
 /// Disables load scaling for the rest of the process, for use with simulated time.
@@ -94,7 +97,8 @@ fn load_factor() -> f64 {
     (runnable / processors).max(1.0)
 }
 
-/// Parses the number of runnable processes: the current count or the one-minute average, whichever is higher.
+/// Parses the number of runnable processes: the current count or the one-minute average, whichever
+/// is higher.
 fn parse_runnable(text: &str) -> Option<f64> {
     let mut fields = text.split_whitespace();
     let average: f64 = fields.next()?.parse().ok()?;

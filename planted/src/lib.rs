@@ -1,11 +1,12 @@
 //! Deliberately planted bugs, which verify that the test harness can detect bugs of their kind.
 //!
-//! The bugs exist only with the `sabotage` feature, and at most one is active: the one that [`VARIABLE`] names. Without
-//! the feature, [`planted!`] is the constant `false`, so neither the buggy code nor the bug's name ends
-//! up in a binary. `tests/it/repo/sabotage.rs` verifies this.
+//! The bugs exist only with the `sabotage` feature, and at most one is active: the one that
+//! [`VARIABLE`] names. Without the feature, [`planted!`] is the constant `false`, so neither the
+//! buggy code nor the bug's name ends up in a binary. `tests/it/repo/sabotage.rs` verifies this.
 //!
-//! Each bug is a mistake that has been made in practice, or that could easily be made here. It has an `if` of its
-//! own, which starts with `planted!` and has no `else`, so that deleting the `if` leaves the correct code.
+//! Each bug is a mistake that has been made in practice, or that could easily be made here. It has
+//! an `if` of its own, which starts with `planted!` and has no `else`, so that deleting the `if`
+//! leaves the correct code.
 
 use std::sync::OnceLock;
 
@@ -153,7 +154,8 @@ impl Bug {
 /// Returns whether `bug` is active in this process. Call it only through [`planted!`].
 ///
 /// # Panics
-/// Panics if the environment variable names an unknown bug, because such a test run would prove nothing.
+/// Panics if the environment variable names an unknown bug, because such a test run would prove
+/// nothing.
 #[doc(hidden)]
 pub fn is_planted(bug: Bug) -> bool {
     static PLANTED: OnceLock<Option<Bug>> = OnceLock::new();
@@ -166,8 +168,8 @@ pub fn is_planted(bug: Bug) -> bool {
     *planted == Some(bug)
 }
 
-/// Evaluates to whether a planted bug is active. Always `false` unless the calling crate is built with the `sabotage`
-/// feature.
+/// Evaluates to whether a planted bug is active. Always `false` unless the calling crate is built
+/// with the `sabotage` feature.
 #[macro_export]
 macro_rules! planted {
     ($bug:ident) => {

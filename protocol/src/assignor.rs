@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// A strategy for assigning partitions to the members of a group. If the members' votes are tied, the order of the
-/// variants decides.
+/// A strategy for assigning partitions to the members of a group. If the members' votes are tied,
+/// the order of the variants decides.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,13 +1,15 @@
-//! The canonical form of JSON that is stored as a record key or value: no whitespace between tokens, and only the
-//! required escapes in strings. `"\u00e9"` and `"é"` are therefore the same key, as are `{"a": 1}` and `{"a":1}`. The
-//! order of fields and the digits of numbers are preserved.
+//! The canonical form of JSON that is stored as a record key or value: no whitespace between
+//! tokens, and only the required escapes in strings. `"\u00e9"` and `"é"` are therefore the same
+//! key, as are `{"a": 1}` and `{"a":1}`. The order of fields and the digits of numbers are
+//! preserved.
 
 use std::borrow::Cow;
 
 #[doc(hidden)]
 pub use crate::compat::canonical::*;
 
-/// Returns the canonical form of `json`, which must be valid JSON. Fails if a string contains an unpaired surrogate.
+/// Returns the canonical form of `json`, which must be valid JSON. Fails if a string contains an
+/// unpaired surrogate.
 pub fn canonicalize(json: &str) -> serde_json::Result<Cow<'_, str>> {
     if !scan(json).is_loose {
         return Ok(Cow::Borrowed(json));
@@ -51,8 +53,8 @@ pub fn scan(json: &str) -> JsonScan {
     JsonScan { depth: depth_max, is_loose }
 }
 
-/// Appends the canonical form of `json`, which must be valid JSON, to `output`. Fails if a string contains an unpaired
-/// surrogate.
+/// Appends the canonical form of `json`, which must be valid JSON, to `output`. Fails if a string
+/// contains an unpaired surrogate.
 pub fn write(json: &str, output: &mut Vec<u8>) -> serde_json::Result<()> {
     let mut rest = json;
     while let Some(start) = rest.find('"') {

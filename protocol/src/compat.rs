@@ -1,4 +1,5 @@
-//! The names and types that earlier releases used, kept so that programs written against them still compile.
+//! The names and types that earlier releases used, kept so that programs written against them still
+//! compile.
 //!
 //! Each submodule holds the aliases of one public module, which re-exports them.
 

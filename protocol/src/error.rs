@@ -1,5 +1,6 @@
-//! The table of all errors that a client can receive. Each row has the HTTP status, the error code (that of REST Proxy
-//! v2, if it defines one), the Kafka error name, whether the error is retriable, and the outcome of a write.
+//! The table of all errors that a client can receive. Each row has the HTTP status, the error code
+//! (that of REST Proxy v2, if it defines one), the Kafka error name, whether the error is
+//! retriable, and the outcome of a write.
 
 use crate::batch::BatchError;
 use serde::{Deserialize, Serialize};
@@ -121,7 +122,8 @@ rows! {
     SlowRequest        = 408 40802 REQUEST_TIMED_OUT retriable NotAppended;
     /// The group already has a member with this id.
     MemberExists       = 409 40902 INVALID_REQUEST final NotAppended;
-    /// The consumer instance is in the wrong state: it would be both subscribed and manually assigned, or is neither.
+    /// The consumer instance is in the wrong state: it would be both subscribed and manually
+    /// assigned, or is neither.
     IllegalState       = 409 40903 INVALID_REQUEST final NotAppended;
     /// The topic already exists with different settings.
     TopicExists        = 409 40904 TOPIC_ALREADY_EXISTS final NotAppended;
@@ -135,8 +137,8 @@ rows! {
     GroupNotEmpty      = 409 40908 NON_EMPTY_GROUP final NotAppended;
     /// The topic's cleanup policy does not allow the operation.
     PolicyViolation    = 409 40909 POLICY_VIOLATION final NotAppended;
-    /// The batch is neither the idempotent producer's next batch nor a retry of a recent one. The response includes the
-    /// expected sequence number.
+    /// The batch is neither the idempotent producer's next batch nor a retry of a recent one. The
+    /// response includes the expected sequence number.
     OutOfOrderSequence = 409 40945 OUT_OF_ORDER_SEQUENCE_NUMBER final NotAppended;
     /// A conditional append failed because the log end offset is not the expected one.
     EndMoved           = 412 41201 INVALID_REQUEST final NotAppended;
@@ -174,19 +176,20 @@ rows! {
     BrokerUnavailable  = 503 50302 BROKER_NOT_AVAILABLE retriable NotAppended;
     /// This node is shutting down.
     ShuttingDown       = 503 50303 BROKER_NOT_AVAILABLE retriable NotAppended;
-    /// The partition's only replica has stopped, or cannot read the requested data, because its disk failed or its log
-    /// is corrupt.
+    /// The partition's only replica has stopped, or cannot read the requested data, because its
+    /// disk failed or its log is corrupt.
     PartitionBroken    = 500 50004 KAFKA_STORAGE_ERROR final NotAppended;
     /// The cluster currently has no controller, or the node has not joined the cluster yet.
     NotReady           = 503 50305 COORDINATOR_NOT_AVAILABLE retriable NotAppended;
     /// The partition has fewer in-sync replicas than the topic requires.
     NotEnoughReplicas  = 503 50306 NOT_ENOUGH_REPLICAS retriable NotAppended;
-    /// The operation may or may not have been applied, because leadership was lost or the request timed out.
+    /// The operation may or may not have been applied, because leadership was lost or the request
+    /// timed out.
     OutcomeUnknown     = 504 50401 REQUEST_TIMED_OUT retriable Unknown;
     /// A read could not be confirmed or served before its deadline.
     ReadTimedOut       = 504 50402 REQUEST_TIMED_OUT retriable NotAppended;
-    /// The disk is full on the partition's leader or on a majority of its replicas. Operations that free space still
-    /// work.
+    /// The disk is full on the partition's leader or on a majority of its replicas. Operations that
+    /// free space still work.
     DiskFull           = 507 50701 KAFKA_STORAGE_ERROR retriable NotAppended;
     /// A record's timestamp differs from the current time by more than the topic allows.
     InvalidTimestamp   = 400 40007 INVALID_TIMESTAMP final NotAppended;
@@ -202,11 +205,13 @@ rows! {
     InvalidTransactionState = 409 40948 INVALID_TXN_STATE final NotAppended;
     /// The transaction timeout is zero or exceeds `transaction-timeout-max-ms`.
     InvalidTransactionTimeout = 400 40009 INVALID_TRANSACTION_TIMEOUT final NotAppended;
-    /// The transaction was aborted before it could commit. None of its records or offsets take effect.
+    /// The transaction was aborted before it could commit. None of its records or offsets take
+    /// effect.
     TransactionAborted = 503 50307 TRANSACTION_ABORTABLE retriable NotAppended;
     /// An earlier transaction of the same producer is still ending.
     ConcurrentTransactions = 503 50308 CONCURRENT_TRANSACTIONS retriable NotAppended;
-    /// An open transaction has committed offsets for the partition, so the group's position is not known yet.
+    /// An open transaction has committed offsets for the partition, so the group's position is not
+    /// known yet.
     UnstableOffsets    = 503 50309 UNSTABLE_OFFSET_COMMIT retriable NotAppended;
     /// The queue does not exist.
     UnknownQueue       = 404 40410 GROUP_ID_NOT_FOUND final NotAppended;

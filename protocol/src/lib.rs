@@ -1,5 +1,5 @@
-//! Ottla's wire formats and data types. The server, the client and the CLI share these definitions, so they always
-//! interpret a message in the same way.
+//! Ottla's wire formats and data types. The server, the client and the CLI share these definitions,
+//! so they always interpret a message in the same way.
 //!
 //! ```text
 //!   batch        Kafka's RecordBatch v2: view, builder, records, compression

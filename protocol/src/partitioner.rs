@@ -5,7 +5,8 @@ use crate::PartitionId;
 
 /// A strategy that chooses the partition of a keyed record. Implement it for custom partitioning.
 pub trait Partitioner: Send + Sync + 'static {
-    /// Returns the partition for `key`, which must be less than `partitions`. `partitions` is at least 1.
+    /// Returns the partition for `key`, which must be less than `partitions`. `partitions` is at
+    /// least 1.
     fn partition(&self, key: &[u8], partitions: u32) -> PartitionId;
 }
 
@@ -27,7 +28,8 @@ impl Partitioner for Murmur2 {
     }
 }
 
-/// Computes the 32-bit Murmur2 hash with Kafka's seed. The result has the same bits as Java's `int`.
+/// Computes the 32-bit Murmur2 hash with Kafka's seed. The result has the same bits as Java's
+/// `int`.
 pub fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;

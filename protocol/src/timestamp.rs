@@ -1,5 +1,5 @@
-//! Parses and formats record timestamps. A timestamp is in milliseconds since the Unix epoch. Its text form is either
-//! that number or an RFC 3339 / ISO 8601 date and time, for years up to 9999.
+//! Parses and formats record timestamps. A timestamp is in milliseconds since the Unix epoch. Its
+//! text form is either that number or an RFC 3339 / ISO 8601 date and time, for years up to 9999.
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
@@ -42,7 +42,8 @@ pub fn parse(text: &str) -> Result<i64, &'static str> {
     i64::try_from(since_epoch.as_millis()).map_err(|_overflow| INVALID_TIME)
 }
 
-/// Formats a timestamp as RFC 3339 in UTC. Returns `None` if the year is negative or has more than four digits.
+/// Formats a timestamp as RFC 3339 in UTC. Returns `None` if the year is negative or has more than
+/// four digits.
 pub fn format(ms: i64) -> Option<String> {
     let datetime = EPOCH.checked_add(SignedDuration::from_millis(ms)).ok()?;
     (datetime.year() >= 0).then(|| format!("{datetime}Z"))

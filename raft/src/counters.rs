@@ -46,7 +46,8 @@ pub struct GroupCounters {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PipelineCounters {
-    /// AppendEntries requests that were sent while earlier entries were in flight to the same follower.
+    /// AppendEntries requests that were sent while earlier entries were in flight to the same
+    /// follower.
     pub pipelined_appends: u64,
     /// Pipelined requests that filled their follower's window.
     pub full_windows: u64,

@@ -1,5 +1,5 @@
-//! Tracks the entries stored by a leader's followers, to report which follower a proposal waited for and which follower
-//! has lost acknowledged entries.
+//! Tracks the entries stored by a leader's followers, to report which follower a proposal waited
+//! for and which follower has lost acknowledged entries.
 
 use crate::{Member, NodeId};
 use std::collections::{BTreeMap, VecDeque};
@@ -9,14 +9,17 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use storage::{GroupId, Index, Position, Term};
 
-/// The maximum number of entries observed at a time, so that observers do not accumulate while a follower is offline.
+/// The maximum number of entries observed at a time, so that observers do not accumulate while a
+/// follower is offline.
 const OBSERVED_MAX: usize = 32;
 /// Why the lock here is never poisoned.
 const UNPOISONED: &str = "observers do not panic";
 
-/// An observer that is notified when followers store a proposal, even after the proposer has received its response.
+/// An observer that is notified when followers store a proposal, even after the proposer has
+/// received its response.
 pub trait FollowerObserver: fmt::Debug + Send + Sync + 'static {
-    /// Called when a follower has appended the entry and flushed it according to the log's flush policy.
+    /// Called when a follower has appended the entry and flushed it according to the log's flush
+    /// policy.
     fn stored(&self, group: GroupId, stored: StoredBy);
 }
 
@@ -84,7 +87,8 @@ struct FollowersState {
     newest: Option<(Position, NodeId)>,
     /// The follower that most recently lost acknowledged entries, and the last index it lost.
     last_loss: Option<(NodeId, Index)>,
-    /// openraft sends entries and heartbeats through separate clients, and either can be the first to see a loss.
+    /// openraft sends entries and heartbeats through separate clients, and either can be the first
+    /// to see a loss.
     acknowledged: BTreeMap<NodeId, AcknowledgedEntries>,
     observed: VecDeque<ObservedEntry>,
 }
@@ -98,8 +102,8 @@ struct ObservedEntry {
 }
 
 impl Followers {
-    /// Registers `observer` to be notified as each of `followers` followers stores the entry at `index`, which has not
-    /// been sent yet.
+    /// Registers `observer` to be notified as each of `followers` followers stores the entry at
+    /// `index`, which has not been sent yet.
     pub(crate) fn observe(
         &self,
         index: Index,
@@ -137,7 +141,8 @@ impl Followers {
         });
     }
 
-    /// Records a follower's response to the leader of `term`, and returns the loss or recovery that it reveals.
+    /// Records a follower's response to the leader of `term`, and returns the loss or recovery that
+    /// it reveals.
     pub(crate) fn record_response(
         &self,
         follower: Member,
@@ -161,7 +166,8 @@ impl Followers {
         change
     }
 
-    /// Returns the follower that most recently lost acknowledged entries, and the last index it lost.
+    /// Returns the follower that most recently lost acknowledged entries, and the last index it
+    /// lost.
     pub(crate) fn last_loss(&self) -> Option<(NodeId, Index)> {
         self.0.lock().expect(UNPOISONED).last_loss
     }

@@ -1,4 +1,5 @@
-//! Entry points for the fuzzer (`fuzz`): decoders for messages and stored values whose types are private.
+//! Entry points for the fuzzer (`fuzz`): decoders for messages and stored values whose types are
+//! private.
 
 use crate::adapter::codec::{
     SnapshotMarker, decode_append, decode_reply, encode_append, encode_reply,

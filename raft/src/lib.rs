@@ -1,4 +1,5 @@
-//! Layer 1: Raft groups, roles and peers. This is the only crate that uses openraft, and it has no notion of topics.
+//! Layer 1: Raft groups, roles and peers. This is the only crate that uses openraft, and it has no
+//! notion of topics.
 //!
 //! ```text
 //!   Node ── one per process: all groups, one transport, one heartbeat
@@ -57,7 +58,8 @@ pub use watermark::Watermark;
 #[doc(hidden)]
 pub use compat::root::*;
 
-/// Extracts the state machine's state, as returned by [`Machine::checkpoint`], from a stored checkpoint.
+/// Extracts the state machine's state, as returned by [`Machine::checkpoint`], from a stored
+/// checkpoint.
 pub fn machine_state(checkpoint: &[u8]) -> std::io::Result<Vec<u8>> {
     adapter::checkpoint::Checkpoint::decode(checkpoint).map(|checkpoint| checkpoint.machine)
 }

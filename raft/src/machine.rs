@@ -3,16 +3,20 @@
 use protocol::batch::RecordBatch;
 use storage::{Offset, Position};
 
-/// A state machine that applies committed commands. It must be deterministic: the same commands and batches in the same
-/// order produce the same state on every replica. Trims are never passed to it; they only move watermarks.
+/// A state machine that applies committed commands. It must be deterministic: the same commands and
+/// batches in the same order produce the same state on every replica. Trims are never passed to it;
+/// they only move watermarks.
 pub trait Machine: Send + 'static {
-    /// Applies a committed command and returns the response for its proposer. An error means that this version does not
-    /// know the command; the replica then stops before its state can diverge from the others.
+    /// Applies a committed command and returns the response for its proposer. An error means that
+    /// this version does not know the command; the replica then stops before its state can diverge
+    /// from the others.
     fn apply(&mut self, at: Position, command: &[u8]) -> std::io::Result<Vec<u8>>;
-    /// Observes a committed record batch through its header as proposed. The fields that the log stamps, base offset
-    /// and leader epoch, may or may not be set. This runs for every batch, so it must be fast.
+    /// Observes a committed record batch through its header as proposed. The fields that the log
+    /// stamps, base offset and leader epoch, may or may not be set. This runs for every batch, so
+    /// it must be fast.
     fn data(&mut self, _at: Position, _base_offset: Offset, _batch_header: &[u8]) {}
-    /// Applies a committed transaction marker, which is not passed to [`Machine::data`]. An error stops the replica.
+    /// Applies a committed transaction marker, which is not passed to [`Machine::data`]. An error
+    /// stops the replica.
     fn marker(
         &mut self,
         _at: Position,
@@ -21,13 +25,14 @@ pub trait Machine: Send + 'static {
     ) -> std::io::Result<()> {
         Ok(())
     }
-    /// Returns the first offset that the machine's owner may still read after it was trimmed. The log is not purged beyond
-    /// it, so it must soon follow a trim.
+    /// Returns the first offset that the machine's owner may still read after it was trimmed. The
+    /// log is not purged beyond it, so it must soon follow a trim.
     fn retained_from(&self) -> Option<Offset> {
         None
     }
-    /// Returns the offset below which the machine's owner reads records from other storage, or `None` if it has none. The
-    /// log is purged up to this offset, while the log start offset stays where the trims have put it.
+    /// Returns the offset below which the machine's owner reads records from other storage, or
+    /// `None` if it has none. The log is purged up to this offset, while the log start offset stays
+    /// where the trims have put it.
     fn offloaded_below(&self) -> Option<Offset> {
         None
     }

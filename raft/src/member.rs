@@ -1,9 +1,10 @@
-//! The identity of a replica within its group. Identities are never reused: a replica created on a node that hosted the
-//! group before is a different member.
+//! The identity of a replica within its group. Identities are never reused: a replica created on a
+//! node that hosted the group before is a different member.
 //!
-//! An empty replica reads the log from the start, including every membership that the group ever had, before it knows
-//! which one is current. If it had the identity of an earlier voter, it could form a quorum of an old membership and
-//! elect a second leader. Each group therefore numbers its successive replicas on each node.
+//! An empty replica reads the log from the start, including every membership that the group ever
+//! had, before it knows which one is current. If it had the identity of an earlier voter, it could
+//! form a quorum of an old membership and elect a second leader. Each group therefore numbers its
+//! successive replicas on each node.
 
 use crate::NodeId;
 use serde::{Deserialize, Serialize};
@@ -17,8 +18,8 @@ const NODE_BITS: u32 = 32;
 pub struct Member {
     /// The node that hosts the replica.
     pub node: NodeId,
-    /// The replica's generation on its node: 0 for the group's initial members, and a new number for each replica added
-    /// later.
+    /// The replica's generation on its node: 0 for the group's initial members, and a new number
+    /// for each replica added later.
     pub incarnation: u32,
 }
 

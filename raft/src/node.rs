@@ -1,4 +1,5 @@
-//! All Raft groups of a process. They share one transport, one heartbeat ticker and one limit on in-flight bytes.
+//! All Raft groups of a process. They share one transport, one heartbeat ticker and one limit on
+//! in-flight bytes.
 
 use crate::adapter::codec::RpcKind;
 use crate::adapter::handle::RaftHandle;
@@ -44,7 +45,8 @@ use uuid::Uuid;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a leadership transfer checks that its successor is still connected.
 const SUCCESSOR_CHECK_INTERVAL: Duration = Duration::from_millis(25);
-/// How long a shutdown waits for in-flight peer calls, most of which are forwarded to the new leaders.
+/// How long a shutdown waits for in-flight peer calls, most of which are forwarded to the new
+/// leaders.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The capacity of a core's message queue. When it is full, proposers wait.
 const CORE_QUEUE_CAPACITY: u64 = 1024;
@@ -81,9 +83,11 @@ pub struct NodeOptions {
     pub store: Store,
     /// The heartbeats and election timeouts.
     pub timing: Timing,
-    /// The maximum payload bytes awaiting commit across all groups. Further proposals fail with `Busy`.
+    /// The maximum payload bytes awaiting commit across all groups. Further proposals fail with
+    /// `Busy`.
     pub proposal_bytes_max: usize,
-    /// The rate limit for sending and for receiving the logs of new replicas, in bytes per second; 0 disables it.
+    /// The rate limit for sending and for receiving the logs of new replicas, in bytes per second;
+    /// 0 disables it.
     pub catch_up_bytes_per_second: u64,
 }
 
@@ -201,10 +205,11 @@ impl Handler for GroupRegistry {
     }
 }
 
-// Rarely called methods return boxed futures. An `async fn` is recompiled, along with everything it awaits, in each
-// crate that awaits it, and these methods pull in all of openraft.
+// Rarely called methods return boxed futures. An `async fn` is recompiled, along with everything it
+// awaits, in each crate that awaits it, and these methods pull in all of openraft.
 impl Node {
-    /// Starts the transport and the heartbeat ticker. `upper_layer` admits peers and serves `Call` and `Read` connections.
+    /// Starts the transport and the heartbeat ticker. `upper_layer` admits peers and serves `Call`
+    /// and `Read` connections.
     pub fn start(
         options: NodeOptions,
         listener: impl Into<Endpoint>,
@@ -286,7 +291,8 @@ impl Node {
         self.inner.rate_limiters.set_rate(bytes_per_second);
     }
 
-    /// Paces some small batches even while the node is not busy, so that tests with few partitions cover the pacer.
+    /// Paces some small batches even while the node is not busy, so that tests with few partitions
+    /// cover the pacer.
     #[doc(hidden)]
     pub fn force_pacing(&self) {
         self.inner.pacer.force();
@@ -297,9 +303,9 @@ impl Node {
         self.inner.options.id
     }
 
-    /// Opens a group by recovering its log and starting its Raft core. If the log is corrupt, this returns an error and
-    /// lists the group as broken; other groups are unaffected. If the group is already open, this returns its handle,
-    /// or reopens it if it has stopped.
+    /// Opens a group by recovering its log and starting its Raft core. If the log is corrupt, this
+    /// returns an error and lists the group as broken; other groups are unaffected. If the group is
+    /// already open, this returns its handle, or reopens it if it has stopped.
     pub fn open(
         &self,
         spec: GroupSpec,
@@ -458,7 +464,8 @@ impl Node {
         self.inner.registry.groups()
     }
 
-    /// Returns the open groups whose log has a [`Fault`]. This is cheap as long as no log has ever had one.
+    /// Returns the open groups whose log has a [`Fault`]. This is cheap as long as no log has ever
+    /// had one.
     pub fn faulty_groups(&self) -> Vec<Group> {
         if !self.inner.options.store.has_had_faults() {
             return Vec::new();
@@ -479,7 +486,8 @@ impl Node {
         broken.into_iter().collect()
     }
 
-    /// Returns the groups that failed to open or have stopped because their log had this kind of fault.
+    /// Returns the groups that failed to open or have stopped because their log had this kind of
+    /// fault.
     pub fn stopped_by(&self, fault: Fault) -> Vec<GroupId> {
         let failures = self.inner.registry.open_failures.lock().expect(UNPOISONED).clone();
         let failures = failures.into_iter().map(|(id, (_, group_fault))| (id, group_fault));
@@ -488,15 +496,17 @@ impl Node {
         all.filter_map(|(id, group_fault)| (group_fault == Some(fault)).then_some(id)).collect()
     }
 
-    /// Returns the groups that are still running although part of their local log is unreadable, with the reason.
+    /// Returns the groups that are still running although part of their local log is unreadable,
+    /// with the reason.
     pub fn damaged(&self) -> Vec<(GroupId, String)> {
         let running = |group: &Group| group.health() == GroupHealth::Running;
         let damage = |group: Group| Some((group.id(), group.log().corruption()?));
         self.faulty_groups().into_iter().filter(running).filter_map(damage).collect()
     }
 
-    /// Stops a replica with a damaged log and transfers its leadership, provided that the other replicas form a quorum.
-    /// It stays stopped until the node restarts. Returns whether the replica is stopped.
+    /// Stops a replica with a damaged log and transfers its leadership, provided that the other
+    /// replicas form a quorum. It stays stopped until the node restarts. Returns whether the
+    /// replica is stopped.
     pub fn retire<'a>(&'a self, id: GroupId, reason: &'a str) -> BoxFuture<'a, bool> {
         async move {
         let _guard = self.inner.registry.lock_group(id).await;
@@ -548,7 +558,8 @@ impl Node {
         self.inner.transport.set_peer(node, address);
     }
 
-    /// Sets the address and disk id of a peer. From then on, only a node with that disk id is accepted as this peer.
+    /// Sets the address and disk id of a peer. From then on, only a node with that disk id is
+    /// accepted as this peer.
     pub fn set_peer_with_disk(&self, node: NodeId, address: &str, disk: Uuid) {
         self.inner.transport.set_peer_with_disk(node, address, disk);
     }
@@ -563,12 +574,14 @@ impl Node {
         self.inner.transport.unreachable()
     }
 
-    /// Returns whether this node has peers and all of them have authenticated with the cluster secret since startup.
+    /// Returns whether this node has peers and all of them have authenticated with the cluster
+    /// secret since startup.
     pub fn all_peers_authenticated(&self) -> bool {
         self.inner.transport.all_peers_authenticated()
     }
 
-    /// Checks whether the node at `address` accepts this node. The inner error is its reason for rejecting it.
+    /// Checks whether the node at `address` accepts this node. The inner error is its reason for
+    /// rejecting it.
     pub async fn probe(&self, address: &str) -> io::Result<Result<(), String>> {
         self.inner.transport.probe(address).await
     }
@@ -583,12 +596,14 @@ impl Node {
         self.inner.transport.reachable(node)
     }
 
-    /// Returns when the connection to the peer was last closed or reset, as it is when the peer exits. A timeout does not count.
+    /// Returns when the connection to the peer was last closed or reset, as it is when the peer
+    /// exits. A timeout does not count.
     pub fn last_close(&self, node: NodeId) -> Option<Instant> {
         self.inner.transport.last_close(node)
     }
 
-    /// Returns whether a previously seen peer has sent no heartbeat for long enough to trigger a failover.
+    /// Returns whether a previously seen peer has sent no heartbeat for long enough to trigger a
+    /// failover.
     pub fn is_silent(&self, node: NodeId) -> bool {
         let timeout = self.inner.options.timing.election_min.max(2 * HEARTBEAT_INTERVAL);
         self.inner.transport.last_contact(node).is_some_and(|contact| contact.elapsed() > timeout)
@@ -611,7 +626,8 @@ impl Node {
         self.inner.transport.refuses_secret(node)
     }
 
-    /// Returns the first peer that connected expecting this node to have a different disk id, if any.
+    /// Returns the first peer that connected expecting this node to have a different disk id, if
+    /// any.
     pub fn disk_mismatch(&self) -> Option<&(NodeId, String)> {
         self.inner.transport.disk_mismatch()
     }
@@ -638,7 +654,8 @@ impl Node {
         self.inner.counters.pipeline()
     }
 
-    /// Calls the upper layer (the `Handler`) of another node, on the `Call` or the `Read` connection.
+    /// Calls the upper layer (the `Handler`) of another node, on the `Call` or the `Read`
+    /// connection.
     pub async fn call(
         &self,
         to: NodeId,
@@ -660,8 +677,8 @@ impl Node {
         .boxed()
     }
 
-    /// Transfers leadership where possible, finishes in-flight peer calls, stops every group, closes connections and
-    /// joins tasks.
+    /// Transfers leadership where possible, finishes in-flight peer calls, stops every group,
+    /// closes connections and joins tasks.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         async move {
             self.transfer_leaderships().await;
@@ -733,8 +750,8 @@ fn config(name: &str, timing: Timing) -> io::Result<Config> {
         cluster_name: name.to_owned(),
         // The node's heartbeat rounds decide which election timers run.
         enable_tick: false,
-        // The node's ticker triggers heartbeats. The interval here only sets the core's tick period (a fifth of it) and
-        // the heartbeat response timeout.
+        // The node's ticker triggers heartbeats. The interval here only sets the core's tick period
+        // (a fifth of it) and the heartbeat response timeout.
         enable_heartbeat: false,
         heartbeat_interval: election_min * 5 / 6,
         election_timeout_min: election_min,
@@ -742,9 +759,9 @@ fn config(name: &str, timing: Timing) -> io::Result<Config> {
         enable_pre_vote: Some(true),
         // After a restart, a former leader must win an election like any other replica.
         enable_leader_restore: Some(false),
-        // A follower may restart without entries it had acknowledged: if the flush policy acknowledges entries before
-        // they are on disk, or if its disk was restored from an older copy. The leader resends them, and `Followers`
-        // reports the loss.
+        // A follower may restart without entries it had acknowledged: if the flush policy
+        // acknowledges entries before they are on disk, or if its disk was restored from an older
+        // copy. The leader resends them, and `Followers` reports the loss.
         allow_log_reversion: Some(true),
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,

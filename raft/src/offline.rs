@@ -1,5 +1,5 @@
-//! Operations on the log of a closed group: reading its membership and last vote, and forcing one replica to continue
-//! alone after the quorum is permanently lost.
+//! Operations on the log of a closed group: reading its membership and last vote, and forcing one
+//! replica to continue alone after the quorum is permanently lost.
 
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config;
@@ -63,8 +63,9 @@ pub fn read_vote(log: &Log) -> io::Result<Option<LastVote>> {
     }))
 }
 
-/// Bootstraps a new group by writing its initial membership. Every voter writes the same entry. Returns whether the
-/// replica is new; one that has voted but has an empty log has lost its entries.
+/// Bootstraps a new group by writing its initial membership. Every voter writes the same entry.
+/// Returns whether the replica is new; one that has voted but has an empty log has lost its
+/// entries.
 pub(crate) fn bootstrap(log: &Log, voters: &[Member]) -> io::Result<bool> {
     if log.state().last.is_some() {
         return Ok(false);
@@ -77,20 +78,20 @@ pub(crate) fn bootstrap(log: &Log, voters: &[Member]) -> io::Result<bool> {
     Ok(log.vote()?.is_none())
 }
 
-/// Forces `member` to be the only member of its group, without the consent of the others, and then appends `commands`.
-/// Acknowledged entries that this replica lacks are lost, so use this only for a group that has permanently lost its
-/// quorum.
+/// Forces `member` to be the only member of its group, without the consent of the others, and then
+/// appends `commands`. Acknowledged entries that this replica lacks are lost, so use this only for
+/// a group that has permanently lost its quorum.
 ///
-/// The group must not be open. If the log already lists `member` and there are no commands, the takeover was done
-/// before and the log is left unchanged.
+/// The group must not be open. If the log already lists `member` and there are no commands, the
+/// takeover was done before and the log is left unchanged.
 pub fn take_over(log: &Log, member: Member, commands: Vec<Vec<u8>>) -> io::Result<()> {
     if read_membership(log)?.contains(&member) && commands.is_empty() {
         return Ok(());
     }
     let state = log.state();
     let voted_term = read_vote(log)?.map_or(Term::ZERO, |vote| vote.term);
-    // The lost replicas may have written in terms that this one never saw. Reusing one would give two different records the
-    // same epoch and offset, and readers could not detect the truncation.
+    // The lost replicas may have written in terms that this one never saw. Reusing one would give
+    // two different records the same epoch and offset, and readers could not detect the truncation.
     let newest_term = voted_term.max(state.last.map_or(Term::ZERO, |last| last.term));
     let term = Term::new(newest_term.get() + 2 * RECOVERY_EPOCH_STEP);
     // Save the vote first: no entry may have a later term than the vote.

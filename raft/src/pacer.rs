@@ -1,16 +1,17 @@
 //! Paces the replication rounds of a node that has many groups with small writes.
 //!
-//! A round costs about as much CPU time as fifteen small batches, whatever it carries. Producers with keys spread their
-//! batches over all partitions, so without pacing nearly every batch would start a round. The pacer applies group commit
-//! to whole rounds:
+//! A round costs about as much CPU time as fifteen small batches, whatever it carries. Producers
+//! with keys spread their batches over all partitions, so without pacing nearly every batch would
+//! start a round. The pacer applies group commit to whole rounds:
 //!
 //! ```text
 //!   few groups have a round in flight ──▶ a batch is submitted at once
 //!   otherwise ──▶ its group collects batches until the next wave, which starts when most of the current one is committed
 //! ```
 //!
-//! Waves therefore last as long as the node needs for them, and there is no interval to tune. Safety does not depend on
-//! the pacer: it only delays proposals before they enter the log, as the queue of a Raft core does.
+//! Waves therefore last as long as the node needs for them, and there is no interval to tune.
+//! Safety does not depend on the pacer: it only delays proposals before they enter the log, as the
+//! queue of a Raft core does.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -19,14 +20,17 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// The number of groups with a round in flight from which further batches wait. With fewer, rounds are well filled
-/// without pacing, and waves would reduce the throughput.
+/// The number of groups with a round in flight from which further batches wait. With fewer, rounds
+/// are well filled without pacing, and waves would reduce the throughput.
 const BUSY_GROUPS_MIN: usize = 32;
-/// A wave ends when at most one of this many rounds is left, so that a few slow groups delay no others.
+/// A wave ends when at most one of this many rounds is left, so that a few slow groups delay no
+/// others.
 const STRAGGLER_RATIO: usize = 8;
-/// The longest wait for a wave. Rounds that take longer, such as those without a quorum, no longer count afterwards.
+/// The longest wait for a wave. Rounds that take longer, such as those without a quorum, no longer
+/// count afterwards.
 const WAIT_MAX: Duration = Duration::from_millis(100);
-/// The delay of each wave under forced pacing. It gives entries that are not paced the time to overtake a held batch.
+/// The delay of each wave under forced pacing. It gives entries that are not paced the time to
+/// overtake a held batch.
 const FORCED_DELAY: Duration = Duration::from_millis(10);
 
 /// The pacer of a node.
@@ -62,7 +66,8 @@ pub(crate) struct PacedQueue<T> {
 struct QueueState<T> {
     round: Weak<Round>,
     held: Vec<T>,
-    /// Whether the latest proposal was held. Forced pacing alternates, so that tests cover both paths.
+    /// Whether the latest proposal was held. Forced pacing alternates, so that tests cover both
+    /// paths.
     was_held: bool,
 }
 
@@ -70,7 +75,8 @@ struct QueueState<T> {
 pub(crate) enum Pacing<T> {
     /// The caller submits the proposal now.
     Now(T, Arc<Round>),
-    /// The proposal is the first that its group holds. The caller must start a task for [`PacedQueue::take_at`].
+    /// The proposal is the first that its group holds. The caller must start a task for
+    /// [`PacedQueue::take_at`].
     FirstHeld(NextWave),
     Held,
 }

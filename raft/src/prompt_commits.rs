@@ -1,7 +1,9 @@
-//! Tracks the followers that want to learn of commits without delay, because consumers read from them.
+//! Tracks the followers that want to learn of commits without delay, because consumers read from
+//! them.
 //!
-//! A leader normally lets the commit index travel with the next entries. A follower that serves reads subscribes to
-//! prompt updates, and renews the subscription while the reads continue. A lost subscription only adds latency.
+//! A leader normally lets the commit index travel with the next entries. A follower that serves
+//! reads subscribes to prompt updates, and renews the subscription while the reads continue. A lost
+//! subscription only adds latency.
 
 use crate::NodeId;
 use std::collections::BTreeMap;

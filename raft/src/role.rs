@@ -28,7 +28,8 @@ pub enum Role {
         /// The term of the election.
         term: Term,
     },
-    /// The elected leader of `term`, which does not know yet which entries earlier leaders committed.
+    /// The elected leader of `term`, which does not know yet which entries earlier leaders
+    /// committed.
     Taking {
         /// The term in which the replica was elected.
         term: Term,

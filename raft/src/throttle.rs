@@ -1,18 +1,18 @@
 //! Throttling: new replicas get their logs without starving other traffic of disk and network.
 //!
-//! The sender limits its rate. The receiver writes one chunk at a time, then pauses for as long as the write took:
-//! however slow the disk is, clients' records get half of its time.
+//! The sender limits its rate. The receiver writes one chunk at a time, then pauses for as long as
+//! the write took: however slow the disk is, clients' records get half of its time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep_until};
 
-/// Smaller writes are not throttled: they put little load on the disk, and may be metadata that other operations wait
-/// for.
+/// Smaller writes are not throttled: they put little load on the disk, and may be metadata that
+/// other operations wait for.
 const THROTTLED_BYTES_MIN: usize = 64 << 10;
-/// The maximum timer delay that is compensated. Timers fire up to a millisecond late, which would otherwise cost a
-/// fifth of the rate.
+/// The maximum timer delay that is compensated. Timers fire up to a millisecond late, which would
+/// otherwise cost a fifth of the rate.
 const TIMER_DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// A first-come, first-served limiter of bytes per second.
@@ -28,15 +28,16 @@ pub(crate) struct ByteRateLimiter {
 #[derive(Debug)]
 pub(crate) struct CatchUpWritePermit<'a> {
     next: MutexGuard<'a, Instant>,
-    /// The scheduled start of the write; `transfer_time` is the time that its bytes take at the configured rate.
+    /// The scheduled start of the write; `transfer_time` is the time that its bytes take at the
+    /// configured rate.
     due: Instant,
     transfer_time: Duration,
     started: Instant,
 }
 
 impl CatchUpWritePermit<'_> {
-    /// Releases the permit after the write. The next write waits for as long as this one took, or longer if the rate
-    /// limit requires it.
+    /// Releases the permit after the write. The next write waits for as long as this one took, or
+    /// longer if the rate limit requires it.
     pub(crate) fn release(mut self) {
         *self.next = self.due + self.transfer_time.max(2 * self.started.elapsed());
     }
@@ -68,8 +69,8 @@ impl ByteRateLimiter {
         *next = wait_until(*next).await + self.transfer_time(bytes);
     }
 
-    /// Waits until the previous write and the pause after it are over. Returns `None` if `bytes` is exempt from
-    /// throttling.
+    /// Waits until the previous write and the pause after it are over. Returns `None` if `bytes` is
+    /// exempt from throttling.
     pub(crate) async fn acquire_write_permit(
         &self,
         bytes: usize,
@@ -99,7 +100,8 @@ impl ByteRateLimiter {
     }
 }
 
-/// Sleeps until `due`. Returns the time from which the next delay is measured: `due`, unless that is long past.
+/// Sleeps until `due`. Returns the time from which the next delay is measured: `due`, unless that
+/// is long past.
 async fn wait_until(due: Instant) -> Instant {
     if due > Instant::now() {
         sleep_until(due).await;

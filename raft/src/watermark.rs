@@ -16,10 +16,12 @@ pub struct Watermark {
 }
 
 impl Watermark {
-    /// Creates the watermark after the entry `applied`, with the records `log_start..high_watermark` readable.
+    /// Creates the watermark after the entry `applied`, with the records
+    /// `log_start..high_watermark` readable.
     ///
     /// # Panics
-    /// If `log_start` exceeds `high_watermark`, since a reader would then miss records or see uncommitted ones.
+    /// If `log_start` exceeds `high_watermark`, since a reader would then miss records or see
+    /// uncommitted ones.
     pub fn new(log_start: Offset, high_watermark: Offset, applied: Option<Position>) -> Self {
         assert!(
             log_start <= high_watermark,

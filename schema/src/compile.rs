@@ -10,7 +10,8 @@ use crate::protobuf::ProtobufSchema;
 use crate::reference::Reference;
 use crate::stack::with_stack;
 
-/// The stack size for compiling a schema. The parsers are recursive, and have large frames in unoptimized builds.
+/// The stack size for compiling a schema. The parsers are recursive, and have large frames in
+/// unoptimized builds.
 pub(crate) const COMPILE_STACK_BYTES: usize = 16 << 20;
 
 /// The language of a schema.
@@ -47,7 +48,8 @@ impl Format {
 }
 
 impl Schema {
-    /// Compiles a schema. Each of the `references` must come after those that it depends on. This call blocks.
+    /// Compiles a schema. Each of the `references` must come after those that it depends on. This
+    /// call blocks.
     pub fn compile(format: Format, text: &str, references: &[Reference]) -> Result<Self, Error> {
         let total: usize = references.iter().map(|reference| reference.text.len()).sum();
         check_size(text.len() + total, references.len())?;
@@ -71,36 +73,39 @@ impl Schema {
         }
     }
 
-    /// Decodes a key or value to compact JSON without line breaks. Large records take long, so asynchronous servers
-    /// should call this on a blocking thread.
+    /// Decodes a key or value to compact JSON without line breaks. Large records take long, so
+    /// asynchronous servers should call this on a blocking thread.
     pub fn decode(&self, frame: &Frame<'_>) -> Result<String, Error> {
         self.read(frame, Dialect::Native).map_err(|error| self.cannot("decode", &error))
     }
 
-    /// Decodes to the JSON of Confluent's REST Proxy: Avro's JSON encoding, or Protobuf's standard JSON mapping.
+    /// Decodes to the JSON of Confluent's REST Proxy: Avro's JSON encoding, or Protobuf's standard
+    /// JSON mapping.
     pub fn decode_rest_proxy(&self, frame: &Frame<'_>) -> Result<String, Error> {
         self.read(frame, Dialect::Standard).map_err(|error| self.cannot("decode", &error))
     }
 
-    /// Encodes the JSON that [`decode`](Self::decode) returns to the wire format, with the schema id `id`. `message` is
-    /// the full name of a Protobuf message, by default the first of the file. This call blocks.
+    /// Encodes the JSON that [`decode`](Self::decode) returns to the wire format, with the schema
+    /// id `id`. `message` is the full name of a Protobuf message, by default the first of the file.
+    /// This call blocks.
     ///
     /// # Errors
     ///
-    /// Fails with the path of a value that does not match the schema, or that would be dropped or rounded.
+    /// Fails with the path of a value that does not match the schema, or that would be dropped or
+    /// rounded.
     pub fn encode(&self, id: i32, message: Option<&str>, json: &str) -> Result<Vec<u8>, Error> {
         self.write(id, message, json, Dialect::Native)
             .map_err(|error| self.cannot("encode", &error))
     }
 
-    /// Encodes the JSON that [`decode_rest_proxy`](Self::decode_rest_proxy) returns. A Protobuf record holds the first
-    /// message of the file. This call blocks.
+    /// Encodes the JSON that [`decode_rest_proxy`](Self::decode_rest_proxy) returns. A Protobuf
+    /// record holds the first message of the file. This call blocks.
     pub fn encode_rest_proxy(&self, id: i32, json: &str) -> Result<Vec<u8>, Error> {
         self.write(id, None, json, Dialect::Standard).map_err(|error| self.cannot("encode", &error))
     }
 
-    /// Returns the full name of the Protobuf message that a record holds. Returns `None` for the other formats, and if
-    /// the record names no message of the schema.
+    /// Returns the full name of the Protobuf message that a record holds. Returns `None` for the
+    /// other formats, and if the record names no message of the schema.
     pub fn message_name(&self, frame: &Frame<'_>) -> Option<String> {
         match &self.0 {
             Compiled::Protobuf(schema) => schema.message_name(frame),
@@ -136,7 +141,8 @@ impl Schema {
         }?;
         let record = [[0].as_slice(), &id.to_be_bytes(), &payload].concat();
         let invalid_id = || Error::new(format_args!("the schema id {id} is not positive"));
-        // Defaults make a record grow, and one that exceeds the decoder's limits could be stored but never shown.
+        // Defaults make a record grow, and one that exceeds the decoder's limits could be stored
+        // but never shown.
         self.read(&Frame::parse(&record, None).ok_or_else(invalid_id)?, dialect)?;
         Ok(record)
     }

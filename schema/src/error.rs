@@ -6,7 +6,8 @@ use std::fmt::Display;
 /// The maximum length of a message, in characters. Parsers quote their input, which may be large.
 const MESSAGE_CHARS_MAX: usize = 400;
 
-/// The reason why a registry cannot be used or a record cannot be converted: one short line without control characters.
+/// The reason why a registry cannot be used or a record cannot be converted: one short line without
+/// control characters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(String);

@@ -5,7 +5,8 @@
 //! | `00`, 4 bytes | a schema id, big-endian |
 //! | `01`, 16 bytes | a schema GUID |
 //!
-//! These bytes precede the payload, or are the value of a record header. For Protobuf, the message indexes follow them.
+//! These bytes precede the payload, or are the value of a record header. For Protobuf, the message
+//! indexes follow them.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -16,7 +17,8 @@ pub const KEY_HEADER: &str = "__key_schema_id";
 /// The record header that can hold the schema id of the value.
 pub const VALUE_HEADER: &str = "__value_schema_id";
 
-/// Registries assign ids in sequence, so an id above this one is probably part of unrelated binary data.
+/// Registries assign ids in sequence, so an id above this one is probably part of unrelated binary
+/// data.
 const LIKELY_ID_MAX: i32 = 1 << 24;
 
 /// The identifier of a schema in a registry. In JSON it is a number or a string.
@@ -40,8 +42,8 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Parses a key or value, given the value of its [`KEY_HEADER`] or [`VALUE_HEADER`]. Returns `None` if neither
-    /// starts with a schema id.
+    /// Parses a key or value, given the value of its [`KEY_HEADER`] or [`VALUE_HEADER`]. Returns
+    /// `None` if neither starts with a schema id.
     pub fn parse(bytes: &'a [u8], header: Option<&'a [u8]>) -> Option<Self> {
         match header.and_then(split_id) {
             Some((id, rest)) => Some(Self { id, header_rest: Some(rest), payload: bytes }),
@@ -59,7 +61,8 @@ fn split_id(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
     match bytes.split_first()? {
         (0, rest) => {
             let (id, rest) = rest.split_first_chunk()?;
-            // Ids start at 1. A small big-endian 64-bit integer, which is a common key, would read as id 0.
+            // Ids start at 1. A small big-endian 64-bit integer, which is a common key, would read
+            // as id 0.
             let id = i32::from_be_bytes(*id);
             (id > 0).then_some((SchemaId::Number(id), rest))
         }

@@ -1,4 +1,5 @@
-//! Bounds-checked reading of the variable-length integers and byte strings that Avro and Protobuf share.
+//! Bounds-checked reading of the variable-length integers and byte strings that Avro and Protobuf
+//! share.
 
 use crate::error::Error;
 

@@ -17,7 +17,8 @@
 //!   limits     the limits on schemas and records
 //! ```
 //!
-//! Neither records nor schemas are trusted. Input that exceeds the [`limits`] produces an [`Error`].
+//! Neither records nor schemas are trusted. Input that exceeds the [`limits`] produces an
+//! [`Error`].
 
 mod avro;
 mod compile;

@@ -1,7 +1,7 @@
 //! Compact JSON output that enforces the limits on size and depth.
 //!
-//! Every decoded value writes at least one byte, so the size limit also bounds the time spent on values that take no
-//! input, such as a huge array of nulls.
+//! Every decoded value writes at least one byte, so the size limit also bounds the time spent on
+//! values that take no input, such as a huge array of nulls.
 
 use crate::error::Error;
 use crate::limits::{DECIMAL_BYTES_MAX, DECIMAL_SCALE_MAX, DEPTH_MAX, RECORD_BYTES_MAX};
@@ -60,7 +60,8 @@ impl Output {
         self.text(Base64Display::new(bytes, &BASE64_STANDARD))
     }
 
-    /// Writes a number, or one of the strings that Protobuf's JSON mapping has for values that JSON lacks.
+    /// Writes a number, or one of the strings that Protobuf's JSON mapping has for values that JSON
+    /// lacks.
     pub(crate) fn float(&mut self, value: impl Serialize + Into<f64> + Copy) -> Result<(), Error> {
         let wide: f64 = value.into();
         if wide.is_finite() {
@@ -72,8 +73,8 @@ impl Output {
         }
     }
 
-    /// Writes a decimal as a string, such as `"12.50"`. `unscaled` is a big-endian two's-complement integer. A decimal
-    /// that is too large to convert is written as its two parts.
+    /// Writes a decimal as a string, such as `"12.50"`. `unscaled` is a big-endian two's-complement
+    /// integer. A decimal that is too large to convert is written as its two parts.
     pub(crate) fn decimal(&mut self, unscaled: &[u8], scale: i64) -> Result<(), Error> {
         let places = usize::try_from(scale.unsigned_abs()).unwrap_or(usize::MAX);
         if unscaled.len() > DECIMAL_BYTES_MAX || places > DECIMAL_SCALE_MAX {

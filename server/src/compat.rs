@@ -1,4 +1,5 @@
-//! The names that earlier releases gave to public items. Each module is re-exported by the public module of the same path.
+//! The names that earlier releases gave to public items. Each module is re-exported by the public
+//! module of the same path.
 //!
 //! Renamed methods are in the `compat` module of the crate that defines their type.
 

@@ -1,4 +1,5 @@
-//! A node of Ottla, a replicated, partitioned event log. Each partition is one Raft group. [`Server`] starts one.
+//! A node of Ottla, a replicated, partitioned event log. Each partition is one Raft group.
+//! [`Server`] starts one.
 //!
 //! The node is built from four crates that are private to the workspace:
 //!
@@ -9,8 +10,9 @@
 //!   server-core                 the replicated state machines, the settings, and security
 //! ```
 //!
-//! The public API is what this crate re-exports and documents. A method or field that is `#[doc(hidden)]` and not
-//! deprecated exists for the private crates, and may change in any release.
+//! The public API is what this crate re-exports and documents. A method or field that is
+//! `#[doc(hidden)]` and not deprecated exists for the private crates, and may change in any
+//! release.
 
 mod api;
 mod compat;

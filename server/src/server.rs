@@ -1,9 +1,11 @@
-//! Starts and stops one node in the correct order. This is also the API for embedding a broker in another program.
+//! Starts and stops one node in the correct order. This is also the API for embedding a broker in
+//! another program.
 //!
 //! ```text
 //!   start  listeners → store → broker (peers, metadata, tasks) → HTTP, Kafka
-//!   stop   report not ready → optionally wait until stopping is safe → transfer leaderships, keep serving for the drain
-//!          time → finish HTTP requests → finish requests from other nodes → flush and close the store
+//!   stop   report not ready → optionally wait until stopping is safe → transfer leaderships, keep
+//!          serving for the drain time → finish HTTP requests → finish requests from other nodes →
+//!          flush and close the store
 //! ```
 
 mod addresses;
@@ -43,9 +45,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// The interval between checks for a failed disk or metadata group.
 const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The time that the HTTP interface may take to close, in addition to the grace period for in-flight requests.
+/// The time that the HTTP interface may take to close, in addition to the grace period for
+/// in-flight requests.
 const HTTP_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The timeout for a single-node cluster to become ready. Readiness is polled every `READY_POLL_INTERVAL`.
+/// The timeout for a single-node cluster to become ready. Readiness is polled every
+/// `READY_POLL_INTERVAL`.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -86,8 +90,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a node. It accepts requests immediately, and `/readyz` reports it as ready once it has joined its
-    /// cluster.
+    /// Starts a node. It accepts requests immediately, and `/readyz` reports it as ready once it
+    /// has joined its cluster.
     pub async fn start(config: Config) -> io::Result<Self> {
         Self::start_node(config.into(), None).await
     }
@@ -107,8 +111,9 @@ impl Server {
         })
     }
 
-    /// Starts a node on the given endpoints and store, such as those of a simulation, instead of real ports and disks.
-    /// `store` is awaited only after the listener and security settings have been validated.
+    /// Starts a node on the given endpoints and store, such as those of a simulation, instead of
+    /// real ports and disks. `store` is awaited only after the listener and security settings have
+    /// been validated.
     pub async fn start_on(
         config: Config,
         endpoints: Endpoints,
@@ -143,7 +148,8 @@ impl Server {
             advertised_address("http", config.advertise_http.as_deref(), http_address)?;
         let configured_peer = advertised_peer(&config, peer_address)?;
         let advertise_peer = advertised_address("peer", configured_peer, peer_address)?;
-        // Open the store before writing any file, because on a full disk this releases the reserved space.
+        // Open the store before writing any file, because on a full disk this releases the reserved
+        // space.
         let store = store.await?;
         if let Some(path) = &config.addresses_file {
             write_addresses(path, config.node_id, http_address, peer_address, &kafka)?;
@@ -158,7 +164,8 @@ impl Server {
             } else {
                 secret::find(config.cluster_secret_file.as_deref(), &config.data)?
             };
-        // If the cluster predates secrets, `contact` saves the secret once all peers have proved that they share it.
+        // If the cluster predates secrets, `contact` saves the secret once all peers have proved
+        // that they share it.
         let awaits_peers = predates_secret && !identity::peers(store.state())?.is_empty();
         if !awaits_peers && let Some(secret) = unsaved.take() {
             secret.save_or_warn();
@@ -206,8 +213,8 @@ impl Server {
         Ok(Self { broker, store, http, peer, kafka, live, reload, tasks })
     }
 
-    /// Starts a single-node cluster on free loopback ports and waits until it is ready. Intended for trying Ottla and
-    /// for testing applications that use it.
+    /// Starts a single-node cluster on free loopback ports and waits until it is ready. Intended
+    /// for trying Ottla and for testing applications that use it.
     pub async fn start_alone(data: &Path) -> io::Result<Self> {
         let any_port = || "127.0.0.1:0".to_owned();
         let config = Config {
@@ -267,8 +274,8 @@ impl Server {
         self.failure().await.why
     }
 
-    /// Waits for a fatal failure: the node cannot persist its votes or metadata, or its cluster rejects it. A failure
-    /// of any other log stops only that replica.
+    /// Waits for a fatal failure: the node cannot persist its votes or metadata, or its cluster
+    /// rejects it. A failure of any other log stops only that replica.
     pub async fn failure(&self) -> Failure {
         let mut ticker = interval(FAILURE_POLL_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -291,7 +298,8 @@ impl Server {
         }
     }
 
-    /// Shuts the node down without losing requests, in the order described in the module documentation.
+    /// Shuts the node down without losing requests, in the order described in the module
+    /// documentation.
     pub async fn shutdown(self) -> io::Result<()> {
         let safe_stop_wait = self.live.current().safe_stop_wait;
         if !safe_stop_wait.is_zero() {
@@ -313,7 +321,8 @@ struct AdvertisedAddresses {
     kafka: Listeners,
 }
 
-/// Builds the broker's options from the configuration, the advertised addresses and the cluster secret.
+/// Builds the broker's options from the configuration, the advertised addresses and the cluster
+/// secret.
 fn broker_options(
     live: &LiveConfig,
     store: Store,
@@ -361,7 +370,8 @@ fn broker_options(
     }
 }
 
-/// Allows only node 1 to bootstrap a cluster implicitly. For any other id, the operator probably forgot `--join`.
+/// Allows only node 1 to bootstrap a cluster implicitly. For any other id, the operator probably
+/// forgot `--join`.
 fn check_implicit_bootstrap(config: &Config) -> io::Result<()> {
     let has_no_peers = config.initial.is_empty() && config.join.is_empty();
     if !has_no_peers || config.node_id == Config::default().node_id {

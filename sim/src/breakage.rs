@@ -49,8 +49,8 @@ pub fn links_of(node: NodeId, others: &[NodeId]) -> [Vec<(NodeId, NodeId)>; 2] {
 }
 
 impl InfraFault {
-    /// Injects this fault into `machine` or its links to `others`. Returns the repair and the range, in milliseconds,
-    /// from which to draw the delay before it.
+    /// Injects this fault into `machine` or its links to `others`. Returns the repair and the
+    /// range, in milliseconds, from which to draw the delay before it.
     pub fn inject(
         self,
         machine: &Machine,

@@ -1,5 +1,5 @@
-//! Campaigns of many runs, each in its own process: running a batch of seeds, shrinking a failure, and detecting
-//! planted bugs.
+//! Campaigns of many runs, each in its own process: running a batch of seeds, shrinking a failure,
+//! and detecting planted bugs.
 
 use crate::coverage::Coverage;
 use crate::options::{Format, Options, Task};
@@ -65,7 +65,8 @@ impl Simulation {
         if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
-    /// Runs one seed twice and checks that both runs pass and are identical. This is the default under `cargo test`.
+    /// Runs one seed twice and checks that both runs pass and are identical. This is the default
+    /// under `cargo test`.
     fn check_determinism(&self, case: &Case, format: Format) -> bool {
         let (seed, minutes) = self.repeated;
         let [first, second] =
@@ -78,8 +79,8 @@ impl Simulation {
         first == second && first.failure().is_none()
     }
 
-    /// Runs seeds until one fails and returns its report. If all pass, prints how often each fault occurred in each
-    /// cluster state.
+    /// Runs seeds until one fails and returns its report. If all pass, prints how often each fault
+    /// occurred in each cluster state.
     fn run_batch(&self, first: &Case, runs: u64, options: &Options) -> Option<Report> {
         let format = options.format;
         let mut coverage = Coverage::default();
@@ -118,8 +119,8 @@ fn shrink_failure(failed: Report) -> Report {
     smallest
 }
 
-/// Runs successive seeds with `bug` planted and prints the simulated time to detection. Returns whether the bug was
-/// detected.
+/// Runs successive seeds with `bug` planted and prints the simulated time to detection. Returns
+/// whether the bug was detected.
 fn detect_bug(bug: Bug, first: &Case, runs: u64, options: &Options) -> bool {
     let name = bug.name();
     let mut detections = Vec::new();

@@ -3,7 +3,8 @@
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-/// Generates a `Fault` enum from a table with rows of the form `Variant = weight "name" "description";`.
+/// Generates a `Fault` enum from a table with rows of the form
+/// `Variant = weight "name" "description";`.
 #[macro_export]
 macro_rules! faults {
     ($($fault:ident = $weight:literal $name:literal $about:literal;)*) => {
@@ -17,8 +18,8 @@ macro_rules! faults {
                 match self { $(Self::$fault => $name,)* }
             }
 
-            /// Returns the fault to inject with `engine`. `sled` does not use the faulty disk and would never see an
-            /// I/O error, so those faults are replaced by a slow disk.
+            /// Returns the fault to inject with `engine`. `sled` does not use the faulty disk and
+            /// would never see an I/O error, so those faults are replaced by a slow disk.
             pub fn with(self, engine: storage::EngineKind) -> Self {
                 let fails_a_call = matches!(self, Self::FailedSync | Self::FailedWrite | Self::FailedRead);
                 if fails_a_call && engine == storage::EngineKind::Sled { Self::SlowDisk } else { self }

@@ -1,8 +1,9 @@
-//! The runtime for simulated clusters: one thread, simulated time, and machines whose disk and network faults are
-//! determined by a seed.
+//! The runtime for simulated clusters: one thread, simulated time, and machines whose disk and
+//! network faults are determined by a seed.
 //!
 //! ```text
-//!   campaign ── one process per seed; shrink: minimizes the faults of a failure; report, timeline: the results
+//!   campaign ── one process per seed; shrink: minimizes the faults of a failure; report, timeline:
+//!               the results
 //!   runner ──── runs one seed on one thread
 //!     └── a simulation: the Raft groups (`tests/raft`), or whole servers (`tests/cluster`)
 //!           ├── machine ── a disk, and the store of the process that currently runs on it
@@ -13,8 +14,9 @@
 //!           └── trace ──── a hash of all events
 //! ```
 //!
-//! The same seed produces the same sequence of events, because `entropy` replaces the operating system's random numbers
-//! and clocks. That works only on Linux, so a simulation is skipped on other systems.
+//! The same seed produces the same sequence of events, because `entropy` replaces the operating
+//! system's random numbers and clocks. That works only on Linux, so a simulation is skipped on
+//! other systems.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,11 +1,13 @@
 //! A simulated machine: a disk that outlives its processes, and the store of the current process.
 //!
-//! Segments are stored on the in-memory faulty disk. The state store is a sled database on a real file system. It is
-//! copied after every durable flush, and the next process starts from that copy. The `sled` engine also uses the real
-//! file system: the next process finds everything that sled has written, and sled writes when it is flushed.
+//! Segments are stored on the in-memory faulty disk. The state store is a sled database on a real
+//! file system. It is copied after every durable flush, and the next process starts from that copy.
+//! The `sled` engine also uses the real file system: the next process finds everything that sled
+//! has written, and sled writes when it is flushed.
 //!
-//! A killed process cannot be removed from the single simulation thread. Instead, it is disconnected from its disk and
-//! the network and shut down in the background, and its responses are discarded.
+//! A killed process cannot be removed from the single simulation thread. Instead, it is
+//! disconnected from its disk and the network and shut down in the background, and its responses
+//! are discarded.
 
 use raft::{GroupId, NodeId};
 use rand::rngs::StdRng;
@@ -35,7 +37,8 @@ pub enum Termination {
     PowerCut,
 }
 
-/// The size settings of a store. Small values give logs many segments and force frequent disk reads.
+/// The size settings of a store. Small values give logs many segments and force frequent disk
+/// reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreSizes {
     /// The segment size in bytes.
@@ -137,8 +140,9 @@ impl Machine {
         Ok(ProcessResources { store, death, ended, since: Instant::now() })
     }
 
-    /// Terminates the process. It loses access to the disk immediately, and to its peers once the network is notified.
-    /// If `is_flushed` is set, its writes to the state store since the last flush survive.
+    /// Terminates the process. It loses access to the disk immediately, and to its peers once the
+    /// network is notified. If `is_flushed` is set, its writes to the state store since the last
+    /// flush survive.
     pub fn terminate_process(
         &mut self,
         process: &ProcessResources,
@@ -157,13 +161,14 @@ impl Machine {
         if self.engine == EngineKind::Sled {
             copy_dir(&dir.join("entries"), &self.snapshot_dir().join("entries"));
         }
-        // The dead process keeps its files open until it is dropped, so the next process starts from the copy.
+        // The dead process keeps its files open until it is dropped, so the next process starts
+        // from the copy.
         fs::remove_dir_all(&dir).unwrap();
         fs::rename(self.snapshot_dir(), dir).unwrap();
     }
 
-    /// In two of three calls, makes the disk stop partway through its next operations and waits for that, so that the
-    /// process can be killed mid-I/O.
+    /// In two of three calls, makes the disk stop partway through its next operations and waits for
+    /// that, so that the process can be killed mid-I/O.
     pub async fn stop_midway(&self, rng: &mut StdRng) {
         if rng.random_range(0..3) == 0 {
             return;
@@ -178,7 +183,8 @@ impl Machine {
     }
 }
 
-/// The task that runs a store's commit cycles. Each cycle takes simulated time, during which further writes arrive.
+/// The task that runs a store's commit cycles. Each cycle takes simulated time, during which
+/// further writes arrive.
 struct CommitCycleTask {
     cycles: CommitCycles,
     work: Arc<Notify>,

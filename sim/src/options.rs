@@ -1,4 +1,5 @@
-//! Command-line arguments: the simulator's own, and those that `cargo test` passes to every test binary.
+//! Command-line arguments: the simulator's own, and those that `cargo test` passes to every test
+//! binary.
 
 use storage::sabotage::Bug;
 

@@ -18,8 +18,8 @@ pub(crate) fn run_in_subprocess(case: Case) -> Report {
     Process::start(case).report()
 }
 
-/// Runs `runs` consecutive seeds starting at that of `first`, `jobs` at a time (by default one per core). Yields the
-/// reports in seed order.
+/// Runs `runs` consecutive seeds starting at that of `first`, `jobs` at a time (by default one per
+/// core). Yields the reports in seed order.
 pub(crate) fn run_seeds(first: Case, runs: u64, jobs: Option<u64>) -> impl Iterator<Item = Report> {
     let cores = available_parallelism().map_or(1, usize::from);
     let jobs = jobs.map_or(cores, |jobs| usize::try_from(jobs.max(1)).unwrap());

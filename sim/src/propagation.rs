@@ -1,7 +1,8 @@
 //! The data in flight on one direction of a connection over a long link.
 //!
-//! Bytes arrive in order, except that whole messages of the peer protocol may be late or lost. TCP does neither, but a
-//! node observes both when handlers finish out of order, a queue is full, or a connection is replaced.
+//! Bytes arrive in order, except that whole messages of the peer protocol may be late or lost. TCP
+//! does neither, but a node observes both when handlers finish out of order, a queue is full, or a
+//! connection is replaced.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -41,7 +42,8 @@ pub struct DisturbedMessages {
 pub(crate) struct InFlight {
     /// Ordered by arrival time.
     queue: VecDeque<(Instant, Vec<u8>)>,
-    /// The arrival of the last chunk that was not split into messages. It may be part of a frame, so nothing passes it.
+    /// The arrival of the last chunk that was not split into messages. It may be part of a frame,
+    /// so nothing passes it.
     barrier: Option<Instant>,
 }
 
@@ -90,7 +92,8 @@ impl InFlight {
     }
 }
 
-/// Returns the messages of a chunk, or `None` unless it consists of whole, non-empty, unencrypted frames.
+/// Returns the messages of a chunk, or `None` unless it consists of whole, non-empty, unencrypted
+/// frames.
 fn split_messages(mut chunk: &[u8]) -> Option<Vec<&[u8]>> {
     let length = |bytes: &[u8; 4]| usize::try_from(u32::from_le_bytes(*bytes)).unwrap();
     let mut messages = Vec::new();

@@ -1,4 +1,5 @@
-//! The result of a run, as text or JSON. It depends only on the seed and contains no wall-clock time.
+//! The result of a run, as text or JSON. It depends only on the seed and contains no wall-clock
+//! time.
 
 use crate::coverage::Coverage;
 use crate::options::Format;
@@ -80,7 +81,8 @@ impl Case {
 }
 
 impl Report {
-    /// Returns the failed check and the names of the faults injected before it, or `None` if the run passed.
+    /// Returns the failed check and the names of the faults injected before it, or `None` if the
+    /// run passed.
     pub(crate) fn failure(&self) -> Option<(&str, Vec<String>)> {
         let Verdict::Failed { check, timeline, .. } = &self.verdict else { return None };
         Some((check, timeline.iter().filter_map(|event| event.fault.clone()).collect()))

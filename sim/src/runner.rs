@@ -1,4 +1,5 @@
-//! Runs one seed in this process, on one thread with simulated time. A watchdog detects tasks that never yield.
+//! Runs one seed in this process, on one thread with simulated time. A watchdog detects tasks that
+//! never yield.
 
 use crate::coverage::Coverage;
 use crate::options::{Format, Options};
@@ -18,12 +19,14 @@ use tracing_subscriber::fmt::time::FormatTime;
 /// The stack size of the simulation thread; futures are large in test builds.
 const STACK_BYTES: usize = 64 << 20;
 
-/// The CPU time allowed while simulated time does not advance. It is far longer than the slowest check.
+/// The CPU time allowed while simulated time does not advance. It is far longer than the slowest
+/// check.
 const STALL_CPU_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// A simulation that can be run from a seed.
 pub struct Simulation {
-    /// The name of the test target that runs this simulation, for the command that reproduces a failure.
+    /// The name of the test target that runs this simulation, for the command that reproduces a
+    /// failure.
     pub package: &'static str,
     /// The default duration of a run, in simulated minutes.
     pub minutes: u64,
@@ -102,7 +105,8 @@ impl Simulation {
         let is_traced = options.trace;
         let thread = Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
         let handle = thread.spawn(move || {
-            // The runtime's clock advances only when all tasks are idle, and std's clocks follow it.
+            // The runtime's clock advances only when all tasks are idle, and std's clocks follow
+            // it.
             entropy::set_time(Duration::ZERO);
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             let started = std::time::Instant::now();
@@ -153,7 +157,8 @@ fn passed_verdict(summary: Summary, trace: &Trace) -> Verdict {
     Verdict::Passed { nodes, hash: format!("{hash:016x}"), events, figures, faults: coverage }
 }
 
-/// Returns the directory for the real files of a process, on an in-memory file system if one is available.
+/// Returns the directory for the real files of a process, on an in-memory file system if one is
+/// available.
 pub(crate) fn scratch_dir(pid: u32) -> PathBuf {
     let tmpfs = PathBuf::from("/dev/shm");
     let parent = if tmpfs.is_dir() { tmpfs } else { std::env::temp_dir() };

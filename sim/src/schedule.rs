@@ -1,6 +1,7 @@
 //! The fault schedule: when and on which node faults are injected, and when they are repaired.
 //!
-//! Each fault has its own name and seed, so it stays the same when other faults are omitted (see `shrink`).
+//! Each fault has its own name and seed, so it stays the same when other faults are omitted (see
+//! `shrink`).
 
 use crate::breakage::RepairAction;
 use crate::runner::Run;
@@ -41,7 +42,8 @@ pub enum ScheduledEvent {
 /// A fault that is due.
 #[derive(Debug)]
 pub struct ScheduledFault {
-    /// The target node. It is often the previous target, so that a fault hits a node that is still recovering.
+    /// The target node. It is often the previous target, so that a fault hits a node that is still
+    /// recovering.
     pub node: NodeId,
     /// The seed that determines the kind of fault and all its parameters.
     pub seed: u64,
@@ -57,7 +59,8 @@ pub struct Schedule {
     round_rng: StdRng,
     /// Generates the faults of the current round.
     rng: StdRng,
-    /// The numbers of the current round and of its latest fault. Together they name that fault: `2.7`.
+    /// The numbers of the current round and of its latest fault. Together they name that fault:
+    /// `2.7`.
     fault_id: (u64, u64),
     /// Pending repairs, ordered by due time. The sequence number breaks ties.
     repairs: BTreeMap<(Instant, u64), Repair>,
@@ -169,7 +172,8 @@ impl Schedule {
         self.repairs.insert((due, self.repair_sequence), repair);
     }
 
-    /// Removes and returns all repairs, due or not. Node starts come last, after their disks are repaired.
+    /// Removes and returns all repairs, due or not. Node starts come last, after their disks are
+    /// repaired.
     pub fn drain_repairs(&mut self) -> Vec<Repair> {
         let mut all: Vec<Repair> = std::iter::from_fn(|| self.next_repair()).collect();
         all.sort_by_key(|repair| matches!(repair, Repair::Start(_)));

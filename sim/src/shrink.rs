@@ -1,11 +1,12 @@
-//! Minimizes the set of faults that causes a failure, by delta debugging (Zeller and Hildebrandt, 2002).
+//! Minimizes the set of faults that causes a failure, by delta debugging (Zeller and Hildebrandt,
+//! 2002).
 
 /// The maximum number of runs used to shrink one failure.
 const ATTEMPTS_MAX: usize = 60;
 
-/// Tries omitting all faults, then halves, quarters and so on, and keeps each omission with which the run still fails.
-/// `fails` runs the simulation with the given faults; if the run fails, it returns the faults injected before the
-/// failure.
+/// Tries omitting all faults, then halves, quarters and so on, and keeps each omission with which
+/// the run still fails. `fails` runs the simulation with the given faults; if the run fails, it
+/// returns the faults injected before the failure.
 pub(crate) fn shrink<T: Clone>(
     mut faults: Vec<T>,
     mut fails: impl FnMut(&[T]) -> Option<Vec<T>>,

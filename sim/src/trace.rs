@@ -1,5 +1,5 @@
-//! The events of a run with their simulated times. They are hashed so that runs can be compared, and optionally
-//! printed.
+//! The events of a run with their simulated times. They are hashed so that runs can be compared,
+//! and optionally printed.
 
 use crate::timeline::TimelineEvent;
 use raft::NodeId;

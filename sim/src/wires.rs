@@ -1,5 +1,5 @@
-//! The simulated network. It relays bytes in order, one chunk at a time, with a random delay. A link with a
-//! [`Propagation`] has many chunks in flight instead.
+//! The simulated network. It relays bytes in order, one chunk at a time, with a random delay. A
+//! link with a [`Propagation`] has many chunks in flight instead.
 //!
 //! | event | effect on the two ends of a connection |
 //! |---|---|
@@ -51,7 +51,8 @@ struct Link {
     propagation: Option<Propagation>,
 }
 
-/// A new connection, its source address, and a token that is cancelled when the connecting process dies.
+/// A new connection, its source address, and a token that is cancelled when the connecting process
+/// dies.
 type Incoming = (DuplexStream, SocketAddr, CancellationToken);
 
 /// The network state of one machine.
@@ -108,7 +109,8 @@ impl SimNetwork {
         Self { state: Arc::new(Mutex::new(state)), changed, tasks: TaskTracker::new(), trace }
     }
 
-    /// Attaches a newly started process to the network. It is disconnected when `process` is cancelled.
+    /// Attaches a newly started process to the network. It is disconnected when `process` is
+    /// cancelled.
     pub fn join(&self, node: NodeId, process: &CancellationToken) {
         let listeners = BTreeMap::new();
         let process = process.clone();
@@ -127,7 +129,8 @@ impl SimNetwork {
         Arc::new(SimEndpoint { node, port, process, incoming, network: self.clone() })
     }
 
-    /// Detaches a dead process from the network. `is_on` is false if its machine has also lost power.
+    /// Detaches a dead process from the network. `is_on` is false if its machine has also lost
+    /// power.
     pub fn leave(&self, node: NodeId, is_on: bool) {
         let mut state = self.lock();
         let machine = state.machines.get_mut(&node).unwrap();
@@ -143,8 +146,9 @@ impl SimNetwork {
         self.changed.send_replace(());
     }
 
-    /// Holds back or releases what `from` sends on the connections that `to` has opened. Its own requests overtake those
-    /// responses, as they do when one TCP connection waits for a retransmission.
+    /// Holds back or releases what `from` sends on the connections that `to` has opened. Its own
+    /// requests overtake those responses, as they do when one TCP connection waits for a
+    /// retransmission.
     pub fn hold_responses(&self, from: NodeId, to: NodeId, is_held: bool) {
         self.lock().links.get_mut(&(from, to)).unwrap().holds_responses = is_held;
         self.changed.send_replace(());
@@ -156,7 +160,8 @@ impl SimNetwork {
         self.lock().links.get_mut(&(from, to)).unwrap().delay_ms_max = delay_ms_max;
     }
 
-    /// Makes one direction of a link long, which replaces the random delay of its data. `None` restores the default.
+    /// Makes one direction of a link long, which replaces the random delay of its data. `None`
+    /// restores the default.
     pub fn set_propagation(&self, from: NodeId, to: NodeId, propagation: Option<Propagation>) {
         self.lock().links.get_mut(&(from, to)).unwrap().propagation = propagation;
     }
@@ -182,7 +187,8 @@ impl SimNetwork {
         self.wait_open(from, to).await;
     }
 
-    /// Adds a chunk to `in_flight` if the link is long or earlier data is still in flight. Returns whether it did.
+    /// Adds a chunk to `in_flight` if the link is long or earlier data is still in flight. Returns
+    /// whether it did.
     fn propagate(&self, from: NodeId, to: NodeId, chunk: &[u8], in_flight: &mut InFlight) -> bool {
         let State { links, rng, disturbed, .. } = &mut *self.lock();
         let propagation = links[&(from, to)].propagation;
@@ -366,7 +372,8 @@ impl Network for SimEndpoint {
             let mut incoming = self.incoming.lock().await;
             loop {
                 match incoming.recv().await {
-                    // Skip connections from processes that have died since: they cannot complete a handshake.
+                    // Skip connections from processes that have died since: they cannot complete a
+                    // handshake.
                     Some((.., dialler)) if dialler.is_cancelled() => {}
                     Some((stream, from, _)) => {
                         let stream: Box<dyn Stream> = Box::new(BufReader::with_capacity(1, stream));

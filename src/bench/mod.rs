@@ -9,12 +9,14 @@
 //! ```
 //!
 //! - Latency is measured from when a request was scheduled, not from when it could be sent.
-//! - Acknowledged records are read back and compared by count and hash. Any difference fails the run.
+//! - Acknowledged records are read back and compared by count and hash. Any difference fails the
+//!   run.
 //! - Results include the run's resource usage, and baselines of the machine without Ottla.
 //! - An existing cluster is left unchanged, regardless of how a run ends.
 //!
-//! Memory is bounded. Each producer holds one request, and each consumer holds one page per partition with a fetch in
-//! flight. Latencies are stored in histograms, and acknowledged records in a running sum.
+//! Memory is bounded. Each producer holds one request, and each consumer holds one page per
+//! partition with a fetch in flight. Latencies are stored in histograms, and acknowledged records
+//! in a running sum.
 
 mod html;
 mod load;
@@ -77,7 +79,8 @@ pub(super) struct BenchArgs {
 /// The benchmark to run.
 #[derive(Debug, Subcommand)]
 enum BenchCommand {
-    /// Run the standard loads in sequence and print one line for each, to compare machines or versions
+    /// Run the standard loads in sequence and print one line for each, to compare machines or
+    /// versions
     Suite(SuiteArgs),
     /// Measure write throughput and latency, at maximum speed or at a fixed rate
     Produce(Box<ProduceArgs>),
@@ -87,23 +90,30 @@ enum BenchCommand {
     E2e(Box<EndToEndArgs>),
     /// Measure writes while consumers repeatedly read preloaded records
     Mixed(Box<ScanArgs>),
-    /// Measure producers whose keyed records spread over many partitions, with or without a consumer group
+    /// Measure producers whose keyed records spread over many partitions, with or without a
+    /// consumer group
     Keyed(KeyedArgs),
     /// Measure transactional against idempotent write throughput, and small transactions per second
     Transactions(TransactionsArgs),
-    /// Measure how fast workers process the backlog of a queue, and how much memory the backlog needs
+    /// Measure how fast workers process the backlog of a queue, and how much memory the backlog
+    /// needs
     Queue(QueueBenchArgs),
-    /// Count the flushes, frames and system calls per request; machine load barely affects these counts
+    /// Count the flushes, frames and system calls per request; machine load barely affects these
+    /// counts
     Work(WorkArgs),
     /// Kill, stop and pause leaders; measure the gap in acknowledgements and check for lost records
     Failover(FailoverArgs),
-    /// Decommission a node; measure how fast its replicas move and the write latency during the move
+    /// Decommission a node; measure how fast its replicas move and the write latency during the
+    /// move
     Decommission(DecommissionArgs),
-    /// Measure the resource usage of many idle partitions, and their failover time after a node is killed
+    /// Measure the resource usage of many idle partitions, and their failover time after a node is
+    /// killed
     Idle(IdleArgs),
-    /// Check that node memory levels off while topics, groups, producers and idempotency keys are created and discarded
+    /// Check that node memory levels off while topics, groups, producers and idempotency keys are
+    /// created and discarded
     Churn(ChurnArgs),
-    /// Measure the memory of idle connections, and write latency while many new connections are opened
+    /// Measure the memory of idle connections, and write latency while many new connections are
+    /// opened
     Connections(ConnectionsArgs),
 }
 
@@ -129,7 +139,8 @@ impl BenchCommand {
     }
 }
 
-/// Runs a benchmark and prints its result. Fails if the consumed records differ from the acknowledged records.
+/// Runs a benchmark and prints its result. Fails if the consumed records differ from the
+/// acknowledged records.
 pub(super) async fn run(
     args: BenchArgs,
     client: &Client,
@@ -239,7 +250,8 @@ async fn run_plan(
     result
 }
 
-/// Executes one run on temporary nodes or an existing cluster. Returns its report and the result of deleting its topic.
+/// Executes one run on temporary nodes or an existing cluster. Returns its report and the result of
+/// deleting its topic.
 async fn run_job(
     job: &Job,
     nodes: &NodesArgs,
@@ -254,8 +266,8 @@ async fn run_job(
     report
 }
 
-/// Executes a run on a temporary topic, which is deleted even if the run fails. Returns the report and the deletion
-/// result.
+/// Executes a run on a temporary topic, which is deleted even if the run fails. Returns the report
+/// and the deletion result.
 async fn run_on_temporary_topic(
     job: &Job,
     environment: &RunEnvironment<'_>,
@@ -388,7 +400,8 @@ async fn decommission(
     run_on_temporary_nodes(options, client, results, stop, measure).await?.comparison.check()
 }
 
-/// Starts temporary nodes, runs `measure` on them, stops them even if it failed, and prints the result.
+/// Starts temporary nodes, runs `measure` on them, stops them even if it failed, and prints the
+/// result.
 async fn run_on_temporary_nodes<T: Comparable>(
     options: TemporaryClusterOptions,
     client: &Client,
@@ -405,7 +418,8 @@ async fn run_on_temporary_nodes<T: Comparable>(
     Ok(report)
 }
 
-/// Starts temporary nodes if `--demo` is set. Returns them, if any, and a client for the cluster to measure.
+/// Starts temporary nodes if `--demo` is set. Returns them, if any, and a client for the cluster to
+/// measure.
 async fn select_cluster(
     args: &NodesArgs,
     client: &Client,

@@ -1,4 +1,5 @@
-//! Selects the cluster for a benchmark: an existing cluster, or three nodes started in a temporary directory.
+//! Selects the cluster for a benchmark: an existing cluster, or three nodes started in a temporary
+//! directory.
 
 use super::round_trip::RoundTripFlag;
 use crate::cli::exit::Exit;

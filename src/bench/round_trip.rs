@@ -4,13 +4,15 @@ use crate::cli::duration;
 use clap::Args;
 use std::time::Duration;
 
-/// The longest round trip. Temporary nodes use the default election timeout, which must span several round trips.
+/// The longest round trip. Temporary nodes use the default election timeout, which must span
+/// several round trips.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(100);
 
 /// The `--round-trip` flag, shared by several subcommands.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct RoundTripFlag {
-    /// Add this round-trip time between these nodes, but not between them and the client (0ms to 100ms)
+    /// Add this round-trip time between these nodes, but not between them and the client (0ms to
+    /// 100ms)
     #[arg(long, value_name = "TIME", value_parser = parse, requires = "demo")]
     round_trip: Option<Duration>,
 }
@@ -30,7 +32,8 @@ fn parse(text: &str) -> Result<Duration, String> {
     Ok(time)
 }
 
-/// Returns the clause that a report adds to its description of the nodes, which is empty without a delay.
+/// Returns the clause that a report adds to its description of the nodes, which is empty without a
+/// delay.
 pub(super) fn describe(round_trip_ms: Option<f64>) -> String {
     round_trip_ms.map(|ms| format!(", round-trip={ms}ms")).unwrap_or_default()
 }

@@ -13,8 +13,8 @@ use std::process::ExitCode;
 /// The footer of each subcommand's help.
 const EXIT_CODES: &str = "Exit codes: see `ottla --help`";
 
-/// Parses the arguments of this process. For a help request or a usage error, prints the text and returns the exit code
-/// as the error.
+/// Parses the arguments of this process. For a help request or a usage error, prints the text and
+/// returns the exit code as the error.
 pub(crate) fn parse() -> Result<Cli, ExitCode> {
     let mut command = command();
     let args = spellings::translate(&command, std::env::args_os().collect());
@@ -34,7 +34,8 @@ pub(crate) fn parse() -> Result<Cli, ExitCode> {
     Err(if is_help_or_version { Exit::Done } else { Exit::Usage }.into())
 }
 
-/// Builds the clap command, with grouped help and a pointer to the exit codes in the help of every subcommand.
+/// Builds the clap command, with grouped help and a pointer to the exit codes in the help of every
+/// subcommand.
 pub(crate) fn command() -> Command {
     fn with_exit_codes(command: Command) -> Command {
         if command.has_subcommands() {
@@ -46,7 +47,8 @@ pub(crate) fn command() -> Command {
     help::with_groups(Cli::command().mut_subcommands(with_exit_codes))
 }
 
-/// Replaces clap's suggestions, which go by similar spelling, if the rejected argument is known from another tool.
+/// Replaces clap's suggestions, which go by similar spelling, if the rejected argument is known
+/// from another tool.
 fn with_hint(mut error: clap::Error, command: &Command, args: &[OsString]) -> clap::Error {
     let rejected = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg));
     // An invalid value is reported with the name of its flag and a placeholder: `--offset <WHERE>`.
@@ -67,8 +69,8 @@ fn with_hint(mut error: clap::Error, command: &Command, args: &[OsString]) -> cl
     error
 }
 
-/// Replaces the usage line of an error with that of the subcommand. The line that clap generates lists every flag that
-/// has a value, even from the environment, as if it were required.
+/// Replaces the usage line of an error with that of the subcommand. The line that clap generates
+/// lists every flag that has a value, even from the environment, as if it were required.
 fn with_subcommand_usage(
     mut error: clap::Error,
     command: &mut Command,
@@ -114,7 +116,8 @@ pub(crate) fn detect_format() -> Format {
     if is_json { Format::Json } else { Format::Text }
 }
 
-/// Returns whether the arguments or `OTTLA_FORMAT` select JSON, without parsing the whole command line.
+/// Returns whether the arguments or `OTTLA_FORMAT` select JSON, without parsing the whole command
+/// line.
 fn selects_json(args: &[OsString], env_format: Option<OsString>) -> bool {
     let mut format = env_format;
     let mut args = args.iter().skip(1);

@@ -1,4 +1,5 @@
-//! Parses durations on the command line: `500ms`, `30s`, `2m`, `1h`, `7d`. A bare number means seconds.
+//! Parses durations on the command line: `500ms`, `30s`, `2m`, `1h`, `7d`. A bare number means
+//! seconds.
 
 use server::config::units;
 use std::time::Duration;

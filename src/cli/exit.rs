@@ -1,4 +1,5 @@
-//! The exit codes, which let scripts distinguish failures without parsing messages. `--help` lists them.
+//! The exit codes, which let scripts distinguish failures without parsing messages. `--help` lists
+//! them.
 
 use std::process::ExitCode;
 

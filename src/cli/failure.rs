@@ -1,4 +1,5 @@
-//! The error type of commands: a message for text output, an object for JSON output, and an exit code.
+//! The error type of commands: a message for text output, an object for JSON output, and an exit
+//! code.
 
 use super::exit::Exit;
 use super::hint;
@@ -41,8 +42,8 @@ impl Failure {
         self
     }
 
-    /// Combines two failures, with one line for each message. If only `other` has an unknown write outcome, its exit
-    /// status, outcome and hint take precedence.
+    /// Combines two failures, with one line for each message. If only `other` has an unknown write
+    /// outcome, its exit status, outcome and hint take precedence.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
         self.message = format!("{}\n{}", self.message, other.message);
@@ -75,8 +76,8 @@ impl Failure {
     }
 }
 
-/// Converts an error from writing the command's output. A broken pipe is not an error: the command exits successfully
-/// and silently, as in `ottla consume t | head`.
+/// Converts an error from writing the command's output. A broken pipe is not an error: the command
+/// exits successfully and silently, as in `ottla consume t | head`.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
@@ -121,7 +122,8 @@ impl From<SendError> for Failure {
     }
 }
 
-/// Converts the error of a copy. A failed request adds its outcome, and its hint unless the copy has a better one.
+/// Converts the error of a copy. A failed request adds its outcome, and its hint unless the copy
+/// has a better one.
 impl From<copy::Error> for Failure {
     fn from(error: copy::Error) -> Self {
         let exit = match error.kind {

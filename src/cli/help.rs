@@ -1,6 +1,7 @@
 //! The layout of `ottla --help`, which lists the commands in groups.
 //!
-//! clap has no groups of subcommands, so only the help template changes. Completions and man pages are not affected.
+//! clap has no groups of subcommands, so only the help template changes. Completions and man pages
+//! are not affected.
 
 use clap::Command;
 use std::fmt::Write as _;
@@ -41,7 +42,8 @@ pub(super) fn with_groups(root: Command) -> Command {
     ))
 }
 
-/// Renders the commands of all groups as one list, so that clap aligns, wraps and styles them alike.
+/// Renders the commands of all groups as one list, so that clap aligns, wraps and styles them
+/// alike.
 fn command_list(root: &Command) -> String {
     let entries = GROUPS.iter().flat_map(|(_, names)| *names).map(|name| {
         let about = root.find_subcommand(name).and_then(Command::get_about);

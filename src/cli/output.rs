@@ -1,6 +1,8 @@
-//! All output of client commands: results go to standard output, and notes and errors go to standard error.
+//! All output of client commands: results go to standard output, and notes and errors go to
+//! standard error.
 //!
-//! Clients choose much of the text that commands print, so everything except [`Output::bytes`] is escaped on its way out.
+//! Clients choose much of the text that commands print, so everything except [`Output::bytes`] is
+//! escaped on its way out.
 
 pub(crate) mod log;
 pub(crate) mod stderr;
@@ -52,7 +54,8 @@ pub enum Notes {
     Shown,
 }
 
-/// The output streams of a command. Standard output is buffered, so call [`Output::flush`] before waiting.
+/// The output streams of a command. Standard output is buffered, so call [`Output::flush`] before
+/// waiting.
 #[derive(Debug)]
 pub struct Output {
     stdout: BufWriter<Stdout>,
@@ -79,7 +82,8 @@ impl Output {
         self.is_terminal
     }
 
-    /// Returns whether progress is shown, which requires a terminal on standard error and no `--quiet`.
+    /// Returns whether progress is shown, which requires a terminal on standard error and no
+    /// `--quiet`.
     pub fn shows_progress(&self) -> bool {
         self.notes == Notes::Shown && io::stderr().is_terminal()
     }
@@ -106,8 +110,8 @@ impl Output {
         result
     }
 
-    /// Starts a spinner only if standard output is a regular file. In a pipeline, another command may be using the
-    /// terminal.
+    /// Starts a spinner only if standard output is a regular file. In a pipeline, another command
+    /// may be using the terminal.
     pub fn spinner_if_redirected(&self, message: &str) -> ProgressBar {
         let stat = fstat(io::stdout());
         let is_file = stat.is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file());
@@ -158,7 +162,8 @@ impl Output {
         }
     }
 
-    /// Writes the confirmation of a change. `--quiet` suppresses it in text output, but not in JSON output.
+    /// Writes the confirmation of a change. `--quiet` suppresses it in text output, but not in JSON
+    /// output.
     pub fn done<T: Serialize>(
         &mut self,
         value: &T,
@@ -177,7 +182,8 @@ impl Output {
         }
     }
 
-    /// Prints a warning to standard error. `--quiet` does not suppress it, because it concerns the user's data.
+    /// Prints a warning to standard error. `--quiet` does not suppress it, because it concerns the
+    /// user's data.
     pub fn warn(&self, warning: impl AsRef<str>) {
         let label = self.paint(&io::stderr(), YELLOW, "warning:");
         stderr::print(&format!("{label} {}", escape_text(warning.as_ref())));
@@ -188,13 +194,14 @@ impl Output {
         (self.format, self.notes) == (Format::Text, Notes::Shown)
     }
 
-    /// Returns whether prompts are possible, which requires terminals on standard input and standard error.
+    /// Returns whether prompts are possible, which requires terminals on standard input and
+    /// standard error.
     pub fn can_prompt(&self) -> bool {
         io::stdin().is_terminal() && io::stderr().is_terminal()
     }
 
-    /// Prompts for confirmation of a destructive action, and fails if the user declines. Skips the prompt with `--yes`
-    /// or without a terminal.
+    /// Prompts for confirmation of a destructive action, and fails if the user declines. Skips the
+    /// prompt with `--yes` or without a terminal.
     pub async fn confirm(&self, yes: bool, question: &str) -> Result<(), Failure> {
         if yes || !self.can_prompt() {
             return Ok(());
@@ -246,7 +253,8 @@ impl Output {
         let mut text = format!("{} {message}", self.paint(&io::stderr(), RED, "error:"));
         if let Some(hint) = failure.hint.as_deref().map(escape_text) {
             text.push_str("\n  hint: ");
-            // Use the name under which this program can be invoked, so that commands in a hint can be pasted.
+            // Use the name under which this program can be invoked, so that commands in a hint can
+            // be pasted.
             text.push_str(&hint.replace("`ottla ", &format!("`{} ", program::name())));
         }
         text

@@ -17,7 +17,8 @@ pub(crate) enum Position {
     Offset(u64),
     /// This many records before the end.
     BeforeEnd(u64),
-    /// The first record with a timestamp at or after this one, in milliseconds since the Unix epoch.
+    /// The first record with a timestamp at or after this one, in milliseconds since the Unix
+    /// epoch.
     Since(i64),
     /// The first record with a timestamp at most this many milliseconds in the past.
     Ago(i64),
@@ -59,8 +60,8 @@ impl FromStr for Position {
 }
 
 impl Position {
-    /// Resolves the position to an offset in a partition that has `offsets`. [`Position::Offset`] is not checked
-    /// against that range.
+    /// Resolves the position to an offset in a partition that has `offsets`. [`Position::Offset`]
+    /// is not checked against that range.
     pub(crate) async fn resolve(
         self,
         client: &Client,

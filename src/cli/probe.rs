@@ -1,7 +1,9 @@
-//! Finds out why a connection was closed without a response, by connecting again to the addresses that the user gave.
+//! Finds out why a connection was closed without a response, by connecting again to the addresses
+//! that the user gave.
 //!
-//! There are two common reasons. Users of Kafka's tools give the Kafka port out of habit. And a broker rejects a client
-//! certificate with a TLS alert, which the HTTP library discards if it arrives before the request is written.
+//! There are two common reasons. Users of Kafka's tools give the Kafka port out of habit. And a
+//! broker rejects a client certificate with a TLS alert, which the HTTP library discards if it
+//! arrives before the request is written.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -24,7 +26,8 @@ use tokio_rustls::TlsConnector;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The correlation id of the probe, which a Kafka broker repeats in its response.
 const CORRELATION_ID: [u8; 4] = *b"port";
-/// The start of an `ApiVersions` request of version 0, which needs no login: the length, the API key and the version.
+/// The start of an `ApiVersions` request of version 0, which needs no login: the length, the API
+/// key and the version.
 const API_VERSIONS: [u8; 8] = [0, 0, 0, 10, 0, 18, 0, 0];
 /// The null client id that ends the request.
 const NO_CLIENT_ID: [u8; 2] = [0xff, 0xff];
@@ -36,7 +39,8 @@ enum Finding {
     Rejected(ConnectError),
 }
 
-/// Adds the reason to the error for a closed connection, if a probe finds one. `flag` specified the client's addresses.
+/// Adds the reason to the error for a closed connection, if a probe finds one. `flag` specified the
+/// client's addresses.
 pub(crate) async fn explain(failure: Failure, client: &Client, flag: &str) -> Failure {
     if failure.hint.as_deref() != Some(hint::WRONG_PORT) {
         return failure;
@@ -65,7 +69,8 @@ pub(crate) async fn explain(failure: Failure, client: &Client, flag: &str) -> Fa
     for (address, finding) in addresses.iter().zip(findings) {
         if let Some(Finding::Rejected(reason)) = finding {
             let cause = format!("the TLS handshake failed: {address}: {}", reason.description());
-            // The outcome of a write stands, because the broker may have accepted the certificate until now.
+            // The outcome of a write stands, because the broker may have accepted the certificate
+            // until now.
             let message = match failure.outcome {
                 Some(_) => format!("{}; {cause}", failure.message),
                 None => cause,

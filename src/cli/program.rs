@@ -3,8 +3,8 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-/// Returns the command that runs this executable from the current directory: `ottla` if `PATH` resolves to it,
-/// otherwise its path.
+/// Returns the command that runs this executable from the current directory: `ottla` if `PATH`
+/// resolves to it, otherwise its path.
 pub(crate) fn name() -> String {
     let Ok(program) = env::current_exe().and_then(|program| program.canonicalize()) else {
         return "ottla".to_owned();

@@ -1,5 +1,5 @@
-//! The JSON line format of a record, which `ottla consume --format json` prints and `ottla produce --input json` reads.
-//! The HTTP API uses the same format.
+//! The JSON line format of a record, which `ottla consume --format json` prints and
+//! `ottla produce --input json` reads. The HTTP API uses the same format.
 //!
 //! | field | output | input |
 //! |---|---|---|
@@ -150,7 +150,8 @@ impl Serialize for Header<'_> {
     }
 }
 
-/// Serializes `bytes` as text or, if they are not UTF-8, as base64 with an additional encoding field.
+/// Serializes `bytes` as text or, if they are not UTF-8, as base64 with an additional encoding
+/// field.
 fn serialize_field<M: SerializeMap>(
     map: &mut M,
     [name, encoding]: [&'static str; 2],
@@ -259,7 +260,8 @@ fn is_json_record(line: &[u8]) -> bool {
     line.starts_with(br#"{"topic":""#) && parse(line).is_ok()
 }
 
-/// Parses a JSON line into a record. The error completes a sentence that starts with the line number.
+/// Parses a JSON line into a record. The error completes a sentence that starts with the line
+/// number.
 pub(crate) fn parse(line: &[u8]) -> Result<ParsedRecord<'_>, String> {
     let line: JsonInputLine<'_> = match objects::from_slice(line) {
         Ok(line) => line,
@@ -297,8 +299,8 @@ fn parse_timestamp(json: &str) -> Result<i64, String> {
         .map_err(|reason| format!("has an invalid timestamp {json}: {reason}"))
 }
 
-/// Returns the bytes of a field. A string yields its text, and any other JSON value yields its canonical JSON text. The
-/// text is then decoded according to `encoding`.
+/// Returns the bytes of a field. A string yields its text, and any other JSON value yields its
+/// canonical JSON text. The text is then decoded according to `encoding`.
 fn decode_field<'a>(
     field: &str,
     json: Option<&'a RawValue>,

@@ -24,7 +24,8 @@ impl<'a> OutputReporter<'a> {
         Self(Mutex::new(output))
     }
 
-    /// Writes to the output while a copy is running. A closed pipe stops the copy without an error message.
+    /// Writes to the output while a copy is running. A closed pipe stops the copy without an error
+    /// message.
     pub(crate) fn write(
         &self,
         write: impl FnOnce(&mut Output) -> io::Result<()>,

@@ -1,11 +1,13 @@
-//! Parses sizes on the command line, and formats numbers for text output. JSON output uses plain numbers.
+//! Parses sizes on the command line, and formats numbers for text output. JSON output uses plain
+//! numbers.
 
 use std::time::Duration;
 
 pub(crate) use copy::text::{Count, Size, pluralize, to_f64};
 pub(crate) use server::config::units::{bytes as parse_bytes, size as parse};
 
-/// Returns the rate per second. The elapsed time counts as at least a microsecond, so the result is finite.
+/// Returns the rate per second. The elapsed time counts as at least a microsecond, so the result is
+/// finite.
 pub(crate) fn rate(count: u64, elapsed: Duration) -> f64 {
     to_f64(count) / elapsed.as_secs_f64().max(1e-6)
 }

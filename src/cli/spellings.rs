@@ -9,7 +9,8 @@
 use clap::Command;
 use std::ffi::{OsStr, OsString};
 
-/// Subcommands that are top-level commands in Ottla: the typed parent and subcommand, and the command that they mean.
+/// Subcommands that are top-level commands in Ottla: the typed parent and subcommand, and the
+/// command that they mean.
 const MOVED_COMMANDS: &[(&str, &str, &str)] = &[
     ("topic", "consume", "consume"),
     ("topic", "produce", "produce"),
@@ -41,8 +42,8 @@ const REWRITTEN_FLAGS: &[(&str, &[&str], Rewrite)] = &[
     ("group reset", &["--to-latest"], Rewrite::Argument("--to=latest")),
 ];
 
-/// Hints for rejected arguments: the command, the arguments, and the hint. A command includes its subcommands, the empty
-/// command stands for all, and the first matching row applies.
+/// Hints for rejected arguments: the command, the arguments, and the hint. A command includes its
+/// subcommands, the empty command stands for all, and the first matching row applies.
 const HINTS: &[(&str, &[&str], &str)] = &[
     (
         "consume",
@@ -244,7 +245,8 @@ fn move_command(root: &Command, args: &mut Vec<OsString>) {
     }
 }
 
-/// Returns the command that the arguments name, with aliases resolved, and the index of its last word.
+/// Returns the command that the arguments name, with aliases resolved, and the index of its last
+/// word.
 fn command_path(root: &Command, args: &[OsString]) -> (String, usize) {
     let mut command = root;
     let mut names = Vec::new();
@@ -258,7 +260,8 @@ fn command_path(root: &Command, args: &[OsString]) -> (String, usize) {
     (names.join(" "), last_word)
 }
 
-/// Returns the arguments that may name commands, with their indices. It skips global flags and stops at any other flag.
+/// Returns the arguments that may name commands, with their indices. It skips global flags and
+/// stops at any other flag.
 fn command_words<'a>(
     root: &'a Command,
     args: &'a [OsString],

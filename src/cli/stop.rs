@@ -1,8 +1,8 @@
-//! Handles the signals that end a command early: Ctrl-C, SIGTERM and SIGHUP (a closed terminal). None of them
-//! terminates the process directly, because the command must clean up first.
+//! Handles the signals that end a command early: Ctrl-C, SIGTERM and SIGHUP (a closed terminal).
+//! None of them terminates the process directly, because the command must clean up first.
 //!
-//! The handlers stay installed for the whole command, so a signal that arrives between two steps is seen by the next
-//! step.
+//! The handlers stay installed for the whole command, so a signal that arrives between two steps is
+//! seen by the next step.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -42,8 +42,8 @@ impl ShutdownSignals {
         }
     }
 
-    /// Runs `work` to completion, then fails if a signal arrived meanwhile. Use this for work that could not be cleaned
-    /// up if its outcome were unknown.
+    /// Runs `work` to completion, then fails if a signal arrived meanwhile. Use this for work that
+    /// could not be cleaned up if its outcome were unknown.
     pub(crate) async fn run_to_completion<T>(
         &mut self,
         work: impl Future<Output = Result<T, Failure>>,
@@ -81,9 +81,11 @@ pub(crate) async fn ctrl_c() {
     }
 }
 
-/// Resolves to the error that stops a mirror or a restore: an interruption on Ctrl-C, and `on_terminate` on SIGTERM.
+/// Resolves to the error that stops a mirror or a restore: an interruption on Ctrl-C, and
+/// `on_terminate` on SIGTERM.
 ///
-/// The first poll installs the handlers. Until then the copy has claimed no topics, so a signal may end the process.
+/// The first poll installs the handlers. Until then the copy has claimed no topics, so a signal may
+/// end the process.
 pub(crate) async fn stop_copy(on_terminate: copy::ErrorKind) -> copy::Error {
     let received = async {
         let mut interrupt = signal(SignalKind::interrupt())?;

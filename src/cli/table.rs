@@ -27,7 +27,8 @@ impl Table {
         self
     }
 
-    /// Adds a row. Control characters are escaped, so that a cell cannot start a new row or inject terminal escapes.
+    /// Adds a row. Control characters are escaped, so that a cell cannot start a new row or inject
+    /// terminal escapes.
     pub(crate) fn row<const N: usize>(&mut self, cells: [String; N]) {
         self.0.add_row(cells.map(|cell| escape_line(&cell).into_owned()));
     }

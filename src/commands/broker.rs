@@ -24,7 +24,8 @@ pub(crate) enum BrokerCommand {
     /// List the brokers and their states
     #[command(visible_alias = "ls")]
     List,
-    /// Move leadership off a broker and stop placing new replicas on it, before a temporary shutdown
+    /// Move leadership off a broker and stop placing new replicas on it, before a temporary
+    /// shutdown
     Drain(StateArgs),
     /// Return a drained broker to normal service
     Undrain(StateArgs),
@@ -109,8 +110,8 @@ pub(crate) async fn run(
     Ok(Exit::Done)
 }
 
-/// Returns the replica that takes over if `broker` leads the partition. Returns `None` if `broker` is not the leader or
-/// has the only replica.
+/// Returns the replica that takes over if `broker` leads the partition. Returns `None` if `broker`
+/// is not the leader or has the only replica.
 fn successor(broker: u64, partition: &PartitionView) -> Option<u64> {
     let next = partition.replicas.iter().copied().find(|replica| *replica != broker);
     next.filter(|_| partition.leader == Some(broker))
@@ -121,8 +122,8 @@ fn preferred_leader(broker: u64, partition: &PartitionView) -> Option<u64> {
     partition.replicas.first().copied().filter(|preferred| *preferred == broker)
 }
 
-/// Sets the state of a broker. `leader` returns the leader that a partition should have as a result, or `None` if the
-/// partition is unaffected.
+/// Sets the state of a broker. `leader` returns the leader that a partition should have as a
+/// result, or `None` if the partition is unaffected.
 async fn set_state(
     StateArgs { broker, wait, plan }: StateArgs,
     state: &str,

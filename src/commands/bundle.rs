@@ -1,7 +1,7 @@
 //! `ottla doctor --bundle`: collects diagnostic data into one file that is safe to share.
 //!
-//! The bundle contains only broker responses that describe the cluster. The command reads no files of a node, and does
-//! not query records, users or tokens.
+//! The bundle contains only broker responses that describe the cluster. The command reads no files
+//! of a node, and does not query records, users or tokens.
 
 use client::{Call, Client};
 use futures::future::join_all;
@@ -49,7 +49,8 @@ pub(crate) async fn write(path: &Path, findings: Value, client: &Client) -> io::
     file.write_all(format!("{bundle:#}\n").as_bytes())
 }
 
-/// Requests each path, and returns the response as JSON, as a list of lines if it is not JSON, or as an error object.
+/// Requests each path, and returns the response as JSON, as a list of lines if it is not JSON, or
+/// as an error object.
 async fn fetch_paths(client: &Client, paths: &[&str]) -> Map<String, Value> {
     let requests = paths.iter().map(async |path| {
         let response =

@@ -1,4 +1,5 @@
-//! `ottla cluster`: health, broker information, balancing, export and apply, and upgrade finalization.
+//! `ottla cluster`: health, broker information, balancing, export and apply, and upgrade
+//! finalization.
 
 use super::declaration::{self, ApplyArgs, ExportArgs};
 use super::moves::{WaitFlag, await_moves, format_planned_moves};
@@ -28,7 +29,8 @@ pub(crate) enum ClusterCommand {
     Info,
     /// Check whether a broker can be stopped safely; if not, print the reasons and exit with code 7
     SafeToStop(SafeToStopArgs),
-    /// Move replicas to less loaded brokers; the cluster also does this automatically when it is stable
+    /// Move replicas to less loaded brokers; the cluster also does this automatically when it is
+    /// stable
     Balance(BalanceArgs),
     /// Print the cluster's topics, users, ACLs and quotas, for `apply` or for version control
     Export(ExportArgs),
@@ -193,8 +195,8 @@ async fn watch(client: &Client, output: &mut Output) -> Result<Exit, Failure> {
     }
 }
 
-/// Polls until the cluster is healthy or the timeout expires. Retries after errors, because the cluster may still be
-/// starting.
+/// Polls until the cluster is healthy or the timeout expires. Retries after errors, because the
+/// cluster may still be starting.
 async fn wait_until_healthy(client: &Client) -> Result<HealthReport, Failure> {
     let deadline = tokio::time::Instant::now() + client.timeout();
     let mut ticker = tokio::time::interval(WATCH_INTERVAL / 4);
@@ -230,7 +232,8 @@ fn print_health(health: &HealthReport, output: &mut Output) -> io::Result<()> {
 fn format_health(health: &HealthReport) -> String {
     let controller = health.controller.map_or("none".to_owned(), |id| id.to_string());
     let down: Vec<String> = health.nodes_down.iter().map(u64::to_string).collect();
-    // Without a majority, the responding broker sees only part of the cluster, so it cannot rule out a problem.
+    // Without a majority, the responding broker sees only part of the cluster, so it cannot rule
+    // out a problem.
     let count = |names: &[String]| match (names, health.controller) {
         ([], None) => "unknown".to_owned(),
         _ => count_and_names(names),
@@ -257,7 +260,8 @@ fn format_health(health: &HealthReport) -> String {
     lines.join("\n")
 }
 
-/// Splits a list of a health report into the names of topic partitions and the numbers of group coordinators.
+/// Splits a list of a health report into the names of topic partitions and the numbers of group
+/// coordinators.
 pub(super) fn split_coordinators(names: &[RaftGroupName]) -> (Vec<String>, Vec<String>) {
     let mut partitions = Vec::new();
     let mut coordinators = Vec::new();

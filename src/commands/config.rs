@@ -23,7 +23,8 @@ pub(crate) enum ConfigCommand {
         /// The setting to print
         name: String,
     },
-    /// Describe a broker or topic setting: its purpose, value, default and bounds, and how to change it
+    /// Describe a broker or topic setting: its purpose, value, default and bounds, and how to
+    /// change it
     Explain {
         /// The setting to explain
         name: String,
@@ -36,7 +37,8 @@ pub(crate) enum ConfigCommand {
         #[arg(allow_hyphen_values = true)]
         value: String,
     },
-    /// Remove the cluster-wide value, so that each broker uses its own flags, environment or config file
+    /// Remove the cluster-wide value, so that each broker uses its own flags, environment or config
+    /// file
     #[command(alias = "unset")]
     Reset {
         /// The setting to reset
@@ -85,7 +87,8 @@ struct Explanation {
     /// The current value. Present only for dynamic broker settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<String>,
-    /// Whether the value comes from the broker's own configuration instead of a cluster-wide override.
+    /// Whether the value comes from the broker's own configuration instead of a cluster-wide
+    /// override.
     #[serde(skip_serializing_if = "Option::is_none")]
     is_default: Option<bool>,
     default: Option<String>,

@@ -1,5 +1,5 @@
-//! Selects the cluster and the credentials for a command. Flags take precedence over environment variables, which take
-//! precedence over the current context.
+//! Selects the cluster and the credentials for a command. Flags take precedence over environment
+//! variables, which take precedence over the current context.
 
 use super::context::{Context, Contexts};
 use crate::cli::exit::Exit;
@@ -19,7 +19,8 @@ const DEFAULT_SERVER: &str = "127.0.0.1:8080";
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct ConnectionArgs {
-    /// Broker addresses; one is enough to discover the others [default: the context's, or 127.0.0.1:8080]
+    /// Broker addresses; one is enough to discover the others [default: the context's, or
+    /// 127.0.0.1:8080]
     #[arg(
         long,
         global = true,
@@ -34,7 +35,8 @@ pub(crate) struct ConnectionArgs {
     /// CA certificate for verifying the brokers; enables TLS
     #[arg(long, global = true, display_order = 900, env = "OTTLA_CA", value_name = "PATH")]
     pub(crate) ca: Option<PathBuf>,
-    /// File that contains NAME:PASSWORD, or a client certificate NAME.crt with NAME.key in the same directory
+    /// File that contains NAME:PASSWORD, or a client certificate NAME.crt with NAME.key in the same
+    /// directory
     #[arg(
         long,
         global = true,
@@ -48,8 +50,8 @@ pub(crate) struct ConnectionArgs {
     context: Option<String>,
 }
 
-/// Parses `host:port`, `https://host:port` or `http://host:port`. An explicit `http://` allows a password to be sent
-/// unencrypted.
+/// Parses `host:port`, `https://host:port` or `http://host:port`. An explicit `http://` allows a
+/// password to be sent unencrypted.
 fn server_address(text: &str) -> Result<String, String> {
     let host_port = address(text)?;
     let scheme = text.trim_start().split_once("://").map(|(scheme, _)| scheme.to_lowercase());
@@ -84,7 +86,8 @@ fn read_certificate(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok([read_pem(path)?, read_pem(&path.with_extension("key"))?].join(&b'\n'))
 }
 
-/// Returns a client for a second cluster. `name` is a saved context or a comma-separated list of broker addresses.
+/// Returns a client for a second cluster. `name` is a saved context or a comma-separated list of
+/// broker addresses.
 pub(crate) fn client_for(name: &str, timeout: Duration) -> Result<Client, Failure> {
     let saved = match Contexts::read()?.lookup(name) {
         Ok(saved) => saved.clone(),
@@ -102,8 +105,8 @@ pub(crate) fn client_for(name: &str, timeout: Duration) -> Result<Client, Failur
 }
 
 impl ConnectionArgs {
-    /// Returns these flags with missing values filled in from the context. An explicit `--server` disables the current
-    /// context, but not one selected with `--context`.
+    /// Returns these flags with missing values filled in from the context. An explicit `--server`
+    /// disables the current context, but not one selected with `--context`.
     pub(crate) fn resolved(&self) -> Result<Self, Failure> {
         let saved = match &self.context {
             Some(name) => Contexts::read()?.lookup(name)?.clone(),
@@ -127,7 +130,8 @@ impl ConnectionArgs {
         })
     }
 
-    /// Returns whether no flag, variable or context selects a cluster, so that the default address applies.
+    /// Returns whether no flag, variable or context selects a cluster, so that the default address
+    /// applies.
     pub(crate) fn is_default(&self) -> Result<bool, Failure> {
         Ok(self.server.is_empty()
             && self.context.is_none()

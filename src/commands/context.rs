@@ -1,6 +1,8 @@
-//! `ottla context`: saves cluster connections by name, so that commands need no address or credential flags.
+//! `ottla context`: saves cluster connections by name, so that commands need no address or
+//! credential flags.
 //!
-//! The contexts file stores addresses and paths only. Secrets stay in the files that those paths refer to.
+//! The contexts file stores addresses and paths only. Secrets stay in the files that those paths
+//! refer to.
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -69,7 +71,8 @@ pub(crate) struct Contexts {
     contexts: BTreeMap<String, Context>,
 }
 
-/// Returns the path of the contexts file (XDG Base Directory Specification), or `None` if there is no home directory.
+/// Returns the path of the contexts file (XDG Base Directory Specification), or `None` if there is
+/// no home directory.
 fn path() -> Option<PathBuf> {
     let non_empty_var = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let config = non_empty_var("XDG_CONFIG_HOME").map(PathBuf::from);
@@ -178,7 +181,8 @@ pub(crate) fn run(
     Ok(Exit::Done)
 }
 
-/// Returns the message that announces the current context, with a warning if the variables in `overrides` override it.
+/// Returns the message that announces the current context, with a warning if the variables in
+/// `overrides` override it.
 fn format_current(name: &str, overrides: &[&str]) -> String {
     if overrides.is_empty() {
         return format!("the current context is {name}; commands use it unless --server is given");
@@ -191,7 +195,8 @@ fn format_current(name: &str, overrides: &[&str]) -> String {
     )
 }
 
-/// Returns the connection flags as a context with absolute paths, so that it works from any directory.
+/// Returns the connection flags as a context with absolute paths, so that it works from any
+/// directory.
 fn absolute_context(flags: &Context, name: &str) -> Result<Context, Failure> {
     if flags.server.is_empty() {
         let failure = Failure::new(Exit::Usage, "--server is required");
@@ -206,7 +211,8 @@ fn absolute_context(flags: &Context, name: &str) -> Result<Context, Failure> {
     })
 }
 
-/// Describes every field of a context, because some values may have come from environment variables unnoticed.
+/// Describes every field of a context, because some values may have come from environment variables
+/// unnoticed.
 fn describe(context: &Context) -> String {
     let path = |kind: &str, path: &Option<PathBuf>| {
         path.as_ref().map_or_else(|| format!("no {kind}"), |it| format!("{kind} {}", it.display()))

@@ -15,7 +15,8 @@ pub(crate) struct SessionArgs {
     /// How long the topics keep rejecting other writers if this command is killed: 1s to 1m
     #[arg(long, value_name = "TIME", default_value = "6s", value_parser = parse_session_timeout)]
     session_timeout: Duration,
-    /// Copy records that name schemas even if the target lacks those schemas, and may decode them wrongly
+    /// Copy records that name schemas even if the target lacks those schemas, and may decode them
+    /// wrongly
     #[arg(long)]
     without_schemas: bool,
 }

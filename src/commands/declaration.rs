@@ -1,10 +1,12 @@
-//! `ottla cluster export` and `apply`: the configuration of a cluster as a readable file, suitable for version control.
-//! The file contains topics and queues with their settings, cluster-wide broker settings, users without passwords,
-//! ACLs, quotas, and the offsets of consumer groups and queues.
+//! `ottla cluster export` and `apply`: the configuration of a cluster as a readable file, suitable
+//! for version control. The file contains topics and queues with their settings, cluster-wide
+//! broker settings, users without passwords, ACLs, quotas, and the offsets of consumer groups and
+//! queues.
 //!
-//! `apply` compares the file with the cluster and makes only the missing changes, so it is idempotent. Anything that
-//! the file does not list is kept, except that `--prune` removes unlisted broker settings, ACLs, quotas and
-//! topics of queues. All changes are validated before the first one is made.
+//! `apply` compares the file with the cluster and makes only the missing changes, so it is
+//! idempotent. Anything that the file does not list is kept, except that `--prune` removes unlisted
+//! broker settings, ACLs, quotas and topics of queues. All changes are validated before the first
+//! one is made.
 
 mod file;
 mod queues;
@@ -44,7 +46,8 @@ pub(crate) struct ApplyArgs {
     /// Validate and show the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Also remove broker settings, ACLs and quotas that are not in the file, and the unlisted topics of its queues
+    /// Also remove broker settings, ACLs and quotas that are not in the file, and the unlisted
+    /// topics of its queues
     #[arg(long)]
     prune: bool,
     #[command(flatten)]
@@ -129,7 +132,8 @@ pub(crate) async fn apply(
     Ok(if is_resolved { Exit::Done } else { Exit::Conflict })
 }
 
-/// Returns the confirmation prompt for lowering replication factors, or `None` if no topic loses replicas.
+/// Returns the confirmation prompt for lowering replication factors, or `None` if no topic loses
+/// replicas.
 fn replica_reduction_prompt(differences: &[Difference], current: &Declaration) -> Option<String> {
     let is_reduction = |difference: &&Difference| match &difference.step {
         ApplyStep::SetReplicationFactor(topic, factor) => {
@@ -158,7 +162,8 @@ fn replica_reduction_prompt(differences: &[Difference], current: &Declaration) -
     (!reductions.is_empty()).then(|| format!("{}. Continue?", reductions.join("; ")))
 }
 
-/// Prints each difference and, unless `dry_run` is set, applies it. Returns `false` if any must be resolved manually.
+/// Prints each difference and, unless `dry_run` is set, applies it. Returns `false` if any must be
+/// resolved manually.
 async fn apply_differences(
     differences: &[Difference],
     client: &Client,
@@ -359,7 +364,8 @@ fn diff_topic(
     }
     let changes = setting_changes(&current.config, config);
     for change in setting_lines(name, &current.config, &changes) {
-        // Every step carries all changes, because changing the minimum or maximum compaction lag alone may be invalid.
+        // Every step carries all changes, because changing the minimum or maximum compaction lag
+        // alone may be invalid.
         add(change, ApplyStep::Configure(name.clone(), changes.clone()));
     }
 }

@@ -1,8 +1,9 @@
 //! `ottla dev`: runs one node in this process, for the integration tests of applications.
 //!
-//! Standard output carries exactly one line, which is printed once produce requests and consumer groups succeed without a
-//! retry. The node's settings come only from the flags of this command, so a variable that is meant for `ottla server`
-//! cannot make it join a cluster or open that server's data.
+//! Standard output carries exactly one line, which is printed once produce requests and consumer
+//! groups succeed without a retry. The node's settings come only from the flags of this command, so
+//! a variable that is meant for `ottla server` cannot make it join a cluster or open that server's
+//! data.
 
 use super::server::{init_logging, stdin_closed};
 use super::tier_location;
@@ -30,7 +31,8 @@ use uuid::Uuid;
 
 /// The address of a listener that takes a free port.
 const ANY_PORT: &str = "127.0.0.1:0";
-/// The subdirectory of `--data` that the node uses. It keeps this command from opening the data of a cluster's node.
+/// The subdirectory of `--data` that the node uses. It keeps this command from opening the data of
+/// a cluster's node.
 const NODE_DIR: &str = "dev-node";
 /// The interval between checks at startup.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -61,16 +63,19 @@ pub(crate) struct DevArgs {
     /// Use free ports instead of the default ones
     #[arg(long)]
     any_port: bool,
-    /// Address of the Kafka listener; for several listeners, use NAME=HOST:PORT [default: 127.0.0.1:9092]
+    /// Address of the Kafka listener; for several listeners, use NAME=HOST:PORT [default:
+    /// 127.0.0.1:9092]
     #[arg(long, env = "OTTLA_KAFKA", value_name = "HOST:PORT", value_delimiter = ',')]
     kafka: Vec<KafkaListener>,
-    /// Address to advertise to Kafka clients, per listener name [default: the bound address, with 127.0.0.1 for 0.0.0.0]
+    /// Address to advertise to Kafka clients, per listener name [default: the bound address, with
+    /// 127.0.0.1 for 0.0.0.0]
     #[arg(long, env = "OTTLA_ADVERTISE_KAFKA", value_name = "HOST:PORT", value_delimiter = ',')]
     advertise_kafka: Vec<KafkaListener>,
     /// Address of the HTTP listener [default: 127.0.0.1:8080]
     #[arg(long, env = "OTTLA_HTTP", value_name = "HOST:PORT")]
     http: Option<String>,
-    /// HTTP address to advertise to clients [default: the bound address, with 127.0.0.1 for 0.0.0.0]
+    /// HTTP address to advertise to clients [default: the bound address, with 127.0.0.1 for
+    /// 0.0.0.0]
     #[arg(long, env = "OTTLA_ADVERTISE_HTTP", value_name = "HOST:PORT")]
     advertise_http: Option<String>,
     /// Additional host name to accept in HTTP requests, or *.NAME for all subdomains; repeatable
@@ -145,7 +150,8 @@ pub(crate) async fn run(
 }
 
 async fn start(args: &DevArgs, data: &Path) -> Result<Server, Failure> {
-    // The node has no peers, so any secret will do. The default one would be written to the home directory.
+    // The node has no peers, so any secret will do. The default one would be written to the home
+    // directory.
     let secret = NamedTempFile::new_in(data)
         .and_then(|file| fs::write(&file, Uuid::new_v4().to_string()).map(|()| file))
         .map_err(|error| Failure::file(data, &error))?;
@@ -201,15 +207,16 @@ fn configure(args: &DevArgs, data: &Path) -> Config {
         log_level: args.log_level.clone(),
         auto_create_topics: true,
         new_topic_partitions: args.partitions,
-        // One coordinator serves all groups, so a single request at startup shows that every group is ready.
+        // One coordinator serves all groups, so a single request at startup shows that every group
+        // is ready.
         coordinators: 1,
         rebalance_delay: Duration::ZERO,
         ..defaults
     }
 }
 
-/// Returns the loopback address of a listener that is bound to all interfaces on a fixed port. A container's host reaches
-/// the listener there if the port is published under the same number.
+/// Returns the loopback address of a listener that is bound to all interfaces on a fixed port. A
+/// container's host reaches the listener there if the port is published under the same number.
 fn loopback_for_wildcard(address: &str) -> Option<String> {
     let bound: SocketAddr = address.parse().ok()?;
     (bound.ip().is_unspecified() && bound.port() != 0)

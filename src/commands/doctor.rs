@@ -1,4 +1,5 @@
-//! `ottla doctor`: checks this machine and a running cluster for problems, and suggests a fix for each one.
+//! `ottla doctor`: checks this machine and a running cluster for problems, and suggests a fix for
+//! each one.
 
 mod access;
 
@@ -28,7 +29,8 @@ use tokio::time::timeout;
 const OPEN_FILES_MIN: u64 = 65_536;
 /// The recommended minimum of free disk space, in bytes.
 const FREE_DISK_BYTES_MIN: u64 = 10 << 30;
-/// The free memory below which a node with default settings risks being killed by the kernel, in bytes.
+/// The free memory below which a node with default settings risks being killed by the kernel, in
+/// bytes.
 const FREE_MEMORY_BYTES_MIN: u64 = 1 << 30;
 /// The recommended maximum time to flush 4 KiB. Every acknowledgement waits for a flush.
 const FLUSH_LATENCY_MAX: Duration = Duration::from_millis(20);
@@ -62,10 +64,12 @@ pub(crate) struct DoctorArgs {
     /// The existing or planned data directory of a node on this machine
     #[arg(long, value_name = "DIR", default_value = "ottla-data")]
     data: PathBuf,
-    /// Also write the findings and each broker's state and metrics to a new JSON file, without records or secrets
+    /// Also write the findings and each broker's state and metrics to a new JSON file, without
+    /// records or secrets
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
-    /// Whether the user selected no cluster, as when checking a machine before its node first starts.
+    /// Whether the user selected no cluster, as when checking a machine before its node first
+    /// starts.
     #[arg(skip)]
     pub(crate) is_cluster_optional: bool,
 }
@@ -332,7 +336,8 @@ fn check_versions(view: &ClusterView) -> Finding {
     finding
 }
 
-/// Checks that this machine can connect to every address that the live brokers advertise to clients.
+/// Checks that this machine can connect to every address that the live brokers advertise to
+/// clients.
 async fn check_addresses(view: &ClusterView) -> Vec<Finding> {
     let mut findings = Vec::new();
     for broker in view.brokers.iter().filter(|broker| broker.alive) {

@@ -15,7 +15,8 @@ use tokio::time::sleep;
 
 /// The polling interval of `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum clock skew between brokers, in milliseconds, that `--follow` tolerates without missing events.
+/// The maximum clock skew between brokers, in milliseconds, that `--follow` tolerates without
+/// missing events.
 const CLOCK_SKEW_MS_MAX: i64 = 10_000;
 /// The maximum number of events per request.
 const EVENTS_MAX: usize = 10_000;

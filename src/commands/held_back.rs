@@ -55,7 +55,8 @@ impl Watch {
         self.checked_at.elapsed() >= WATCH_INTERVAL
     }
 
-    /// Warns once about each transaction that the previous check has seen too. Shorter ones are normal.
+    /// Warns once about each transaction that the previous check has seen too. Shorter ones are
+    /// normal.
     pub(crate) fn report(&mut self, held: Vec<HeldPartition>, output: &Output) {
         let mut lasting = Vec::new();
         let previous = std::mem::take(&mut self.seen);

@@ -1,5 +1,5 @@
-//! `ottla inspect`: shows which node a data directory belongs to and, for each log, its end offset, members and vote.
-//! Also verifies that every entry is readable.
+//! `ottla inspect`: shows which node a data directory belongs to and, for each log, its end offset,
+//! members and vote. Also verifies that every entry is readable.
 
 use super::moves::format_ids;
 use super::offline::{DataArgs, for_each_entry, load_image};
@@ -122,7 +122,8 @@ fn fill_view(view: &mut LogView, log: &Log) -> io::Result<()> {
     let nodes = |members: &BTreeSet<Member>| members.iter().map(|member| member.node.0).collect();
     view.voters = nodes(&members.voters);
     view.learners = nodes(&members.learners);
-    // Reading verifies the checksum of each entry. The record batches inside have their own checksums.
+    // Reading verifies the checksum of each entry. The record batches inside have their own
+    // checksums.
     for_each_entry(log, None, |kind, payload| {
         if kind == EntryKind::Data && !protocol::batch::is_empty(&payload) {
             RecordBatch::split_stored(payload).map_err(io::Error::other)?;

@@ -2,8 +2,9 @@
 
 use server::process::Kernel;
 
-/// The first Linux version whose `fdatasync` reports every writeback error. Since 4.13 each open descriptor sees an error,
-/// and since 4.17 a descriptor also sees an unreported error from before it was opened.
+/// The first Linux version whose `fdatasync` reports every writeback error. Since 4.13 each open
+/// descriptor sees an error, and since 4.17 a descriptor also sees an unreported error from before
+/// it was opened.
 const VERSION_MIN: (u32, u32) = (4, 17);
 
 /// Returns a message for the operator if the kernel is a Linux that is too old.

@@ -1,7 +1,8 @@
 //! `ottla log dump`: prints the logs in a node's data directory as they are stored on disk.
 //!
-//! The command opens a copy of the directory, so the original is never modified, whether or not its node is running.
-//! The output shows what the node would find if it had to recover from these files now.
+//! The command opens a copy of the directory, so the original is never modified, whether or not its
+//! node is running. The output shows what the node would find if it had to recover from these files
+//! now.
 
 use super::offline::{DataArgs, for_each_batch, load_image};
 use crate::cli::exit::Exit;
@@ -116,7 +117,8 @@ pub(crate) fn run(command: LogCommand, output: &mut Output) -> Result<Exit, Fail
     result
 }
 
-/// Prints the requested logs. Logs that cannot be read are skipped, and reported in the returned failure.
+/// Prints the requested logs. Logs that cannot be read are skipped, and reported in the returned
+/// failure.
 fn dump(
     store: &Store,
     image: &Image,
@@ -188,7 +190,8 @@ fn log_view(name: &str, log: &Log) -> io::Result<LogView> {
     })
 }
 
-/// Prints the records of a partition's log. If the topic was deleted, its name is unknown and is printed as `deleted`.
+/// Prints the records of a partition's log. If the topic was deleted, its name is unknown and is
+/// printed as `deleted`.
 fn print_records(
     log: &Log,
     topic_partition: Option<&(TopicName, PartitionId)>,

@@ -39,7 +39,8 @@ pub(crate) struct YesFlag {
     pub(crate) yes: bool,
 }
 
-/// Prompts for confirmation if the plan would leave any partition with fewer replicas, unless `yes` is set.
+/// Prompts for confirmation if the plan would leave any partition with fewer replicas, unless `yes`
+/// is set.
 pub(crate) async fn confirm_replica_reduction(
     plan: &MovePlan,
     yes: bool,
@@ -82,8 +83,8 @@ pub(crate) async fn show_plan(
     Ok(())
 }
 
-/// Waits for all moves that match `filter` to finish, and shows their progress. There is no timeout, because copying a
-/// large log can take arbitrarily long.
+/// Waits for all moves that match `filter` to finish, and shows their progress. There is no
+/// timeout, because copying a large log can take arbitrarily long.
 pub(crate) async fn await_moves(
     client: &Client,
     output: &Output,
@@ -136,7 +137,8 @@ pub(crate) async fn brokers_in_leader_rack(
     Ok(brokers.filter(|it| it.rack.as_ref() == Some(&setting.value)).map(|it| it.id).collect())
 }
 
-/// Returns the partitions, of one topic or of all, whose leader differs from the broker that `expected_leader` returns for them.
+/// Returns the partitions, of one topic or of all, whose leader differs from the broker that
+/// `expected_leader` returns for them.
 pub(crate) async fn leader_changes(
     client: &Client,
     topic: Option<&TopicName>,
@@ -164,7 +166,8 @@ pub(crate) async fn leader_changes(
     Ok(changes)
 }
 
-/// Waits until every partition is led by the broker that `expected_leader` returns for it, and shows how many changes remain.
+/// Waits until every partition is led by the broker that `expected_leader` returns for it, and
+/// shows how many changes remain.
 pub(crate) async fn await_leader_changes(
     client: &Client,
     output: &mut Output,

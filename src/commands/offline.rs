@@ -34,8 +34,8 @@ pub(crate) struct DataArgs {
 }
 
 impl DataArgs {
-    /// Copies the directory and opens the copy. A running node may delete a file during the copy, so the whole copy is
-    /// retried if it cannot be opened.
+    /// Copies the directory and opens the copy. A running node may delete a file during the copy,
+    /// so the whole copy is retried if it cannot be opened.
     pub(crate) fn open_copy(&self, output: &Output) -> Result<(TempDir, Store), Failure> {
         self.check()?;
         let to_failure = |error: io::Error| Failure::file(&self.dir, &error);
@@ -43,7 +43,8 @@ impl DataArgs {
         let mut attempts = 1;
         loop {
             let copy = tempfile::tempdir()?;
-            // Copy the catalogue first, so that every log it lists either exists or has since been deleted.
+            // Copy the catalogue first, so that every log it lists either exists or has since been
+            // deleted.
             copy_dir(&self.dir.join(STATE_DIR), &copy.path().join(STATE_DIR))
                 .map_err(to_failure)?;
             copy_dir(&self.dir, copy.path()).map_err(to_failure)?;
@@ -92,8 +93,8 @@ impl DataArgs {
     }
 }
 
-/// Calls `visit` with the kind and payload of each log entry after the index `after`. Payloads carry their assigned
-/// offsets.
+/// Calls `visit` with the kind and payload of each log entry after the index `after`. Payloads
+/// carry their assigned offsets.
 pub(crate) fn for_each_entry(
     log: &Log,
     after: Option<Index>,
@@ -114,7 +115,8 @@ pub(crate) fn for_each_entry(
     Ok(())
 }
 
-/// Calls `visit` with each batch that has records, in the order of their offsets, whether or not it is committed.
+/// Calls `visit` with each batch that has records, in the order of their offsets, whether or not it
+/// is committed.
 pub(crate) fn for_each_batch(
     log: &Log,
     mut visit: impl FnMut(RecordBatch) -> io::Result<()>,
@@ -136,8 +138,8 @@ pub(crate) fn for_each_batch(
     }
 }
 
-/// Rebuilds the cluster metadata from the last checkpoint and the log entries on this disk. The metadata provides the
-/// names of the logs.
+/// Rebuilds the cluster metadata from the last checkpoint and the log entries on this disk. The
+/// metadata provides the names of the logs.
 pub(crate) fn load_image(store: &Store) -> io::Result<Image> {
     let log = store.log(METADATA_GROUP)?;
     let mut image = Image::default();

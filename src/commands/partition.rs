@@ -44,7 +44,8 @@ pub(crate) struct MoveArgs {
     /// The target brokers for the replicas, with the preferred leader first
     #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
     to: Vec<u64>,
-    /// Read the moves from a JSON file: {"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2, 4]}]}
+    /// Read the moves from a JSON file: {"partitions": [{"topic": "orders", "partition": 0,
+    /// "replicas": [1, 2, 4]}]}
     #[arg(long, value_name = "FILE", conflicts_with_all = ["partition", "to"])]
     plan: Option<PathBuf>,
     /// Show the planned moves without starting them
@@ -208,8 +209,8 @@ async fn move_leader(
     Ok(Exit::Done)
 }
 
-/// Returns the failure for a broker that cannot lead a partition, because the broker does not exist or has no replica
-/// of it.
+/// Returns the failure for a broker that cannot lead a partition, because the broker does not exist
+/// or has no replica of it.
 async fn no_replica_failure(
     client: &Client,
     broker: u64,

@@ -34,18 +34,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The subcommands of `ottla recover`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RecoverCommand {
-    /// Show which partitions have no quorum without the lost brokers, and which records would survive
+    /// Show which partitions have no quorum without the lost brokers, and which records would
+    /// survive
     Plan(LostArgs),
-    /// Recover each such partition from its most up-to-date replica; records that only the lost brokers had are lost
+    /// Recover each such partition from its most up-to-date replica; records that only the lost
+    /// brokers had are lost
     Apply(ApplyArgs),
-    /// Recover the cluster metadata from one surviving node after its quorum is lost; the node must be stopped
+    /// Recover the cluster metadata from one surviving node after its quorum is lost; the node must
+    /// be stopped
     Metadata(MetadataArgs),
 }
 
 /// The `--lost` flag.
 #[derive(Debug, Args)]
 pub(crate) struct LostArgs {
-    /// The brokers that are permanently lost; brokers that were already removed are included automatically
+    /// The brokers that are permanently lost; brokers that were already removed are included
+    /// automatically
     #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
     lost: Vec<u64>,
 }
@@ -68,7 +72,8 @@ pub(crate) struct MetadataArgs {
     /// The brokers that are permanently lost
     #[arg(long, value_name = "BROKERS", value_delimiter = ',', required = true)]
     lost: Vec<u64>,
-    /// The cluster id, which confirms the recovery; without it, the command only shows the node's metadata state
+    /// The cluster id, which confirms the recovery; without it, the command only shows the node's
+    /// metadata state
     #[arg(long, value_name = "ID")]
     cluster: Option<Uuid>,
 }
@@ -80,7 +85,8 @@ struct MetadataView {
     cluster: Uuid,
     /// The voters of the metadata group before the recovery.
     voters: Vec<u64>,
-    /// The term of the last entry. The node with the highest term, then the highest index, is the most up to date.
+    /// The term of the last entry. The node with the highest term, then the highest index, is the
+    /// most up to date.
     last_term: u64,
     last_index: u64,
     topics: usize,
@@ -113,12 +119,14 @@ pub(crate) async fn run(
     Ok(Exit::Done)
 }
 
-/// Requests the plan. A broker that has lost its controller can still make one, unless it has restarted since.
+/// Requests the plan. A broker that has lost its controller can still make one, unless it has
+/// restarted since.
 async fn plan(lost: &[u64], client: &Client, output: &Output) -> Result<RecoveryView, Failure> {
     let Some(failure) = await_controller(lost, client).await? else {
         return Ok(client.recover(lost, None).await?);
     };
-    // Listing the topics also fails until the broker has loaded the metadata, and `send` does not retry.
+    // Listing the topics also fails until the broker has loaded the metadata, and `send` does not
+    // retry.
     let has_metadata = client.send(&Call::get("/v1/topics"), Instant::now() + ELECTION_WAIT).await;
     if has_metadata.is_err_and(|error| error.is_transient()) {
         return Err(failure);
@@ -129,7 +137,8 @@ async fn plan(lost: &[u64], client: &Client, output: &Output) -> Result<Recovery
     Ok(view)
 }
 
-/// Waits briefly for a controller. If there is still none, returns the failure that explains how to get one.
+/// Waits briefly for a controller. If there is still none, returns the failure that explains how to
+/// get one.
 async fn await_controller(lost: &[u64], client: &Client) -> Result<Option<Failure>, Failure> {
     let deadline = Instant::now() + ELECTION_WAIT.min(client.timeout());
     let wait = Wait::begin("an election");
@@ -187,7 +196,8 @@ fn format_plan(view: &RecoveryView, is_applied: bool) -> String {
     lines.join("\n\n")
 }
 
-/// Reads the node's metadata log and, if `--cluster` confirms the recovery, makes the node the only voter.
+/// Reads the node's metadata log and, if `--cluster` confirms the recovery, makes the node the only
+/// voter.
 fn recover_metadata(args: &MetadataArgs) -> Result<MetadataView, Failure> {
     let to_failure = |error: io::Error| Failure::file(&args.data.dir, &error);
     let conflict = |message: String| Failure::new(Exit::Conflict, message);

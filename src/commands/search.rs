@@ -1,6 +1,8 @@
-//! `ottla search`: prints the records of a topic that match conditions. The brokers do the scanning.
+//! `ottla search`: prints the records of a topic that match conditions. The brokers do the
+//! scanning.
 //!
-//! The exit code follows `grep`: 0 if a record matched, 1 if none did, and at least 2 after an error.
+//! The exit code follows `grep`: 0 if a record matched, 1 if none did, and at least 2 after an
+//! error.
 
 use super::consume::decode::explain_rejection;
 use super::consume::printer::{PrintArgs, RecordPrinter};
@@ -37,7 +39,8 @@ pub(crate) struct SearchArgs {
     /// The topic to search
     #[arg(value_parser = topic::parse_name)]
     topic: TopicName,
-    /// Match records whose key or value contains this text; it is case-sensitive and not a regular expression
+    /// Match records whose key or value contains this text; it is case-sensitive and not a regular
+    /// expression
     #[arg(required_unless_present_any = ["key", "header", "field"])]
     text: Option<String>,
     /// Match records with exactly this key
@@ -46,11 +49,12 @@ pub(crate) struct SearchArgs {
     /// Match records with this header; a name alone matches any value
     #[arg(long, short = 'H', value_name = "NAME=VALUE")]
     header: Option<String>,
-    /// Match a field of a JSON value, such as customer.id=17, or with a JSON pointer /customer/id=17
+    /// Match a field of a JSON value, such as customer.id=17, or with a JSON pointer
+    /// /customer/id=17
     #[arg(long, value_name = "FIELD=VALUE", value_parser = parse_field)]
     field: Option<String>,
-    /// Start position: earliest, N (an offset), -N (the last N records of each partition), or @TIME (a date, RFC 3339,
-    /// ms since 1970, or -1h)
+    /// Start position: earliest, N (an offset), -N (the last N records of each partition), or @TIME
+    /// (a date, RFC 3339, ms since 1970, or -1h)
     #[arg(long, short, value_name = "WHERE", default_value = "earliest")]
     #[arg(allow_hyphen_values = true)]
     offset: Position,
@@ -65,7 +69,8 @@ pub(crate) struct SearchArgs {
     #[arg(long, short, aliases = ["max-messages", "max-count"], short_alias = 'm')]
     #[arg(value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     num: Option<u64>,
-    /// Records of transactions to search: committed, or uncommitted to include open and aborted ones
+    /// Records of transactions to search: committed, or uncommitted to include open and aborted
+    /// ones
     #[arg(long, alias = "isolation-level", value_name = "LEVEL", default_value = "committed")]
     isolation: Isolation,
     #[command(flatten)]
@@ -142,14 +147,15 @@ pub(crate) async fn run(
     Ok(Exit::Failed)
 }
 
-/// Gives a failure an exit code other than 1, which `ottla search` reserves for a search without a match.
+/// Gives a failure an exit code other than 1, which `ottla search` reserves for a search without a
+/// match.
 pub(crate) fn distinguish_from_no_match(failure: Failure) -> Failure {
     let exit = if failure.exit == Exit::Failed { Exit::Usage } else { failure.exit };
     Failure { exit, ..failure }
 }
 
-/// Resolves `--offset` and `--until` in each selected partition, within the offsets that exist now. Each range comes
-/// with the offsets that an open transaction keeps out of it.
+/// Resolves `--offset` and `--until` in each selected partition, within the offsets that exist now.
+/// Each range comes with the offsets that an open transaction keeps out of it.
 async fn offset_ranges(
     args: &SearchArgs,
     client: &Client,

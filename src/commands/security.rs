@@ -205,7 +205,8 @@ Do not copy {} to the nodes: it is the CA key, which signs certificates.",
     )
 }
 
-/// Returns the shell `export` line that makes commands connect to a secured cluster as its administrator.
+/// Returns the shell `export` line that makes commands connect to a secured cluster as its
+/// administrator.
 pub(crate) fn export_line(folder: &Path, server: &str) -> String {
     let ca = folder.join(AUTHORITY);
     let password = folder.join(ADMIN_PASSWORD);

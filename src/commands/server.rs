@@ -1,4 +1,5 @@
-//! `ottla server`: runs one broker until a signal arrives, its parent exits, or a fatal error occurs.
+//! `ottla server`: runs one broker until a signal arrives, its parent exits, or a fatal error
+//! occurs.
 
 mod alias;
 
@@ -30,9 +31,9 @@ use tracing_subscriber::{Registry, fmt, reload};
 
 /// The default log filter for noisy libraries. The operator's filter takes precedence.
 ///
-/// openraft warns about every request that a starting peer cannot serve yet, and logs an error for every request that
-/// arrives during shutdown. Ottla itself logs what operators need: leader changes, stopped groups and unreachable
-/// peers.
+/// openraft warns about every request that a starting peer cannot serve yet, and logs an error for
+/// every request that arrives during shutdown. Ottla itself logs what operators need: leader
+/// changes, stopped groups and unreachable peers.
 const LIBRARY_LOG_FILTER: &str = "openraft=off,sled=warn,hyper=warn,object_store=warn";
 
 /// Flags of `ottla server`.
@@ -43,7 +44,8 @@ pub(crate) struct ServerArgs {
     /// Read settings from this TOML file; flags and environment variables take precedence
     #[arg(long = "config", env = "OTTLA_CONFIG", value_name = "PATH")]
     file: Option<PathBuf>,
-    /// Validate the flags, environment variables and config file, then exit without opening ports or the data directory
+    /// Validate the flags, environment variables and config file, then exit without opening ports
+    /// or the data directory
     #[arg(long)]
     check: bool,
     /// Stop when standard input is closed, which happens when the parent process exits
@@ -134,15 +136,16 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
     };
     systemd::notify_stopping();
     if let Some(Failure { why: reason, cause: Cause::Disk(fault) }) = &failure {
-        // Skip the graceful shutdown, whose writes would fail too. Peers notice the exit immediately.
+        // Skip the graceful shutdown, whose writes would fail too. Peers notice the exit
+        // immediately.
         report_fatal(reason, fault_exit(*fault));
         exit_immediately(fault_exit(*fault));
     }
     report_exit(failure, server.shutdown().await)
 }
 
-/// Starts the node. If no Kafka address is configured and the default port is in use, the node listens on a free port
-/// instead. Clients that bootstrap from another broker still discover it.
+/// Starts the node. If no Kafka address is configured and the default port is in use, the node
+/// listens on a free port instead. Clients that bootstrap from another broker still discover it.
 async fn start(
     mut config: NodeConfig,
     tier: Option<Arc<dyn ObjectStore>>,
@@ -150,7 +153,8 @@ async fn start(
 ) -> io::Result<Server> {
     match Server::start_node(config.clone(), tier.clone()).await {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_kafka_unset(&config, file) => {
-            // Ports are bound first, so the failed attempt changed nothing. If another port was in use, this fails too.
+            // Ports are bound first, so the failed attempt changed nothing. If another port was in
+            // use, this fails too.
             config.kafka = vec![KafkaListener::new("127.0.0.1:0")];
             let server = Server::start_node(config, tier).await?;
             tracing::warn!(
@@ -208,7 +212,8 @@ fn exit_immediately(exit: Exit) -> ! {
     std::process::exit(exit.code().into())
 }
 
-/// Keeps the keys, passwords and records of a secured node out of core dumps, wherever the system sends them.
+/// Keeps the keys, passwords and records of a secured node out of core dumps, wherever the system
+/// sends them.
 fn limit_core_dumps(config: &Config) {
     if config.secure.is_some()
         && let Err(error) = server::process::restrict_core_dumps()
@@ -217,8 +222,8 @@ fn limit_core_dumps(config: &Config) {
     }
 }
 
-/// Returns the validated settings. If there is a config file, parses the command line again with the file's values as
-/// defaults.
+/// Returns the validated settings. If there is a config file, parses the command line again with
+/// the file's values as defaults.
 fn configure(config: NodeConfig, file: Option<&Path>) -> Result<NodeConfig, String> {
     let config = match file {
         Some(path) => {
@@ -261,7 +266,8 @@ fn parse_targets(level: &str) -> Result<Targets, String> {
     Ok(filter.with_targets(private_targets))
 }
 
-/// Applies changes of the log level while the server runs, and reloads the config file and the certificates on SIGHUP.
+/// Applies changes of the log level while the server runs, and reloads the config file and the
+/// certificates on SIGHUP.
 ///
 /// `level` is the level that `filter` currently applies.
 async fn follow_settings(
@@ -319,7 +325,8 @@ pub(super) fn init_logging(config: &Config) -> Result<LogFilterHandle, String> {
         LogFormat::Json => layer.with_writer(JsonStderr).json().flatten_event(true).boxed(),
     };
     let installed = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();
-    // This fails only if an embedding process has installed its own subscriber, which then stays in use.
+    // This fails only if an embedding process has installed its own subscriber, which then stays in
+    // use.
     drop(installed);
     Ok(handle)
 }

@@ -1,5 +1,5 @@
-//! Sends service status notifications to systemd (`sd_notify(3)`). Nothing is sent if the server does not run under
-//! systemd.
+//! Sends service status notifications to systemd (`sd_notify(3)`). Nothing is sent if the server
+//! does not run under systemd.
 
 use sd_notify::{NotifyState, notify, watchdog_enabled};
 use std::convert::Infallible;
@@ -22,7 +22,8 @@ fn send_state(state: NotifyState<'_>) {
     }
 }
 
-/// Sends watchdog pings three times per watchdog timeout, so that systemd restarts a server that hangs.
+/// Sends watchdog pings three times per watchdog timeout, so that systemd restarts a server that
+/// hangs.
 pub(crate) async fn ping_watchdog() -> Infallible {
     let Some(timeout) = watchdog_enabled() else { return std::future::pending().await };
     loop {

@@ -15,7 +15,8 @@ use tokio::time::timeout;
 /// How long a starting node waits for each access to a shared directory, whose mount may hang.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Validates the location of a node with the given data directory. Sends no request, and changes nothing.
+/// Validates the location of a node with the given data directory. Sends no request, and changes
+/// nothing.
 pub(crate) async fn check(location: Option<&str>, data: &Path) -> Result<Option<Objects>, String> {
     // Templates for containers leave a variable empty to mean that it is not set.
     let Some(location) = location.filter(|it| !it.is_empty()) else { return Ok(None) };
@@ -34,7 +35,8 @@ pub(crate) async fn check(location: Option<&str>, data: &Path) -> Result<Option<
     Ok(Some(objects))
 }
 
-/// Validates and opens the location. A directory is created, but not its parents, which may be on an absent mount.
+/// Validates and opens the location. A directory is created, but not its parents, which may be on
+/// an absent mount.
 pub(crate) async fn open(
     location: Option<&str>,
     data: &Path,

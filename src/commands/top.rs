@@ -1,4 +1,5 @@
-//! `ottla top`: shows the activity of brokers, topics, consumer groups and queues, refreshed every few seconds.
+//! `ottla top`: shows the activity of brokers, topics, consumer groups and queues, refreshed every
+//! few seconds.
 
 use super::cluster::split_coordinators;
 use crate::cli::duration;
@@ -45,7 +46,8 @@ struct Rates {
     silent: Vec<u64>,
     /// The topic partitions that have no leader, or whose leader has no quorum.
     leaderless: Vec<String>,
-    /// Whether the coordinators of some consumer groups are unavailable, so that `groups` is incomplete.
+    /// Whether the coordinators of some consumer groups are unavailable, so that `groups` is
+    /// incomplete.
     groups_incomplete: bool,
     topics: Vec<TopicRates>,
     groups: Vec<GroupLagView>,

@@ -175,7 +175,8 @@ fn format_view(view: &TransactionView) -> String {
     rows.into_iter().filter_map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Formats milliseconds in the two largest units, without spaces, so that a table keeps one word per cell.
+/// Formats milliseconds in the two largest units, without spaces, so that a table keeps one word
+/// per cell.
 fn format_ms(ms: u64) -> String {
     match ms / 1000 {
         0 => format!("{ms}ms"),

@@ -47,8 +47,8 @@ pub(crate) struct SetArgs {
     /// Whether the user is an administrator, who has all permissions
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     admin: Option<bool>,
-    /// The user's complete list of roles, comma-separated, or no value for none; grant a role permissions with `ottla
-    /// acl allow role:NAME …`
+    /// The user's complete list of roles, comma-separated, or no value for none; grant a role
+    /// permissions with `ottla acl allow role:NAME …`
     #[arg(long, value_name = "NAMES", num_args = 0..=1, default_missing_value = "")]
     roles: Option<String>,
 }
@@ -60,7 +60,8 @@ impl SetArgs {
         let failure = |error| Failure::file(path, &error);
         let bytes = textfile::read_bytes_or_stdin(path).map_err(failure)?;
         let password = textfile::decode_secret(&bytes).map_err(failure)?;
-        // An application that reads the same file without decoding it would send a different password.
+        // An application that reads the same file without decoding it would send a different
+        // password.
         if !bytes.starts_with(password.as_bytes()) {
             output.warn(format!(
                 "{} has a byte order mark or is UTF-16; the password is its text without the mark, so a client \
@@ -122,7 +123,8 @@ pub(crate) enum Permission {
 /// The arguments that specify an ACL.
 #[derive(Debug, Args)]
 pub(crate) struct RuleArgs {
-    /// The principal: a user as NAME or User:NAME, role:NAME for all users with that role, or * for all users
+    /// The principal: a user as NAME or User:NAME, role:NAME for all users with that role, or * for
+    /// all users
     user: String,
     /// The operation that the ACL applies to
     operation: Operation,

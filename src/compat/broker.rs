@@ -20,7 +20,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// A handle to a broker. Dereferences to [`server::broker::Broker`], which groups the same operations by subject.
+/// A handle to a broker. Dereferences to [`server::broker::Broker`], which groups the same
+/// operations by subject.
 #[derive(Debug, Clone)]
 pub struct Broker {
     inner: server::broker::Broker,
@@ -322,8 +323,9 @@ impl Broker {
         self.inner.groups().seek(group, member, to).await
     }
 
-    /// Reads a member's next records, and returns the rendered page and the delivery number. `render` also returns the
-    /// offset that it reached in each partition; it runs again if a partition was revoked meanwhile.
+    /// Reads a member's next records, and returns the rendered page and the delivery number.
+    /// `render` also returns the offset that it reached in each partition; it runs again if a
+    /// partition was revoked meanwhile.
     pub async fn poll<T>(
         &self,
         poll: Poll,

@@ -1,4 +1,5 @@
-//! The settings of an embedded node that serves HTTP only. [`server::config::Config`] has all settings.
+//! The settings of an embedded node that serves HTTP only. [`server::config::Config`] has all
+//! settings.
 
 mod overrides;
 
@@ -8,7 +9,8 @@ pub use server::config::*;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The settings of a node without a Kafka listener. Settings that are not listed here keep their defaults.
+/// The settings of a node without a Kafka listener. Settings that are not listed here keep their
+/// defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     /// The id of the node, from 1.

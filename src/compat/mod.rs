@@ -1,8 +1,8 @@
 //! The Rust API of the first release, in which this crate contained the server and the client.
 //!
-//! The crate root re-exports these modules. Most of them only re-export the `server`, `client` and `protocol` crates, which
-//! new programs should use directly. `Server`, `Broker` and `Config` are adapters, because those crates use the same names
-//! for methods and fields with other types.
+//! The crate root re-exports these modules. Most of them only re-export the `server`, `client` and
+//! `protocol` crates, which new programs should use directly. `Server`, `Broker` and `Config` are
+//! adapters, because those crates use the same names for methods and fields with other types.
 
 pub mod broker;
 pub mod config;

@@ -15,7 +15,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a node. It serves requests at once, and reports on `/readyz` when it has joined its cluster.
+    /// Starts a node. It serves requests at once, and reports on `/readyz` when it has joined its
+    /// cluster.
     pub async fn start(config: impl Into<config::Config>) -> io::Result<Self> {
         Box::pin(server::Server::start(config.into())).await.map(Self::from)
     }

@@ -5,10 +5,11 @@
 //! OTTLA_BENCH_DIR=/mnt/data cargo bench -p storage --bench engines     another file system
 //! ```
 //!
-//! Each benchmark case writes groups of entries across several logs, with one barrier after each group. The baseline
-//! writes the same bytes per barrier to a single file with `pwrite` and `fdatasync`. Because the speed of a shared disk
-//! varies over time, the baseline and the engines alternate within each repetition, and the median is reported. Memory
-//! is touched beforehand; otherwise, on a machine that returns free pages to its host, the benchmark would measure page
+//! Each benchmark case writes groups of entries across several logs, with one barrier after each
+//! group. The baseline writes the same bytes per barrier to a single file with `pwrite` and
+//! `fdatasync`. Because the speed of a shared disk varies over time, the baseline and the engines
+//! alternate within each repetition, and the median is reported. Memory is touched beforehand;
+//! otherwise, on a machine that returns free pages to its host, the benchmark would measure page
 //! faults.
 #![allow(
     clippy::unwrap_used,
@@ -103,7 +104,8 @@ fn main() -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the throughput in MB/s of the raw file and of each engine, with one value per repetition.
+/// Returns the throughput in MB/s of the raw file and of each engine, with one value per
+/// repetition.
 fn measure(case: &Case, root: &Path) -> (Vec<f64>, Vec<Vec<f64>>) {
     let payload = incompressible(case.entry_bytes);
     let mut raw = Vec::new();
@@ -148,7 +150,8 @@ fn run_engine(case: &Case, payload: &Bytes, engine: &dyn Engine) -> f64 {
     })
 }
 
-/// Calls `write_group` until the byte limit or the time limit is reached, and returns the throughput in MB/s.
+/// Calls `write_group` until the byte limit or the time limit is reached, and returns the
+/// throughput in MB/s.
 fn measure_throughput(group_bytes: usize, mut write_group: impl FnMut()) -> f64 {
     let start = Instant::now();
     let mut bytes = 0;

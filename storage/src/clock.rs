@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The system clock plus an adjustable skew. Simulated nodes share the system clock, but each has its own skew.
+/// The system clock plus an adjustable skew. Simulated nodes share the system clock, but each has
+/// its own skew.
 #[derive(Debug, Default)]
 pub struct Clock {
     skew_ms: AtomicI64,
@@ -18,7 +19,8 @@ impl Clock {
         now.saturating_add(self.skew_ms.load(Ordering::Relaxed))
     }
 
-    /// Sets the skew from the system clock, in milliseconds. A negative value puts this clock behind.
+    /// Sets the skew from the system clock, in milliseconds. A negative value puts this clock
+    /// behind.
     pub fn set_skew(&self, ms: i64) {
         self.skew_ms.store(ms, Ordering::Relaxed);
     }

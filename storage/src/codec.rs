@@ -1,5 +1,6 @@
-//! The only module that uses bincode. It encodes small on-disk state and control messages between nodes, but never
-//! record payloads. Each value starts with a format byte, so that the encoding can be replaced.
+//! The only module that uses bincode. It encodes small on-disk state and control messages between
+//! nodes, but never record payloads. Each value starts with a format byte, so that the encoding can
+//! be replaced.
 
 use serde::{Serialize, de::DeserializeOwned};
 use std::io;
@@ -8,7 +9,8 @@ use std::io;
 const FORMAT_BINCODE_2: u8 = 1;
 /// The format for bincode 2 preceded by a version byte for the value's type.
 const FORMAT_VERSIONED: u8 = 2;
-/// The maximum size of a decoded value. It bounds the allocation that a peer or a corrupt disk can cause.
+/// The maximum size of a decoded value. It bounds the allocation that a peer or a corrupt disk can
+/// cause.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 
 fn config() -> impl bincode::config::Config {
@@ -26,8 +28,8 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a value whose type may change while older values are still on disk. `version` identifies the type's layout
-/// and starts at 2.
+/// Encodes a value whose type may change while older values are still on disk. `version` identifies
+/// the type's layout and starts at 2.
 pub fn encode_versioned<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut bytes = vec![FORMAT_VERSIONED, version];
     bincode::serde::encode_into_std_write(value, &mut bytes, config())
@@ -43,8 +45,8 @@ pub fn version_of(bytes: &[u8]) -> u8 {
     }
 }
 
-/// Decodes a value written by [`encode`] or [`encode_versioned`]. Fails with `InvalidData` and the reason if the bytes
-/// are invalid.
+/// Decodes a value written by [`encode`] or [`encode_versioned`]. Fails with `InvalidData` and the
+/// reason if the bytes are invalid.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
     let body = match bytes {

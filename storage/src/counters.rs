@@ -5,8 +5,8 @@ use crate::durations::{DurationCounts, Durations};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A snapshot of the storage counters. Fields described as current are gauges; the others accumulate from when the
-/// store was opened.
+/// A snapshot of the storage counters. Fields described as current are gauges; the others
+/// accumulate from when the store was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
     /// The number of barriers requested from the engine.

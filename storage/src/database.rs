@@ -1,14 +1,15 @@
 //! A wrapper around sled whose flushes survive a power loss.
 //!
-//! The `flush()` of sled 0.34.7 ends in `sync_file_range`, which issues no device flush, so a power loss can discard
-//! everything that it acknowledged. [`Database::durable_flush`] therefore follows it with an `fdatasync` of sled's
-//! single data file, through a separate descriptor. This is sufficient only as long as sled writes no blobs: values
-//! that make a page larger than 128 KiB go to separate files, which are never synced. Rows are therefore limited to
-//! [`ROW_BYTES_MAX`].
+//! The `flush()` of sled 0.34.7 ends in `sync_file_range`, which issues no device flush, so a power
+//! loss can discard everything that it acknowledged. [`Database::durable_flush`] therefore follows
+//! it with an `fdatasync` of sled's single data file, through a separate descriptor. This is
+//! sufficient only as long as sled writes no blobs: values that make a page larger than 128 KiB go
+//! to separate files, which are never synced. Rows are therefore limited to [`ROW_BYTES_MAX`].
 //!
-//! A failed flush is permanent. After `fsync` reports an error, the kernel may have dropped the dirty pages, and a
-//! retry would falsely succeed. sled cannot retry a write either, so [`PREALLOCATE_BYTES`] are always preallocated beyond the
-//! end of its file. As a result, sled does not fail immediately when other files fill the disk. Only Linux supports this.
+//! A failed flush is permanent. After `fsync` reports an error, the kernel may have dropped the
+//! dirty pages, and a retry would falsely succeed. sled cannot retry a write either, so
+//! [`PREALLOCATE_BYTES`] are always preallocated beyond the end of its file. As a result, sled does
+//! not fail immediately when other files fill the disk. Only Linux supports this.
 
 use crate::disk::platform::{allocate_beyond_end, sync_all, sync_data};
 use crate::{MemoryPart, fault, planted};
@@ -20,7 +21,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The maximum size of a row's value. A full leaf of sixteen such rows stays far below sled's blob threshold.
+/// The maximum size of a row's value. A full leaf of sixteen such rows stays far below sled's blob
+/// threshold.
 pub(crate) const ROW_BYTES_MAX: usize = 4096;
 /// The capacity of sled's page cache.
 const CACHE_BYTES: u64 = 64 << 20;
@@ -45,9 +47,9 @@ pub(crate) struct Database {
     after_flush: Mutex<Option<AfterFlush>>,
 }
 
-/// A separate descriptor for sled's data file. sled locks the file, and its threads may hold the lock briefly after the
-/// database is dropped. This value is dropped after the `sled` field and waits for the lock, so that the database can
-/// be reopened immediately.
+/// A separate descriptor for sled's data file. sled locks the file, and its threads may hold the
+/// lock briefly after the database is dropped. This value is dropped after the `sled` field and
+/// waits for the lock, so that the database can be reopened immediately.
 struct DataFile {
     file: File,
     /// Whether a sled handle was leaked, so that sled never releases the lock.
@@ -65,8 +67,8 @@ impl Drop for DataFile {
     }
 }
 
-/// sled syncs its file when its last handle is dropped, and panics if the sync fails. To avoid that panic on a failing
-/// disk, one handle is leaked.
+/// sled syncs its file when its last handle is dropped, and panics if the sync fails. To avoid that
+/// panic on a failing disk, one handle is leaked.
 impl Drop for Database {
     fn drop(&mut self) {
         let flushes = self.flushes.get_mut();
@@ -77,7 +79,8 @@ impl Drop for Database {
     }
 }
 
-/// The state that lets concurrent callers share flushes. Any flush that starts after a caller's writes covers them.
+/// The state that lets concurrent callers share flushes. Any flush that starts after a caller's
+/// writes covers them.
 #[derive(Default)]
 struct SharedFlushState {
     started: u64,
@@ -90,12 +93,14 @@ impl Database {
     /// Opens or creates the database; its files exist durably on return.
     ///
     /// # Errors
-    /// Errors include the directory. A panic in sled caused by a corrupt file is also returned as an error.
+    /// Errors include the directory. A panic in sled caused by a corrupt file is also returned as
+    /// an error.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let with_path =
             |error: io::Error| fault::with_message(&error, format!("{}: {error}", dir.display()));
         std::fs::create_dir_all(dir).map_err(with_path)?;
-        // Opened before sled writes anything: a descriptor may miss a writeback error from before it was opened.
+        // Opened before sled writes anything: a descriptor may miss a writeback error from before
+        // it was opened.
         let file = File::options()
             .read(true)
             .write(true)
@@ -127,7 +132,8 @@ impl Database {
         Ok(database)
     }
 
-    /// Preallocates space beyond the end of the data file, if its length has changed since the last call.
+    /// Preallocates space beyond the end of the data file, if its length has changed since the last
+    /// call.
     fn preallocate(&self) {
         let Ok(len) = self.file.file.metadata().map(|metadata| metadata.len()) else { return };
         if self.preallocated_at_len.swap(len, Ordering::Relaxed) == len {
@@ -198,15 +204,15 @@ impl Database {
         self.device_flushes.load(Ordering::Relaxed)
     }
 
-    /// Estimates the memory used by the page cache as the file size, capped at the cache capacity. sled does not report
-    /// its actual usage.
+    /// Estimates the memory used by the page cache as the file size, capped at the cache capacity.
+    /// sled does not report its actual usage.
     pub(crate) fn memory(&self, name: &'static str) -> MemoryPart {
         let file_bytes = self.file.file.metadata().map_or(0, |metadata| metadata.len());
         MemoryPart { name, bytes: file_bytes.min(CACHE_BYTES), limit: Some(CACHE_BYTES) }
     }
 
-    /// Registers `hook` to run after every durable flush. Tests use it to snapshot the state that a power loss would
-    /// leave.
+    /// Registers `hook` to run after every durable flush. Tests use it to snapshot the state that a
+    /// power loss would leave.
     pub(crate) fn after_flush(&self, hook: AfterFlush) {
         *self.after_flush.lock() = Some(hook);
     }
@@ -230,8 +236,8 @@ pub(crate) fn from_sled(error: sled::Error) -> io::Error {
     }
 }
 
-/// Recovers the OS error behind a sled I/O error. When sled clones an error, it keeps only the debug text and loses the
-/// error code.
+/// Recovers the OS error behind a sled I/O error. When sled clones an error, it keeps only the
+/// debug text and loses the error code.
 fn recover_os_error(error: io::Error) -> io::Error {
     let text = error.to_string();
     let code = text.strip_prefix("Os { code: ").and_then(|rest| rest.split(',').next());

@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The inclusive upper bounds of the buckets, in microseconds. One additional bucket counts longer durations.
+/// The inclusive upper bounds of the buckets, in microseconds. One additional bucket counts longer
+/// durations.
 pub const DURATION_BOUNDS_US: [u64; 12] =
     [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 500_000, 2_500_000];
 const BUCKETS: usize = DURATION_BOUNDS_US.len() + 1;

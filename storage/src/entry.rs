@@ -14,9 +14,10 @@ pub enum EntryKind {
     Membership = 1,
     /// One record batch (Kafka's RecordBatch v2). This crate reads only its 61-byte header.
     Data = 2,
-    /// A replicated trim, whose payload is the new log start offset as 8 big-endian bytes. A trim that removes all
-    /// records starts a new segment, so that everything before it can be purged. A longer payload is a
-    /// [pack or an index of packs](crate::pack), which also let the log be purged.
+    /// A replicated trim, whose payload is the new log start offset as 8 big-endian bytes. A trim
+    /// that removes all records starts a new segment, so that everything before it can be purged. A
+    /// longer payload is a [pack or an index of packs](crate::pack), which also let the log be
+    /// purged.
     Trim = 3,
     /// A command of the group's own state machine.
     Command = 4,
@@ -29,7 +30,8 @@ pub struct Entry {
     pub position: Position,
     /// The type of the payload.
     pub kind: EntryKind,
-    /// The payload. For a data entry, this is exactly one record batch that has already been validated.
+    /// The payload. For a data entry, this is exactly one record batch that has already been
+    /// validated.
     pub payload: Bytes,
 }
 
@@ -42,10 +44,11 @@ pub struct Header {
     pub kind: EntryKind,
     /// The offset of the entry's first record. For a non-data entry, the offset of the next record.
     pub base_offset: Offset,
-    /// The number of offsets that the entry spans, including those of records removed by compaction. It is 0 for a
-    /// non-data entry.
+    /// The number of offsets that the entry spans, including those of records removed by
+    /// compaction. It is 0 for a non-data entry.
     pub record_count: u32,
-    /// The largest record timestamp in milliseconds since the Unix epoch, or -1 if there are no records.
+    /// The largest record timestamp in milliseconds since the Unix epoch, or -1 if there are no
+    /// records.
     pub max_timestamp: i64,
     /// The size of the payload in bytes.
     pub payload_len: u32,
@@ -71,12 +74,13 @@ impl Header {
 pub struct StoredEntry {
     /// The metadata of the entry.
     pub header: Header,
-    /// The payload. If only headers were requested, a data entry contains only its record batch header.
+    /// The payload. If only headers were requested, a data entry contains only its record batch
+    /// header.
     pub payload: Bytes,
 }
 
-/// A purge point: the start of a log after a purge, with everything that a replica needs to know about the purged
-/// entries.
+/// A purge point: the start of a log after a purge, with everything that a replica needs to know
+/// about the purged entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
     /// The term and index of the last purged entry.

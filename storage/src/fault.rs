@@ -92,7 +92,8 @@ impl fmt::Display for ContextualError {
 
 impl std::error::Error for ContextualError {}
 
-/// Returns the category of an error that this crate has wrapped with context, or `None` for any other error.
+/// Returns the category of an error that this crate has wrapped with context, or `None` for any
+/// other error.
 pub fn of_storage(error: &io::Error) -> Option<Fault> {
     let inner = error.get_ref()?;
     inner.downcast_ref::<ContextualError>().map(|contextual| contextual.fault)

@@ -1,5 +1,5 @@
-//! Entry points for the fuzzer (`fuzz`): an engine without threads, and decoders for rows whose types are
-//! private.
+//! Entry points for the fuzzer (`fuzz`): an engine without threads, and decoders for rows whose
+//! types are private.
 
 use crate::disk::Disk;
 use crate::engine::segment::{HelperThreadMode, SegmentEngine};

@@ -1,4 +1,5 @@
-//! Distinct types for positions and ids, so that a Raft index cannot be confused with a record offset.
+//! Distinct types for positions and ids, so that a Raft index cannot be confused with a record
+//! offset.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -66,7 +67,8 @@ position! {
     Index
 }
 position! {
-    /// The position of a record in a partition, as consumers see it. Offsets are contiguous and start at 0.
+    /// The position of a record in a partition, as consumers see it. Offsets are contiguous and
+    /// start at 0.
     Offset
 }
 position! {

@@ -1,5 +1,5 @@
-//! The storage layer: durable logs and the small state that accompanies them. This is the lowest layer. It is
-//! synchronous and does not depend on openraft, tokio or HTTP.
+//! The storage layer: durable logs and the small state that accompanies them. This is the lowest
+//! layer. It is synchronous and does not depend on openraft, tokio or HTTP.
 //!
 //! ```text
 //!   Store ── one per node: opens everything, owns the commit thread

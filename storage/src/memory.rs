@@ -5,8 +5,8 @@
 pub struct MemoryPart {
     /// The name of the component, which is used as a metric label.
     pub name: &'static str,
-    /// The current usage in bytes. If the exact size is unknown, it is the number of entries times an estimated entry
-    /// size.
+    /// The current usage in bytes. If the exact size is unknown, it is the number of entries times
+    /// an estimated entry size.
     pub bytes: u64,
     /// The maximum usage in bytes, if the component has its own limit.
     pub limit: Option<u64>,
@@ -18,7 +18,8 @@ impl MemoryPart {
         Self { limit: Some(to_u64(limit)), ..Self::without_limit(name, bytes) }
     }
 
-    /// Creates the usage report of a component that is bounded by something other than a byte limit.
+    /// Creates the usage report of a component that is bounded by something other than a byte
+    /// limit.
     pub fn without_limit(name: &'static str, bytes: usize) -> Self {
         Self { name, bytes: to_u64(bytes), limit: None }
     }

@@ -1,20 +1,26 @@
-//! Packs: log entries that hold copies of earlier record batches, so that the start of a compacted log can be purged.
+//! Packs: log entries that hold copies of earlier record batches, so that the start of a compacted
+//! log can be purged.
 //!
 //! ```text
 //!   before  │ a · · · · · │ · · · b · · │ c d                      · an emptied batch or a command
 //!   after                               │ c d [pack: a b] [index]  reads below c are served from the pack
 //! ```
 //!
-//! A Raft log can lose only a prefix, and one record that is never replaced would pin all later entries. The leader
-//! therefore appends the remaining batches of the prefix again, as packs, and then a [`PackIndex`] that lists them.
-//! Neither takes offsets. Both are entries of the kind [`EntryKind::Trim`], and are replicated like any other.
+//! A Raft log can lose only a prefix, and one record that is never replaced would pin all later
+//! entries. The leader therefore appends the remaining batches of the prefix again, as packs, and
+//! then a [`PackIndex`] that lists them. Neither takes offsets. Both are entries of the kind
+//! [`EntryKind::Trim`], and are replicated like any other.
 //!
 //! Invariants:
-//! - A pack has no effect until an index that lists it is applied. Each index replaces the previous one.
-//! - The packs of an index cover the offsets `start..end` without gaps. A pack omits batches without records, except
-//!   for its last one, which shows a reader how far it has come and in which leader epoch.
-//! - A packed batch keeps its offsets and its leader epoch. None belongs to a transaction that is open or aborted.
-//! - An index is flushed before it is acknowledged, whatever the flush policy, because it lets replicas delete records.
+//! - A pack has no effect until an index that lists it is applied. Each index replaces the previous
+//!   one.
+//! - The packs of an index cover the offsets `start..end` without gaps. A pack omits batches
+//!   without records, except for its last one, which shows a reader how far it has come and in
+//!   which leader epoch.
+//! - A packed batch keeps its offsets and its leader epoch. None belongs to a transaction that is
+//!   open or aborted.
+//! - An index is flushed before it is acknowledged, whatever the flush policy, because it lets
+//!   replicas delete records.
 
 use crate::{EntryKind, Header, Index, Offset, Term, codec};
 use bytes::Bytes;
@@ -22,7 +28,8 @@ use protocol::batch::RecordBatch;
 use serde::{Deserialize, Serialize};
 use std::io;
 
-/// The first bytes of a pack. The payload of a trim has exactly this length, so a longer one is never a trim.
+/// The first bytes of a pack. The payload of a trim has exactly this length, so a longer one is
+/// never a trim.
 const PACK_MAGIC: &[u8; 8] = b"OttlaPck";
 /// The first bytes of an index.
 const INDEX_MAGIC: &[u8; 8] = b"OttlaIdx";
@@ -46,7 +53,8 @@ pub struct PackSummary {
     pub end: Offset,
     /// An upper bound on the timestamps of its records, or -1 if it has none.
     pub max_timestamp: i64,
-    /// When the newest of its records was first appended, in milliseconds since the Unix epoch, if that is known.
+    /// When the newest of its records was first appended, in milliseconds since the Unix epoch, if
+    /// that is known.
     pub appended_ms: Option<i64>,
 }
 
@@ -60,8 +68,8 @@ impl PackSummary {
 }
 
 impl PackIndex {
-    /// Creates the index of the packs that cover a log from `start`. `epochs` has the first offset of each leader epoch
-    /// in that range.
+    /// Creates the index of the packs that cover a log from `start`. `epochs` has the first offset
+    /// of each leader epoch in that range.
     ///
     /// # Errors
     /// Fails unless there are packs, and they are in order.
@@ -87,7 +95,8 @@ impl PackIndex {
         self.packs.last().map_or(self.start, |last| last.end)
     }
 
-    /// Returns the index of the first pack. The log cannot be purged beyond it while its records are needed.
+    /// Returns the index of the first pack. The log cannot be purged beyond it while its records
+    /// are needed.
     pub fn first_index(&self) -> Index {
         self.packs.first().map_or(Index::ZERO, |first| first.index)
     }
@@ -149,7 +158,8 @@ pub fn is_index(kind: EntryKind, payload: &[u8]) -> bool {
     has_magic(kind, payload, *INDEX_MAGIC)
 }
 
-/// Returns whether a read of headers returns only the start of this entry's payload, because all of it may be large.
+/// Returns whether a read of headers returns only the start of this entry's payload, because all of
+/// it may be large.
 pub(crate) fn is_cut_in_headers(header: &Header) -> bool {
     let is_longer_than_trim = usize::try_from(header.payload_len) != Ok(PACK_MAGIC.len());
     header.kind == EntryKind::Data || (header.kind == EntryKind::Trim && is_longer_than_trim)

@@ -8,11 +8,12 @@
 //! | less than half of `least` | `Full` | records replicated from leaders on other nodes are rejected too |
 //! | almost none, or `ENOSPC` | `Full` | the reserve is released to the file system |
 //!
-//! The reserve is a preallocated file without content. When other files have filled the disk, releasing it provides the
-//! space for trims, deletes and the next start. It is allocated again once there is enough free space.
+//! The reserve is a preallocated file without content. When other files have filled the disk,
+//! releasing it provides the space for trims, deletes and the next start. It is allocated again
+//! once there is enough free space.
 //!
-//! Invariant: bytes written since the file system was last queried count as used, so a fast producer cannot overshoot a
-//! limit between two queries.
+//! Invariant: bytes written since the file system was last queried count as used, so a fast
+//! producer cannot overshoot a limit between two queries.
 
 mod disk;
 
@@ -25,16 +26,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The default reserve is 1/`RESERVE_DIVISOR` of the disk, clamped between this minimum and `RESERVE_MAX`.
+/// The default reserve is 1/`RESERVE_DIVISOR` of the disk, clamped between this minimum and
+/// `RESERVE_MAX`.
 const RESERVE_MIN: u64 = 4 << 20;
 const RESERVE_MAX: u64 = 16 << 20;
 const RESERVE_DIVISOR: u64 = 100;
 /// On a small disk, the default reserve is at most 1/N of the disk.
 const SMALL_DISK_DIVISOR: u64 = 10;
-/// By default, the disk is full when less than 1/N of it is free. This threshold is capped at `FULL_THRESHOLD_MAX`.
+/// By default, the disk is full when less than 1/N of it is free. This threshold is capped at
+/// `FULL_THRESHOLD_MAX`.
 const FULL_DIVISOR: u64 = 50;
 const FULL_THRESHOLD_MAX: u64 = 1 << 30;
-/// By default, the disk is low when less than 1/N of it is free. This threshold is capped at `LOW_THRESHOLD_MAX`.
+/// By default, the disk is low when less than 1/N of it is free. This threshold is capped at
+/// `LOW_THRESHOLD_MAX`.
 const LOW_DIVISOR: u64 = 20;
 const LOW_THRESHOLD_MAX: u64 = 10 << 30;
 /// The number of written bytes after which the file system is queried again.
@@ -42,16 +46,18 @@ const REFRESH_AFTER_BYTES: u64 = 1 << 20;
 /// The name of the reserve file in the data directory.
 const RESERVE_FILE: &str = "reserve";
 
-/// A node's free disk space thresholds, in bytes. `None` selects a default that depends on the size of the disk.
+/// A node's free disk space thresholds, in bytes. `None` selects a default that depends on the size
+/// of the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SpaceOptions {
-    /// The free space below which the disk is low. Default: 5 % of the disk, at most 10 GiB, but at least twice
-    /// `least`.
+    /// The free space below which the disk is low. Default: 5 % of the disk, at most 10 GiB, but at
+    /// least twice `least`.
     pub low: Option<u64>,
-    /// The free space below which the disk is full and accepts no records. Default: 2 % of the disk, at most 1 GiB, but
-    /// at least twice the reserve.
+    /// The free space below which the disk is full and accepts no records. Default: 2 % of the
+    /// disk, at most 1 GiB, but at least twice the reserve.
     pub least: Option<u64>,
-    /// The size of the reserve. Default: 1 % of the disk, between 4 and 16 MiB, but at most 10 % of the disk.
+    /// The size of the reserve. Default: 1 % of the disk, between 4 and 16 MiB, but at most 10 % of
+    /// the disk.
     pub reserve: Option<u64>,
 }
 
@@ -105,8 +111,9 @@ impl Limits {
         Self { low, least, reserve }
     }
 
-    /// Returns the state for `free` bytes of free space, given the previous state `previous`. To avoid flapping, the state
-    /// improves only when the free space exceeds the threshold by a quarter.
+    /// Returns the state for `free` bytes of free space, given the previous state `previous`. To
+    /// avoid flapping, the state improves only when the free space exceeds the threshold by a
+    /// quarter.
     fn state(self, previous: DiskState, free: u64) -> DiskState {
         let with_margin = |limit: u64, is_below: bool| {
             if is_below { limit.saturating_add(limit / 4) } else { limit }
@@ -137,8 +144,8 @@ struct DiskSpaceEstimate {
 }
 
 impl DiskSpaceMonitor {
-    /// Starts monitoring the disk of a data directory. If almost no space is free, releases the reserve, because the
-    /// rest of the startup needs some space.
+    /// Starts monitoring the disk of a data directory. If almost no space is free, releases the
+    /// reserve, because the rest of the startup needs some space.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: SpaceOptions) -> io::Result<Self> {
         disk.create_dir(dir)?;
         let limits = Limits::resolve(options, disk.room(dir)?.total);
@@ -158,8 +165,8 @@ impl DiskSpaceMonitor {
         self.lock().space
     }
 
-    /// Returns whether records from leaders on other nodes are accepted. Below this threshold, the remaining space is
-    /// kept for operations that free space.
+    /// Returns whether records from leaders on other nodes are accepted. Below this threshold, the
+    /// remaining space is kept for operations that free space.
     pub(crate) fn accepts_records(&self) -> bool {
         self.current().free >= self.limits.least / 2
     }
@@ -179,8 +186,8 @@ impl DiskSpaceMonitor {
         }
     }
 
-    /// Queries the file system. Reallocates the reserve if there is enough space, or releases it if there is almost
-    /// none.
+    /// Queries the file system. Reallocates the reserve if there is enough space, or releases it if
+    /// there is almost none.
     pub(crate) fn refresh(&self) -> io::Result<DiskSpace> {
         let measured = self.measure()?;
         if measured.reserve == 0
@@ -189,7 +196,8 @@ impl DiskSpaceMonitor {
             self.allocate_reserve();
             return self.measure();
         }
-        // The state store cannot retry a failed write, so release the reserve before it runs out of space.
+        // The state store cannot retry a failed write, so release the reserve before it runs out of
+        // space.
         if measured.reserve > 0 && measured.free < self.limits.reserve / 4 && self.release_reserve()
         {
             return self.measure();
@@ -226,8 +234,8 @@ impl DiskSpaceMonitor {
         match result {
             Ok(()) => self.lock().space.reserve = bytes,
             Err(error) => {
-                // The file system does not support preallocation, or another writer took the space first. Continue
-                // without a reserve.
+                // The file system does not support preallocation, or another writer took the space
+                // first. Continue without a reserve.
                 tracing::debug!(%error, "cannot allocate the disk reserve");
                 if let Err(error) = self.disk.remove(&path) {
                     tracing::debug!(%error, "cannot remove the reserve file");

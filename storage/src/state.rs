@@ -1,9 +1,10 @@
 //! The state store: a node's small durable state, kept in sled.
 //!
-//! There is one tree per [`Table`]. Rows are small ([`State::ROW_BYTES_MAX`]); callers split larger values into several
-//! rows. A write is visible immediately and durable after the next [`State::durable_flush`]. sled preserves the order
-//! of writes, so a power loss always leaves a prefix of them. Rows of [`Table::Committed`] are buffered, and enter that
-//! order only when they are passed to sled.
+//! There is one tree per [`Table`]. Rows are small ([`State::ROW_BYTES_MAX`]); callers split larger
+//! values into several rows. A write is visible immediately and durable after the next
+//! [`State::durable_flush`]. sled preserves the order of writes, so a power loss always leaves a
+//! prefix of them. Rows of [`Table::Committed`] are buffered, and enter that order only when they
+//! are passed to sled.
 
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
 use crate::{GroupId, MemoryPart};
@@ -14,7 +15,8 @@ use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The number of buffered writes after which the rows are passed to sled, even without a read or a flush.
+/// The number of buffered writes after which the rows are passed to sled, even without a read or a
+/// flush.
 const BUFFERED_WRITES_MAX: usize = 8192;
 
 /// The tables of a node's state; one sled tree each.
@@ -101,8 +103,8 @@ impl State {
         Ok(())
     }
 
-    /// Writes a row of [`Table::Committed`], with the same guarantees as [`State::put`]. These rows change with every
-    /// record, so they are buffered and sled receives only the latest value.
+    /// Writes a row of [`Table::Committed`], with the same guarantees as [`State::put`]. These rows
+    /// change with every record, so they are buffered and sled receives only the latest value.
     pub(crate) fn put_committed(&self, key: &[u8], value: Vec<u8>) -> io::Result<()> {
         let mut buffer = self.inner.buffer.lock();
         buffer.rows.insert(key.to_vec(), value);
@@ -166,13 +168,14 @@ impl State {
         Ok(())
     }
 
-    /// Removes the rows with keys in `keys`, one at a time, so that their number is not limited by memory.
+    /// Removes the rows with keys in `keys`, one at a time, so that their number is not limited by
+    /// memory.
     pub fn delete_range(&self, table: Table, keys: Range<&[u8]>) -> io::Result<()> {
         self.visit(table, keys, |key, _| self.delete(table, key).map(ControlFlow::Continue))
     }
 
-    /// Makes all earlier writes durable by flushing sled and then calling `fdatasync` on its file. Concurrent callers
-    /// share one flush. After an error, all later calls fail too.
+    /// Makes all earlier writes durable by flushing sled and then calling `fdatasync` on its file.
+    /// Concurrent callers share one flush. After an error, all later calls fail too.
     pub fn durable_flush(&self) -> io::Result<()> {
         self.write_buffered_rows()?;
         self.inner.database.durable_flush()
@@ -188,8 +191,8 @@ impl State {
         self.inner.database.memory("state_cache")
     }
 
-    /// Registers `hook` to run after every durable flush, before the flush returns. Tests use it to snapshot the
-    /// directory as a power loss would leave it.
+    /// Registers `hook` to run after every durable flush, before the flush returns. Tests use it to
+    /// snapshot the directory as a power loss would leave it.
     #[doc(hidden)]
     pub fn after_flush(&self, hook: impl Fn() + Send + Sync + 'static) {
         self.inner.database.after_flush(Box::new(hook));
@@ -233,7 +236,8 @@ fn assert_row_size(key: &[u8], value: &[u8]) {
     );
 }
 
-/// Returns the key of a group's row in a table, or the key prefix in tables with several rows per group.
+/// Returns the key of a group's row in a table, or the key prefix in tables with several rows per
+/// group.
 pub(crate) fn group_key(group: GroupId) -> [u8; 8] {
     group.get().to_be_bytes()
 }

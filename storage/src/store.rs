@@ -66,8 +66,9 @@ pub struct StoreOptions {
     pub tail_cache_bytes: usize,
 }
 
-/// A handle to all logs of a node. Clones refer to the same store. When the last handle is dropped, the queued
-/// operations are executed and the commit thread exits. Only [`Store::close`] records a clean shutdown.
+/// A handle to all logs of a node. Clones refer to the same store. When the last handle is dropped,
+/// the queued operations are executed and the commit thread exits. Only [`Store::close`] records a
+/// clean shutdown.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
@@ -91,35 +92,36 @@ pub struct CommitCycles {
 }
 
 impl CommitCycles {
-    /// Runs one cycle if there is work. Returns when the next cycle is due even if no further operation arrives.
+    /// Runs one cycle if there is work. Returns when the next cycle is due even if no further
+    /// operation arrives.
     pub fn run(&self) -> Option<Instant> {
         self.driver.run()
     }
 }
 
-/// The slot of a log that is open or being opened. Its lock lets different logs open concurrently while each opens only
-/// once.
+/// The slot of a log that is open or being opened. Its lock lets different logs open concurrently
+/// while each opens only once.
 #[derive(Default)]
 struct OpenLogSlot(Mutex<Option<Arc<LogCore>>>);
 
 impl Store {
-    /// Opens the store without a disk reserve, and starts its commit thread. Locks the directory, so that only one
-    /// process uses it at a time.
+    /// Opens the store without a disk reserve, and starts its commit thread. Locks the directory,
+    /// so that only one process uses it at a time.
     pub fn open(options: StoreOptions) -> io::Result<Self> {
         Self::open_with(options, SpaceOptions { reserve: Some(0), ..SpaceOptions::default() })
     }
 
-    /// Opens the store with the given free space thresholds and reserve, locks its directory and starts its commit
-    /// thread.
+    /// Opens the store with the given free space thresholds and reserve, locks its directory and
+    /// starts its commit thread.
     pub fn open_with(options: StoreOptions, space: SpaceOptions) -> io::Result<Self> {
         let shared = open_shared(options, space, HelperThreadMode::Threads)?;
         let driver = CommitDriver::Thread(CommitThread::start(Arc::clone(&shared))?);
         Ok(Self { inner: Arc::new(Inner { shared, driver, logs: Mutex::default() }) })
     }
 
-    /// Opens the store for a simulation. The store starts no threads other than sled's, and the caller runs the commit
-    /// cycles using `clock`. `on_work` is called whenever an operation is queued. A caller that must wait for a cycle
-    /// runs that cycle itself.
+    /// Opens the store for a simulation. The store starts no threads other than sled's, and the
+    /// caller runs the commit cycles using `clock`. `on_work` is called whenever an operation is
+    /// queued. A caller that must wait for a cycle runs that cycle itself.
     pub fn open_stepped(
         options: StoreOptions,
         space: SpaceOptions,
@@ -140,9 +142,10 @@ impl Store {
         self.named_log(group, &format!("group {group}"))
     }
 
-    /// Opens and recovers a group's log, or creates it. `name` identifies the log in log messages and errors while it
-    /// is open. A corrupt log fails with `InvalidData`. A log that failed with a transient fault ([`Fault::is_transient`]) is
-    /// recovered again, as after a restart, but its old handles remain failed.
+    /// Opens and recovers a group's log, or creates it. `name` identifies the log in log messages
+    /// and errors while it is open. A corrupt log fails with `InvalidData`. A log that failed with
+    /// a transient fault ([`Fault::is_transient`]) is recovered again, as after a restart, but its
+    /// old handles remain failed.
     pub fn named_log(&self, group: GroupId, name: &str) -> io::Result<Log> {
         self.inner.shared.check()?;
         let slot = Arc::clone(self.inner.lock().entry(group).or_default());
@@ -172,7 +175,8 @@ impl Store {
         Ok(groups.into_iter().collect())
     }
 
-    /// Removes a group's log and all its rows, and frees its disk space. All calls on remaining handles fail.
+    /// Removes a group's log and all its rows, and frees its disk space. All calls on remaining
+    /// handles fail.
     pub fn remove(&self, group: GroupId) -> io::Result<()> {
         let slot = self.inner.lock().get(&group).cloned();
         let shared = &self.inner.shared;
@@ -185,7 +189,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the state store, in which higher layers keep their own rows (table [`crate::Table::Node`]).
+    /// Returns the state store, in which higher layers keep their own rows (table
+    /// [`crate::Table::Node`]).
     pub fn state(&self) -> &State {
         &self.inner.shared.state
     }
@@ -215,8 +220,8 @@ impl Store {
         self.inner.shared.memory()
     }
 
-    /// Returns the category and message of the error that stopped the commit thread, if any. The node cannot continue
-    /// after such an error.
+    /// Returns the category and message of the error that stopped the commit thread, if any. The
+    /// node cannot continue after such an error.
     pub fn failure(&self) -> Option<(Fault, String)> {
         self.inner.shared.failure().cloned()
     }
@@ -226,8 +231,8 @@ impl Store {
         self.inner.shared.space.current()
     }
 
-    /// Queries the file system for its free space. If the disk is low or full, releases space that is held only as an
-    /// optimization. Call it about once per second.
+    /// Queries the file system for its free space. If the disk is low or full, releases space that
+    /// is held only as an optimization. Call it about once per second.
     pub fn survey(&self) -> io::Result<DiskSpace> {
         let space = self.inner.shared.space.refresh()?;
         if space.state != DiskState::Ample {
@@ -236,8 +241,8 @@ impl Store {
         Ok(space)
     }
 
-    /// Flushes all logs, records a clean shutdown and stops the commit thread. Later writes to the logs fail. The
-    /// directory is unlocked once all handles are dropped.
+    /// Flushes all logs, records a clean shutdown and stops the commit thread. Later writes to the
+    /// logs fail. The directory is unlocked once all handles are dropped.
     pub fn close(&self) -> io::Result<()> {
         let slots: Vec<Arc<OpenLogSlot>> = self.inner.lock().values().cloned().collect();
         let open = |slot: &Arc<OpenLogSlot>| slot.0.lock().clone();
@@ -273,7 +278,8 @@ impl Drop for Inner {
     }
 }
 
-/// Opens the resources that all logs share, and finishes the removals that an earlier process left incomplete.
+/// Opens the resources that all logs share, and finishes the removals that an earlier process left
+/// incomplete.
 fn open_shared(
     options: StoreOptions,
     space: SpaceOptions,
@@ -314,8 +320,8 @@ fn open_shared(
     )))
 }
 
-/// Records the engine kind on first use, and rejects a different one later, because another engine would not find the
-/// logs.
+/// Records the engine kind on first use, and rejects a different one later, because another engine
+/// would not find the logs.
 fn check_engine_kind(state: &State, options: &StoreOptions) -> io::Result<()> {
     let requested = options.engine.name();
     match state.get(Table::Node, ENGINE_KEY)? {

@@ -1,5 +1,5 @@
-//! Tests the tracing messages that a log emits. This test has its own binary, because other tests would disable the
-//! events that it captures.
+//! Tests the tracing messages that a log emits. This test has its own binary, because other tests
+//! would disable the events that it captures.
 
 #![allow(
     clippy::unwrap_used,

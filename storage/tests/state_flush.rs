@@ -1,5 +1,5 @@
-//! Checks that a durable flush of the state store reaches the device, unlike sled's own flush. These tests have
-//! their own binary, because the flushes of other tests would be counted too.
+//! Checks that a durable flush of the state store reaches the device, unlike sled's own flush.
+//! These tests have their own binary, because the flushes of other tests would be counted too.
 
 #![allow(
     clippy::unwrap_used,
@@ -11,7 +11,8 @@
 use std::path::Path;
 use storage::{State, Table};
 
-/// Returns the number of flush requests that the device under `dir` has completed (`Documentation/block/stat.rst`).
+/// Returns the number of flush requests that the device under `dir` has completed
+/// (`Documentation/block/stat.rst`).
 fn device_flushes(dir: &Path) -> Option<u64> {
     let device = rustix::fs::stat(dir).unwrap().st_dev;
     let major = rustix::fs::major(device);
@@ -40,7 +41,8 @@ fn every_durable_flush_reaches_the_device() {
                 "{FLUSHES} durable flushes caused {flushed} device flushes"
             );
         }
-        // The file system has no block device statistics (tmpfs, overlay, macOS). The calls were counted above.
+        // The file system has no block device statistics (tmpfs, overlay, macOS). The calls were
+        // counted above.
         _ => println!(
             "{}: no device statistics; only fdatasync calls were counted",
             dir.path().display()

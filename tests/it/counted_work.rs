@@ -1,5 +1,5 @@
-//! Checks the work that the nodes do per request against a budget. `counted_work.toml` explains what is counted and how
-//! to raise a budget.
+//! Checks the work that the nodes do per request against a budget. `counted_work.toml` explains
+//! what is counted and how to raise a budget.
 
 use crate::harness::cli::ottla;
 use serde_json::Value;
@@ -13,7 +13,8 @@ fn work_per_request_stays_within_its_budget() {
     let output = ottla()
         .args(["bench", "work", "--demo", "--format", "json"])
         .env_remove("OTTLA_SERVER")
-        // Prevent the failover of a CPU-starved leader, because requests with an unknown outcome cannot be counted.
+        // Prevent the failover of a CPU-starved leader, because requests with an unknown outcome
+        // cannot be counted.
         .envs([("OTTLA_ELECTION_MIN_MS", "5000"), ("OTTLA_ELECTION_MAX_MS", "8000")])
         .stdin(Stdio::null())
         .output()

@@ -1,5 +1,5 @@
-//! Integration tests of the server, the CLI and the client. They form one binary, so that the server is linked only
-//! once.
+//! Integration tests of the server, the CLI and the client. They form one binary, so that the
+//! server is linked only once.
 //!
 //! `cargo test --test it NAME` runs the tests whose path contains `NAME`, for example `groups::`.
 #![allow(

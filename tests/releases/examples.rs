@@ -1,7 +1,8 @@
 //! Compiles the example programs of earlier releases, unchanged, against the current crates.
 //!
-//! Each program is a module here, so nothing is linked and no code is generated for it. The `walkthrough` example has a
-//! target of its own in `Cargo.toml`, because it imports from its crate root.
+//! Each program is a module here, so nothing is linked and no code is generated for it. The
+//! `walkthrough` example has a target of its own in `Cargo.toml`, because it imports from its crate
+//! root.
 #![allow(dead_code, reason = "the programs are only compiled")]
 #![allow(clippy::duplicate_mod, reason = "each program includes the shared modules")]
 #![allow(deprecated, clippy::large_futures, reason = "the programs cannot be changed")]

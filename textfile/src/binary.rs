@@ -14,7 +14,8 @@ pub(crate) const GZIP_SIGNATURE: &[u8] = b"\x1f\x8b\x08";
 
 const SAVE_AS_UTF8: &str = "save it as UTF-8";
 
-/// The offset and bytes of each signature, with its format. No signature occurs at that offset in ordinary text.
+/// The offset and bytes of each signature, with its format. No signature occurs at that offset in
+/// ordinary text.
 const SIGNATURES: &[(usize, &[u8], &str, &str)] = &[
     (0, GZIP_SIGNATURE, "compressed with gzip", "decompress it with `gzip -dc`"),
     (0, b"\x28\xb5\x2f\xfd", "compressed with zstd", "decompress it with `zstd -dc`"),

@@ -5,13 +5,14 @@ use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 use std::str::FromStr;
 use std::{fmt, io};
 
-/// A character encoding. It is parsed from a label of the WHATWG Encoding Standard, such as `windows-1252`.
+/// A character encoding. It is parsed from a label of the WHATWG Encoding Standard, such as
+/// `windows-1252`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Encoding(pub(crate) &'static encoding_rs::Encoding);
 
 impl Encoding {
-    /// Returns the encoding that the start of a file reveals: by a byte order mark or, for UTF-16 without one, by a
-    /// zero byte in every character of the first line.
+    /// Returns the encoding that the start of a file reveals: by a byte order mark or, for UTF-16
+    /// without one, by a zero byte in every character of the first line.
     pub fn detect(start: &[u8]) -> Option<Self> {
         if let Some((encoding, _)) = encoding_rs::Encoding::for_bom(start) {
             return Some(Self(encoding));

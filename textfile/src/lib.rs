@@ -1,7 +1,9 @@
-//! Reads the text files that users give to Ottla: settings, plans, passwords, certificates, keys and records.
+//! Reads the text files that users give to Ottla: settings, plans, passwords, certificates, keys
+//! and records.
 //!
-//! Editors save the same text in different ways. This crate returns UTF-8 without a byte order mark, so that no parser
-//! has to handle those differences, and names the format of a file that is not text.
+//! Editors save the same text in different ways. This crate returns UTF-8 without a byte order
+//! mark, so that no parser has to handle those differences, and names the format of a file that is
+//! not text.
 //!
 //! | content | function | line endings |
 //! |---|---|---|
@@ -34,7 +36,8 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
     decode(&read_bytes(path)?)
 }
 
-/// Reads `source` to its end and [decodes](decode) it. Fails if it has more than [`FILE_BYTES_MAX`] bytes.
+/// Reads `source` to its end and [decodes](decode) it. Fails if it has more than [`FILE_BYTES_MAX`]
+/// bytes.
 pub fn read_from(source: impl Read) -> io::Result<String> {
     decode(&read_bounded(source)?)
 }
@@ -49,7 +52,8 @@ pub fn read_pem(path: impl AsRef<Path>) -> io::Result<String> {
     decode_pem(&read_bytes(path)?)
 }
 
-/// Reads the file at `path` without decoding it. Fails if it has more than [`FILE_BYTES_MAX`] bytes.
+/// Reads the file at `path` without decoding it. Fails if it has more than [`FILE_BYTES_MAX`]
+/// bytes.
 pub fn read_bytes(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     read_bounded(File::open(path)?)
 }
@@ -69,15 +73,15 @@ fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Decodes UTF-8 or UTF-16. Converts CRLF and CR line endings to LF, and removes the byte order mark from the start of
-/// the file and of each line, where joined files have one.
+/// Decodes UTF-8 or UTF-16. Converts CRLF and CR line endings to LF, and removes the byte order
+/// mark from the start of the file and of each line, where joined files have one.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
     reject_binary(bytes)?;
     encoding::decode(bytes).map(|text| with_line_feeds(&text).replace("\n\u{feff}", "\n"))
 }
 
-/// Decodes a password, or a line that contains one. Removes the byte order mark and the line endings at the end. Every
-/// other character is part of the secret.
+/// Decodes a password, or a line that contains one. Removes the byte order mark and the line
+/// endings at the end. Every other character is part of the secret.
 pub fn decode_secret(bytes: &[u8]) -> io::Result<String> {
     let text = encoding::decode(bytes).or_else(|error| reject_binary(bytes).and(Err(error)))?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
@@ -85,12 +89,13 @@ pub fn decode_secret(bytes: &[u8]) -> io::Result<String> {
 
 /// Decodes certificates and keys in PEM format, like [`decode`].
 ///
-/// The text between PEM blocks may be in any encoding (RFC 7468 §2), and files that were concatenated may each have a
-/// byte order mark.
+/// The text between PEM blocks may be in any encoding (RFC 7468 §2), and files that were
+/// concatenated may each have a byte order mark.
 pub fn decode_pem(bytes: &[u8]) -> io::Result<String> {
     let text = encoding::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into());
     if !text.contains("-----BEGIN ") {
-        // DER starts with a sequence. Its length takes extra bytes unless it is a key of under 128 bytes.
+        // DER starts with a sequence. Its length takes extra bytes unless it is a key of under 128
+        // bytes.
         if matches!(bytes, [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02, 0x01, ..]) {
             return Err(invalid(
                 "the file is in DER or PKCS #12 format, not PEM; convert it with `openssl x509`, \

@@ -1,7 +1,8 @@
 //! Reads input of any length from a file or a pipe, in constant memory.
 //!
-//! A [`Stream`] lets its caller inspect the start of the input, and then add the conversions that the input needs.
-//! No conversion waits for more input while it has output, so a line from a pipe is available as soon as it arrives.
+//! A [`Stream`] lets its caller inspect the start of the input, and then add the conversions that
+//! the input needs. No conversion waits for more input while it has output, so a line from a pipe
+//! is available as soon as it arrives.
 
 use crate::binary::GZIP_SIGNATURE;
 use crate::{Encoding, invalid};
@@ -13,7 +14,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The size of one read, and the amount of input after which [`Stream::peek`] stops waiting for its condition.
+/// The size of one read, and the amount of input after which [`Stream::peek`] stops waiting for its
+/// condition.
 pub const PEEK_BYTES_MAX: usize = 1 << 20;
 
 /// A file or standard input.
@@ -77,8 +79,8 @@ impl Stream {
         Self { peeked: Cursor::default(), rest: Box::new(reader) }
     }
 
-    /// Returns the next bytes without consuming them. Reads until they satisfy `is_enough`, the input ends, or there are
-    /// [`PEEK_BYTES_MAX`] of them.
+    /// Returns the next bytes without consuming them. Reads until they satisfy `is_enough`, the
+    /// input ends, or there are [`PEEK_BYTES_MAX`] of them.
     pub fn peek(&mut self, is_enough: impl Fn(&[u8]) -> bool) -> io::Result<&[u8]> {
         let consumed = usize::try_from(self.peeked.position()).map_err(io::Error::other)?;
         self.peeked.set_position(0);
@@ -100,7 +102,8 @@ impl Stream {
         self.peek(|start| start.contains(&b'\n'))
     }
 
-    /// Decompresses the input if it is in gzip format. A read fails if the data is truncated or corrupt.
+    /// Decompresses the input if it is in gzip format. A read fails if the data is truncated or
+    /// corrupt.
     pub fn decompress(mut self) -> io::Result<Self> {
         Ok(if self.starts_with(GZIP_SIGNATURE)? {
             Self::new(Gunzip(MultiGzDecoder::new(self)))
@@ -109,8 +112,9 @@ impl Stream {
         })
     }
 
-    /// Converts the input to UTF-8 without a byte order mark. The encoding that the input [reveals](Encoding::detect)
-    /// takes precedence over `declared`. UTF-8 and input of unknown encoding are not validated.
+    /// Converts the input to UTF-8 without a byte order mark. The encoding that the input
+    /// [reveals](Encoding::detect) takes precedence over `declared`. UTF-8 and input of unknown
+    /// encoding are not validated.
     pub fn decode(mut self, declared: Option<Encoding>) -> io::Result<Self> {
         let encoding = Encoding::detect(self.peek_line()?).or(declared);
         let Some(encoding) = encoding.filter(|encoding| !encoding.is_utf8()) else {
@@ -132,8 +136,9 @@ impl Stream {
         }))
     }
 
-    /// Converts line endings to LF if the input is text whose lines end with CR alone, as Excel for Mac writes it.
-    /// Input with a line feed in its first [`PEEK_BYTES_MAX`] bytes is not changed, and neither is binary data.
+    /// Converts line endings to LF if the input is text whose lines end with CR alone, as Excel for
+    /// Mac writes it. Input with a line feed in its first [`PEEK_BYTES_MAX`] bytes is not changed,
+    /// and neither is binary data.
     pub fn convert_carriage_returns(mut self) -> io::Result<Self> {
         let start = self.peek_line()?;
         let is_text = |byte: &u8| !byte.is_ascii_control() || matches!(byte, b'\t' | b'\r');
@@ -153,8 +158,9 @@ impl Stream {
         }))
     }
 
-    /// Passes the input through `convert`, which receives the bytes of each read and fills an empty output buffer. Its
-    /// last call has no input. If it returns a message, reading fails with that message after the output of the call.
+    /// Passes the input through `convert`, which receives the bytes of each read and fills an empty
+    /// output buffer. Its last call has no input. If it returns a message, reading fails with that
+    /// message after the output of the call.
     pub fn convert(
         self,
         convert: impl FnMut(&[u8], &mut Vec<u8>) -> Option<String> + Send + 'static,

@@ -1,4 +1,5 @@
-//! Guesses the syntax of a text that a parser has rejected, so that the error can say what the file is instead.
+//! Guesses the syntax of a text that a parser has rejected, so that the error can say what the file
+//! is instead.
 
 use std::fmt;
 
@@ -16,7 +17,8 @@ pub enum Syntax {
 }
 
 impl Syntax {
-    /// Returns the syntax that `text` appears to have. Returns `None` for TOML, and if there is no clear sign.
+    /// Returns the syntax that `text` appears to have. Returns `None` for TOML, and if there is no
+    /// clear sign.
     pub fn guess(text: &str) -> Option<Self> {
         let lines = text.lines().map(str::trim);
         let lines: Vec<&str> =

@@ -1,6 +1,7 @@
 //! One connection to a broker, with the API versions that the broker offered on it.
 //!
-//! A connection carries one request at a time, and must be dropped if an exchange fails or is cancelled.
+//! A connection carries one request at a time, and must be dropped if an exchange fails or is
+//! cancelled.
 
 use crate::transport::{Failure, Transport};
 use crate::{Error, ErrorKind, frame};
@@ -8,10 +9,12 @@ use bytes::Bytes;
 use protocol::kafka::{ApiRow, ErrorCode, Malformed, Request, api_versions};
 use std::ops::RangeInclusive;
 
-/// The versions of `ApiVersions` to try. Kafka has had version 3 since 2.4, and every broker has version 0.
+/// The versions of `ApiVersions` to try. Kafka has had version 3 since 2.4, and every broker has
+/// version 0.
 const NEGOTIATION_VERSIONS: [i16; 2] = [3, 0];
 
-/// A request whose version is not chosen yet. It has no type parameter, so the I/O code is compiled only once.
+/// A request whose version is not chosen yet. It has no type parameter, so the I/O code is compiled
+/// only once.
 pub(crate) struct Call<'a> {
     pub(crate) api: &'static ApiRow,
     pub(crate) versions: RangeInclusive<i16>,
@@ -111,7 +114,8 @@ impl Connection {
     }
 }
 
-/// Describes an error code that has no meaning during the setup of a connection. The broker may recover from it.
+/// Describes an error code that has no meaning during the setup of a connection. The broker may
+/// recover from it.
 pub(crate) fn unexpected_code(api: &str, code: ErrorCode) -> Error {
     let name = code.name().map_or_else(|| format!("error code {}", code.0), str::to_owned);
     Error::new(ErrorKind::Unavailable, format!("{api} failed with {name}"))

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// A failure to read the settings or to get a response. `Display` shows the message without the hint.
+/// A failure to read the settings or to get a response. `Display` shows the message without the
+/// hint.
 #[derive(Debug, Clone)]
 pub struct Error {
     /// The category, which tells whether a retry can help.

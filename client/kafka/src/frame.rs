@@ -15,7 +15,8 @@ pub fn encode_request<R: Request>(
     add_header(api::<R>(), version, correlation_id, client_id, encode_body(version, request))
 }
 
-/// Decodes a response without its length prefix. Returns the correlation id, which the caller checks, and the body.
+/// Decodes a response without its length prefix. Returns the correlation id, which the caller
+/// checks, and the body.
 pub fn decode_response<R: Request>(
     version: i16,
     frame: Bytes,

@@ -10,8 +10,8 @@
 //!   config      `client.properties`, in the spellings of Java and librdkafka
 //! ```
 //!
-//! The caller routes requests, retries them and interprets the error codes in responses. No error, warning or `Debug`
-//! output of this crate contains a secret.
+//! The caller routes requests, retries them and interprets the error codes in responses. No error,
+//! warning or `Debug` output of this crate contains a secret.
 
 mod config;
 mod connection;

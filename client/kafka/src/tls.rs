@@ -1,7 +1,8 @@
 //! Verifies server certificates as Kafka's clients do, and explains TLS failures.
 //!
-//! Two rules go beyond the Web PKI, and both apply only to a trust store that the user configured. A certificate that is
-//! itself in the store needs no chain. A certificate without DNS names may name its host in the common name.
+//! Two rules go beyond the Web PKI, and both apply only to a trust store that the user configured.
+//! A certificate that is itself in the store needs no chain. A certificate without DNS names may
+//! name its host in the common name.
 
 use crate::{Error, ErrorKind};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -61,13 +62,15 @@ pub(crate) fn client_config(
     })
 }
 
-/// Pairs a key with its chain. An exported key store has certificates in any order, including unrelated ones.
+/// Pairs a key with its chain. An exported key store has certificates in any order, including
+/// unrelated ones.
 pub(crate) fn identity(
     key: PrivateKeyDer<'static>,
     certificates: &[CertificateDer<'static>],
 ) -> Result<CertifiedKey, Error> {
     let key = provider().key_provider.load_private_key(key).map_err(|_unsupported| {
-        // Java stores an EC key without its public point, which ring requires and `openssl ec` adds.
+        // Java stores an EC key without its public point, which ring requires and `openssl ec`
+        // adds.
         Error::config("the private key is damaged or of an unsupported type").with_hint(
             "use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519; for an EC key \
              from keytool, run `openssl ec -in FILE -out mirror-ec-key.pem`, then set \
@@ -104,8 +107,8 @@ struct Verifier {
 }
 
 impl Verifier {
-    /// Returns whether the common name may stand for the host. Name constraints are not checked against it, so any
-    /// constraint rules it out.
+    /// Returns whether the common name may stand for the host. Name constraints are not checked
+    /// against it, so any constraint rules it out.
     fn allows_common_name(&self, intermediates: &[CertificateDer<'_>]) -> bool {
         let is_unconstrained = |ca: X509Certificate<'_>| matches!(ca.name_constraints(), Ok(None));
         matches!(self.trust, Trust::Store(_))
@@ -136,7 +139,8 @@ impl ServerCertVerifier for Verifier {
             let (roots, all) = (&self.roots, self.algorithms.all);
             verify_server_cert_signed_by_trust_anchor(&certificate, roots, intermediates, now, all)
                 .map_err(|error| {
-                    // A self-signed certificate is often marked as a CA, which hides the real problem.
+                    // A self-signed certificate is often marked as a CA, which hides the real
+                    // problem.
                     let is_self_signed_ca = fields.is_ca() && fields.subject() == fields.issuer();
                     if is_self_signed_ca { CertificateError::UnknownIssuer.into() } else { error }
                 })?;
@@ -155,7 +159,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        // The signature of an unverified key proves nothing, and checking it would reject X.509 version 1.
+        // The signature of an unverified key proves nothing, and checking it would reject X.509
+        // version 1.
         if matches!(self.trust, Trust::Any) {
             return Ok(HandshakeSignatureValid::assertion());
         }
@@ -194,7 +199,8 @@ fn check_validity(
     }
 }
 
-/// Returns whether the certificate has no DNS names, and `host` as its common name (RFC 6125 §6.4.4).
+/// Returns whether the certificate has no DNS names, and `host` as its common name (RFC 6125
+/// §6.4.4).
 fn has_only_common_name(certificate: &X509Certificate<'_>, host: &ServerName<'_>) -> bool {
     let ServerName::DnsName(host) = host else { return false };
     let Ok(extension) = certificate.subject_alternative_name() else { return false };

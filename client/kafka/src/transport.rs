@@ -1,6 +1,7 @@
 //! Sends and receives frames over TCP or TLS.
 //!
-//! The timeout applies to each read and write, so a large response on a slow link arrives as long as it makes progress.
+//! The timeout applies to each read and write, so a large response on a slow link arrives as long
+//! as it makes progress.
 
 use crate::{Error, ErrorKind, tls};
 use bytes::{BufMut, Bytes};
@@ -20,7 +21,8 @@ const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// The reason why a connection is no longer usable.
 pub(crate) enum Failure {
-    /// The peer closed the connection. Kafka does so when it stops, but also for idle and misconfigured clients.
+    /// The peer closed the connection. Kafka does so when it stops, but also for idle and
+    /// misconfigured clients.
     Closed,
     /// The cause is known.
     Other(Error),

@@ -57,8 +57,8 @@ impl ConsumerBuilder {
         }
     }
 
-    /// Sets the credentials and the trusted CA certificates. By default, connections are neither encrypted nor
-    /// authenticated.
+    /// Sets the credentials and the trusted CA certificates. By default, connections are neither
+    /// encrypted nor authenticated.
     #[must_use]
     pub fn security(mut self, security: Security) -> Self {
         self.bootstrap.security = Some(security);
@@ -66,7 +66,8 @@ impl ConsumerBuilder {
     }
 
     /// Sets the consumer group that offsets are committed to. With [`topics`](Self::topics) or
-    /// [`pattern`](Self::pattern), the consumer also joins the group and reads the partitions assigned to it.
+    /// [`pattern`](Self::pattern), the consumer also joins the group and reads the partitions
+    /// assigned to it.
     #[must_use]
     pub fn group(mut self, group: impl Into<String>) -> Self {
         self.group = Some(group.into());
@@ -94,15 +95,16 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Sets the partition assignor that this member votes for. The group uses the sticky assignor if no member votes.
+    /// Sets the partition assignor that this member votes for. The group uses the sticky assignor
+    /// if no member votes.
     #[must_use]
     pub fn assignor(mut self, assignor: Assignor) -> Self {
         self.join_request.assignor = Some(assignor.name().to_owned());
         self
     }
 
-    /// Sets an instance ID for static membership. A consumer that rejoins with the same ID within the session timeout
-    /// gets its previous partitions back without a rebalance.
+    /// Sets an instance ID for static membership. A consumer that rejoins with the same ID within
+    /// the session timeout gets its previous partitions back without a rebalance.
     #[must_use]
     pub fn instance_id(mut self, instance: impl Into<String>) -> Self {
         self.join_request.instance_id = Some(instance.into());
@@ -116,15 +118,16 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Sets how long the group waits for a heartbeat before it reassigns this member's partitions. The default is 45 s.
+    /// Sets how long the group waits for a heartbeat before it reassigns this member's partitions.
+    /// The default is 45 s.
     #[must_use]
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.join_request.session_timeout_ms = Some(milliseconds(timeout));
         self
     }
 
-    /// Sets how long the consumer may take to release revoked partitions. The application must poll more often than
-    /// this. The default is 60 s.
+    /// Sets how long the consumer may take to release revoked partitions. The application must poll
+    /// more often than this. The default is 60 s.
     #[must_use]
     pub fn rebalance_timeout(mut self, timeout: Duration) -> Self {
         self.join_request.rebalance_timeout_ms = Some(milliseconds(timeout));
@@ -138,42 +141,44 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Sets where to start reading a partition that has no committed offset, like Kafka's `auto.offset.reset`. The
-    /// default is the end of the partition.
+    /// Sets where to start reading a partition that has no committed offset, like Kafka's
+    /// `auto.offset.reset`. The default is the end of the partition.
     ///
-    /// This also applies when the position is out of range. If records were removed before they were read, both
-    /// `AutoOffsetReset::Earliest` and `AutoOffsetReset::Latest` resume at the log start offset.
+    /// This also applies when the position is out of range. If records were removed before they
+    /// were read, both `AutoOffsetReset::Earliest` and `AutoOffsetReset::Latest` resume at the log
+    /// start offset.
     #[must_use]
     pub const fn begin(mut self, begin: AutoOffsetReset) -> Self {
         self.options.offset_reset = begin;
         self
     }
 
-    /// Commits the offsets of the records returned by earlier polls automatically, at most once per `interval`.
-    /// The default is 5 s.
+    /// Commits the offsets of the records returned by earlier polls automatically, at most once per
+    /// `interval`. The default is 5 s.
     #[must_use]
     pub const fn auto_commit(mut self, interval: Duration) -> Self {
         self.options.auto_commit = Some(interval);
         self
     }
 
-    /// Disables automatic commits, so that offsets are committed only when the application commits them.
+    /// Disables automatic commits, so that offsets are committed only when the application commits
+    /// them.
     #[must_use]
     pub const fn manual_commit(mut self) -> Self {
         self.options.auto_commit = None;
         self
     }
 
-    /// Sets which records of transactions the consumer returns, like Kafka's `isolation.level`. The default is
-    /// [`Isolation::Committed`], or the level of a shared client.
+    /// Sets which records of transactions the consumer returns, like Kafka's `isolation.level`. The
+    /// default is [`Isolation::Committed`], or the level of a shared client.
     #[must_use]
     pub const fn isolation(mut self, isolation: Isolation) -> Self {
         self.isolation = Some(isolation);
         self
     }
 
-    /// Sets the rack that the consumer is in, like Kafka's `client.rack`. The consumer then reads each partition from an
-    /// in-sync replica in that rack, or from the leader if there is none.
+    /// Sets the rack that the consumer is in, like Kafka's `client.rack`. The consumer then reads
+    /// each partition from an in-sync replica in that rack, or from the leader if there is none.
     #[must_use]
     pub fn rack(mut self, rack: impl Into<String>) -> Self {
         self.rack = Some(rack.into());
@@ -187,8 +192,8 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Sets the approximate number of bytes to prefetch across all partitions, counted before decompression. The
-    /// default is 32 MiB.
+    /// Sets the approximate number of bytes to prefetch across all partitions, counted before
+    /// decompression. The default is 32 MiB.
     #[must_use]
     pub const fn prefetch_bytes(mut self, bytes: u64) -> Self {
         self.options.prefetch_bytes = bytes;
@@ -196,15 +201,16 @@ impl ConsumerBuilder {
     }
 
     /// Sets the number of bytes to request per fetch, instead of deriving it from
-    /// [`prefetch_bytes`](Self::prefetch_bytes). The consumer holds up to two responses per partition.
+    /// [`prefetch_bytes`](Self::prefetch_bytes). The consumer holds up to two responses per
+    /// partition.
     #[must_use]
     pub const fn fetch_bytes(mut self, bytes: u64) -> Self {
         self.options.fetch_bytes = Some(bytes);
         self
     }
 
-    /// Makes a partition fail with its last error once its fetches have kept failing for this long. By default,
-    /// transient errors are retried indefinitely.
+    /// Makes a partition fail with its last error once its fetches have kept failing for this long.
+    /// By default, transient errors are retried indefinitely.
     #[must_use]
     pub const fn retry_timeout(mut self, timeout: Duration) -> Self {
         self.options.retry_timeout = Some(timeout);
@@ -218,11 +224,12 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Creates the consumer. If it has a subscription, it joins its group in the background. Otherwise,
-    /// [assign](Consumer::assign) partitions to it.
+    /// Creates the consumer. If it has a subscription, it joins its group in the background.
+    /// Otherwise, [assign](Consumer::assign) partitions to it.
     ///
     /// # Errors
-    /// Returns [`Error::Invalid`] if a setting is invalid or conflicts with another. The message names the settings.
+    /// Returns [`Error::Invalid`] if a setting is invalid or conflicts with another. The message
+    /// names the settings.
     pub fn build(self) -> Result<Consumer, Error> {
         self.validate().map_err(|reason| Error::Invalid(reason.to_owned()))?;
         let Self {

@@ -1,5 +1,5 @@
-//! Sends offset commits to the group coordinator one at a time, so that a reordered request never moves an offset
-//! backwards.
+//! Sends offset commits to the group coordinator one at a time, so that a reordered request never
+//! moves an offset backwards.
 
 use crate::groups::{Commit, Committer};
 use crate::{Client, Error};
@@ -25,7 +25,8 @@ pub(super) struct CommitJob {
     reply: oneshot::Sender<Result<(), Error>>,
 }
 
-/// A future that resolves to the result of a commit. The commit proceeds even if the future is not awaited.
+/// A future that resolves to the result of a commit. The commit proceeds even if the future is not
+/// awaited.
 #[derive(Debug)]
 pub struct Committing(oneshot::Receiver<Result<(), Error>>);
 
@@ -47,8 +48,8 @@ impl Commits {
     /// Commits offsets atomically and waits for the response.
     ///
     /// # Errors
-    /// Fails if, for example, a partition was reassigned to another member. That member resumes at the previously
-    /// committed offset.
+    /// Fails if, for example, a partition was reassigned to another member. That member resumes at
+    /// the previously committed offset.
     pub async fn commit(&self, offsets: Vec<Commit>) -> Result<(), Error> {
         self.begin(offsets).await?.await
     }
@@ -79,14 +80,15 @@ pub(super) struct CommitTask {
     pub(super) jobs: mpsc::Receiver<CommitJob>,
 }
 
-/// The consumer's current member identity, shared between its tasks. It is empty while the consumer is not a member.
+/// The consumer's current member identity, shared between its tasks. It is empty while the consumer
+/// is not a member.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SharedCommitter(Arc<Mutex<Option<Committer>>>);
 
 impl SharedCommitter {
     pub(super) fn set(&self, member: Option<String>) {
-        // The coordinator checks that the member owns the partitions, so the acknowledged generation adds nothing. It
-        // may also be unknown here after a lost response.
+        // The coordinator checks that the member owns the partitions, so the acknowledged
+        // generation adds nothing. It may also be unknown here after a lost response.
         let committer = member.map(|member| Committer { member, generation: None });
         *self.0.lock() = committer;
     }

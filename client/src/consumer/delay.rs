@@ -1,4 +1,5 @@
-//! Tracks why a consumer is delayed. Its tasks retry indefinitely and record the cause of each failure here.
+//! Tracks why a consumer is delayed. Its tasks retry indefinitely and record the cause of each
+//! failure here.
 //!
 //! Invariant: a task has at most one entry, and none after it has ended.
 

@@ -1,5 +1,5 @@
-//! The partitions assigned to a consumer and their fetched pages that have not been consumed yet. This module does no
-//! I/O.
+//! The partitions assigned to a consumer and their fetched pages that have not been consumed yet.
+//! This module does no I/O.
 //!
 //! Invariant: a partition's position is the offset of the next record to return to the application.
 
@@ -20,7 +20,8 @@ const DECOMPRESSED_BYTES_MAX: usize = 256 * 1024 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct FetchBuffer {
     states: BTreeMap<Arc<TopicPartition>, PartitionReadState>,
-    /// The partition that returned records most recently. It comes last in the next round-robin pass.
+    /// The partition that returned records most recently. It comes last in the next round-robin
+    /// pass.
     last_polled: Option<Arc<TopicPartition>>,
 }
 
@@ -57,8 +58,8 @@ pub(super) struct PartitionReadState {
 }
 
 impl FetchBuffer {
-    /// Starts reading a partition, up to `end` if given. Discards any earlier position and buffered records, but keeps
-    /// the partition paused if it was.
+    /// Starts reading a partition, up to `end` if given. Discards any earlier position and buffered
+    /// records, but keeps the partition paused if it was.
     pub(super) fn start(
         &mut self,
         partition: Arc<TopicPartition>,
@@ -154,8 +155,9 @@ impl FetchBuffer {
         match kind {
             FetcherEventKind::StartOffset(offset) => {
                 state.position = Some(offset);
-                // The start offset is committed even if no record is returned, as in Kafka's consumers. The group's lag
-                // is measured from it, and the partition's next owner starts there too.
+                // The start offset is committed even if no record is returned, as in Kafka's
+                // consumers. The group's lag is measured from it, and the partition's next owner
+                // starts there too.
                 state.is_dirty = true;
             }
             FetcherEventKind::Page(page) => {
@@ -171,10 +173,12 @@ impl FetchBuffer {
         }
     }
 
-    /// Returns up to `records_max` records, draining one partition before moving to the next. A partly consumed batch
-    /// is continued first if it can fill the request. A partition's error is returned once, after its buffered records.
+    /// Returns up to `records_max` records, draining one partition before moving to the next. A
+    /// partly consumed batch is continued first if it can fill the request. A partition's error is
+    /// returned once, after its buffered records.
     pub(super) fn take(&mut self, records_max: usize) -> Result<Vec<Record>, Error> {
-        // Fast path: enough records are already decompressed, so the other partitions need not be scanned.
+        // Fast path: enough records are already decompressed, so the other partitions need not be
+        // scanned.
         if let Some(last_polled) = &self.last_polled
             && let Some(state) = self.states.get_mut(last_polled)
             && state.flow == PartitionFlowState::Active
@@ -197,7 +201,8 @@ impl FetchBuffer {
             }
             match result {
                 Ok(()) => {}
-                // Defer the error to the next call, so that the records collected so far are not lost.
+                // Defer the error to the next call, so that the records collected so far are not
+                // lost.
                 Err(error) if records.is_empty() => return Err(error),
                 Err(error) => state.error = Some(error),
             }
@@ -208,7 +213,8 @@ impl FetchBuffer {
         Ok(records)
     }
 
-    /// Returns the next event of any partition. A page is drained before the next partition gets its turn.
+    /// Returns the next event of any partition. A page is drained before the next partition gets
+    /// its turn.
     pub(super) fn take_event(&mut self) -> Option<Polled> {
         use std::ops::Bound::{Excluded, Unbounded};
         let poll = |(at, reading): (&Arc<TopicPartition>, &mut PartitionReadState)| {
@@ -229,7 +235,8 @@ impl FetchBuffer {
         Some((at, event))
     }
 
-    /// Returns all partitions in round-robin order, starting after the one that returned records last.
+    /// Returns all partitions in round-robin order, starting after the one that returned records
+    /// last.
     fn poll_order(&self) -> Vec<Arc<TopicPartition>> {
         use std::ops::Bound::{Excluded, Included, Unbounded};
         let Some(last_polled) = &self.last_polled else {
@@ -264,7 +271,8 @@ impl PartitionReadState {
         self.error.take().map(PartitionEvent::Failed)
     }
 
-    /// Removes the next batch from the page. If there is none, advances the position past the page and releases it.
+    /// Removes the next batch from the page. If there is none, advances the position past the page
+    /// and releases it.
     fn next_batch(&mut self) -> Option<RecordBatch> {
         if let Some(page) = &mut self.page {
             if let Some(batch) = page.batches.pop_front() {
@@ -312,7 +320,8 @@ impl PartitionReadState {
                 &mut self.page,
             ) {
                 (Ok(records), _) => records,
-                // Keep the batch for a call that can return the error, so that no later record overtakes the error.
+                // Keep the batch for a call that can return the error, so that no later record
+                // overtakes the error.
                 (Err(_), Some(page)) if !output.is_empty() => {
                     page.batches.push_front(batch);
                     return Ok(());

@@ -1,5 +1,6 @@
-//! The task that prefetches one partition. It fetches consecutive pages from the partition's leader or the replica in
-//! the client's rack, follows leader changes, and pauses while its pages are not consumed.
+//! The task that prefetches one partition. It fetches consecutive pages from the partition's leader
+//! or the replica in the client's rack, follows leader changes, and pauses while its pages are not
+//! consumed.
 
 use super::delay::TaskDelay;
 use super::position::{AutoOffsetReset, StartPosition};
@@ -46,7 +47,8 @@ pub(super) enum FetcherEventKind {
     Failed(Error),
 }
 
-/// A range of offsets fetched from one partition. It has no records if it covers only markers and aborted batches.
+/// A range of offsets fetched from one partition. It has no records if it covers only markers and
+/// aborted batches.
 #[derive(Debug)]
 pub(super) struct Page {
     /// The first requested offset. The first batch may start before it.
@@ -55,7 +57,8 @@ pub(super) struct Page {
     pub(super) batches: VecDeque<RecordBatch>,
     /// The offset at which the next page starts.
     pub(super) next_offset: u64,
-    /// The permit held until this page is consumed. It limits the fetcher to one further page in the meantime.
+    /// The permit held until this page is consumed. It limits the fetcher to one further page in
+    /// the meantime.
     pub(super) _permit: OwnedSemaphorePermit,
 }
 
@@ -83,7 +86,8 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
-    /// Fetches until the end offset is reached, a non-retriable error occurs, or the consumer is dropped.
+    /// Fetches until the end offset is reached, a non-retriable error occurs, or the consumer is
+    /// dropped.
     pub(super) async fn run(self) {
         if let Err(error) = self.fetch_loop().await {
             self.send_event(FetcherEventKind::Failed(error));
@@ -132,7 +136,8 @@ impl Fetcher {
     /// Returns where to resume when the offset `offset` is out of range.
     fn reset_position(&self, offset: u64, error: &Error) -> StartPosition {
         match (self.offset_reset, error.range()) {
-            // The records were removed. Resume at the log start offset, so that no remaining record is skipped.
+            // The records were removed. Resume at the log start offset, so that no remaining record
+            // is skipped.
             (AutoOffsetReset::Earliest | AutoOffsetReset::Latest, Some(range))
                 if offset < range.start =>
             {
@@ -171,8 +176,8 @@ impl Fetcher {
         }
     }
 
-    /// Fetches from offset `offset`, retrying transient errors until the retry timeout. Returns the batches and the next
-    /// offset to fetch.
+    /// Fetches from offset `offset`, retrying transient errors until the retry timeout. Returns the
+    /// batches and the next offset to fetch.
     async fn fetch(&self, offset: u64) -> Result<(VecDeque<RecordBatch>, u64), Error> {
         let mut backoff = Backoff::default();
         let mut deadline = None;

@@ -1,5 +1,6 @@
-//! A consumer's group membership: joins, sends heartbeats, reports assigned and revoked partitions, and rejoins after
-//! being expelled. It runs as a separate task, so that heartbeats continue while the application processes records.
+//! A consumer's group membership: joins, sends heartbeats, reports assigned and revoked partitions,
+//! and rejoins after being expelled. It runs as a separate task, so that heartbeats continue while
+//! the application processes records.
 //!
 //! ```text
 //!   join ── assignment ──► report revoked, await release (with heartbeats) ──► report assigned
@@ -24,7 +25,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A notification from the membership task to the consumer.
 #[derive(Debug)]
 pub(super) enum MembershipEvent {
-    /// Partitions that the consumer must start reading, and the ID of the member that they are assigned to.
+    /// Partitions that the consumer must start reading, and the ID of the member that they are
+    /// assigned to.
     Assigned(BTreeSet<TopicPartition>, String),
     /// Partitions that the consumer must release. It confirms the release through the channel.
     Revoked(BTreeSet<TopicPartition>, oneshot::Sender<()>),
@@ -41,7 +43,8 @@ pub(super) struct Membership {
     pub(super) join_request: NewMember,
     /// The member whose offsets are committed.
     pub(super) member: SharedCommitter,
-    /// The channel to the consumer. In practice it is bounded, because each revocation waits for its confirmation.
+    /// The channel to the consumer. In practice it is bounded, because each revocation waits for
+    /// its confirmation.
     pub(super) events: mpsc::UnboundedSender<MembershipEvent>,
     /// The handle that records why this task is delayed.
     pub(super) delay: TaskDelay,
@@ -49,8 +52,8 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// Runs until cancelled, then leaves the group. A static member does not leave, so that it can rejoin with its
-    /// partitions.
+    /// Runs until cancelled, then leaves the group. A static member does not leave, so that it can
+    /// rejoin with its partitions.
     pub(super) async fn run(self) {
         let mut joined = None;
         let shutdown = self.shutdown.clone();
@@ -96,8 +99,8 @@ impl Membership {
         }
     }
 
-    /// Sends heartbeats and applies assignment changes until a heartbeat fails. `owned` tracks the consumer's
-    /// partitions.
+    /// Sends heartbeats and applies assignment changes until a heartbeat fails. `owned` tracks the
+    /// consumer's partitions.
     async fn heartbeat_loop(&self, joined: Joined, owned: &mut BTreeSet<TopicPartition>) -> Error {
         let Joined { member_id, heartbeat_interval_ms, mut share } = joined;
         let interval = Duration::from_millis(heartbeat_interval_ms);
@@ -116,7 +119,8 @@ impl Membership {
                 owned.extend(assigned.iter().cloned());
                 self.send_event(MembershipEvent::Assigned(assigned, member_id.clone()));
             }
-            // Acknowledge a new generation without waiting, because that may trigger further assignments.
+            // Acknowledge a new generation without waiting, because that may trigger further
+            // assignments.
             let wait =
                 if acknowledged == Some(share.generation) { interval } else { Duration::ZERO };
             let generation = share.generation;
@@ -128,8 +132,8 @@ impl Membership {
         }
     }
 
-    /// Waits until the consumer releases the revoked partitions. Meanwhile, sends heartbeats that acknowledge no
-    /// generation.
+    /// Waits until the consumer releases the revoked partitions. Meanwhile, sends heartbeats that
+    /// acknowledge no generation.
     async fn revoke(
         &self,
         revoked: BTreeSet<TopicPartition>,
@@ -173,13 +177,15 @@ impl Membership {
         }
     }
 
-    /// Notifies the consumer. A closed channel is ignored: the consumer was dropped, so this task is about to stop.
+    /// Notifies the consumer. A closed channel is ignored: the consumer was dropped, so this task
+    /// is about to stop.
     fn send_event(&self, event: MembershipEvent) {
         self.events.send(event).ok();
     }
 }
 
-/// Returns whether the error means that the group no longer has this member, so that the consumer must rejoin.
+/// Returns whether the error means that the group no longer has this member, so that the consumer
+/// must rejoin.
 fn is_expelled(error: &Error) -> bool {
     [ErrorKind::UnknownMember, ErrorKind::UnknownGroup, ErrorKind::StaleGeneration]
         .iter()

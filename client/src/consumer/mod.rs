@@ -1,4 +1,5 @@
-//! A consumer that reads manually assigned partitions, or subscribes to topics as a member of a consumer group.
+//! A consumer that reads manually assigned partitions, or subscribes to topics as a member of a
+//! consumer group.
 //!
 //! ```text
 //!   leaders ── fetcher (a task per partition, prefetches a page) ── buffer ── poll, next, stream
@@ -7,11 +8,14 @@
 //! ```
 //!
 //! Invariants:
-//! - A position advances past a record only when that record is returned. Regardless of broker failures, each record of
-//!   a partition is returned once and in order, until the partition is reassigned to another member.
-//! - Automatic commits cover only records returned by an earlier call, which gives at-least-once delivery.
-//! - Prefetched data takes about [`ConsumerBuilder::prefetch_bytes`], with a minimum of two pages of `FETCH_BYTES_MIN`
-//!   per partition, or else two pages of [`ConsumerBuilder::fetch_bytes`] per partition.
+//! - A position advances past a record only when that record is returned. Regardless of broker
+//!   failures, each record of a partition is returned once and in order, until the partition is
+//!   reassigned to another member.
+//! - Automatic commits cover only records returned by an earlier call, which gives at-least-once
+//!   delivery.
+//! - Prefetched data takes about [`ConsumerBuilder::prefetch_bytes`], with a minimum of two pages
+//!   of `FETCH_BYTES_MIN` per partition, or else two pages of [`ConsumerBuilder::fetch_bytes`] per
+//!   partition.
 
 mod batch;
 mod builder;
@@ -79,8 +83,8 @@ struct Options {
 
 /// A client that reads records from partitions.
 ///
-/// Dropping the consumer leaves its group in the background and commits nothing. Call [`Consumer::close`] to commit and
-/// wait for the shutdown.
+/// Dropping the consumer leaves its group in the background and commits nothing. Call
+/// [`Consumer::close`] to commit and wait for the shutdown.
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -128,8 +132,8 @@ pub struct Consumer {
     slots: Arc<RequestSlots>,
     /// The consumer's identity in its group.
     member: SharedCommitter,
-    /// The member that the partitions in `fetch_buffer` were assigned to. It differs from `member` from the time that an
-    /// expelled consumer rejoins until it is polled.
+    /// The member that the partitions in `fetch_buffer` were assigned to. It differs from `member`
+    /// from the time that an expelled consumer rejoins until it is polled.
     owner: Option<String>,
     commits: Option<Commits>,
     next_commit_at: Instant,
@@ -142,7 +146,8 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    /// Returns a builder for a consumer. `servers` lists one or more brokers of the cluster as `host:port`.
+    /// Returns a builder for a consumer. `servers` lists one or more brokers of the cluster as
+    /// `host:port`.
     pub fn builder(servers: impl IntoIterator<Item = impl Into<String>>) -> ConsumerBuilder {
         ConsumerBuilder::new(Bootstrap::servers(servers.into_iter().map(Into::into).collect()))
     }
@@ -219,10 +224,12 @@ impl Consumer {
         Ok(())
     }
 
-    /// Adds all current partitions of a topic to the assignment, starting at `position`. Returns the number of partitions.
+    /// Adds all current partitions of a topic to the assignment, starting at `position`. Returns
+    /// the number of partitions.
     ///
     /// # Errors
-    /// Fails if the topic does not exist or cannot be looked up, or if the consumer has a subscription.
+    /// Fails if the topic does not exist or cannot be looked up, or if the consumer has a
+    /// subscription.
     pub async fn assign_topic(
         &mut self,
         topic: &str,
@@ -241,11 +248,12 @@ impl Consumer {
         Ok(partitions)
     }
 
-    /// Adds a partition to the assignment, and reads only the records in `offsets`. Use `start..u64::MAX` to follow the
-    /// partition indefinitely.
+    /// Adds a partition to the assignment, and reads only the records in `offsets`. Use
+    /// `start..u64::MAX` to follow the partition indefinitely.
     ///
-    /// The range is complete when the [position](Self::position) reaches its end, which [`poll_batch`](Self::poll_batch)
-    /// reports as [`PartitionEvent::End`]. A [`seek`](Self::seek) keeps the end of the range.
+    /// The range is complete when the [position](Self::position) reaches its end, which
+    /// [`poll_batch`](Self::poll_batch) reports as [`PartitionEvent::End`]. A [`seek`](Self::seek)
+    /// keeps the end of the range.
     ///
     /// # Errors
     /// Fails if the consumer has a subscription.
@@ -255,7 +263,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Removes a partition from the assignment, if it is assigned, and discards its prefetched records.
+    /// Removes a partition from the assignment, if it is assigned, and discards its prefetched
+    /// records.
     ///
     /// # Errors
     /// Fails if the consumer has a subscription.
@@ -274,13 +283,13 @@ impl Consumer {
 
     /// Returns the next records, at most [`ConsumerBuilder::records_max`] of them.
     ///
-    /// Waits up to `timeout` for records to arrive, and returns an empty list if none do. With [`Duration::ZERO`], it
-    /// does not wait.
+    /// Waits up to `timeout` for records to arrive, and returns an empty list if none do. With
+    /// [`Duration::ZERO`], it does not wait.
     ///
     /// # Errors
-    /// Fails if a partition cannot be read because it was deleted, its data is corrupt, or its position is out of range
-    /// and resets are disabled. Call [`seek`](Self::seek) to resume reading that partition. Also fails if the consumer
-    /// cannot join or stay in its group.
+    /// Fails if a partition cannot be read because it was deleted, its data is corrupt, or its
+    /// position is out of range and resets are disabled. Call [`seek`](Self::seek) to resume
+    /// reading that partition. Also fails if the consumer cannot join or stay in its group.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<Record>, Error> {
         let deadline = Instant::now().checked_add(timeout);
         self.poll_until(self.options.records_max, deadline).await
@@ -288,9 +297,9 @@ impl Consumer {
 
     /// Returns the next event of any partition, or `None` if there is none within `timeout`.
     ///
-    /// Unlike [`poll`](Self::poll), it leaves decoding to the application, which can borrow the records from their
-    /// batch, and it names the partition that an error belongs to. The position advances past the whole batch. This
-    /// method is cancel safe.
+    /// Unlike [`poll`](Self::poll), it leaves decoding to the application, which can borrow the
+    /// records from their batch, and it names the partition that an error belongs to. The position
+    /// advances past the whole batch. This method is cancel safe.
     ///
     /// # Errors
     /// Fails if the consumer cannot join or stay in its group.
@@ -314,8 +323,8 @@ impl Consumer {
         }
     }
 
-    /// Returns an endless stream of records from the current positions. It is safe to drop the stream and create a new
-    /// one.
+    /// Returns an endless stream of records from the current positions. It is safe to drop the
+    /// stream and create a new one.
     pub fn stream(&mut self) -> impl Stream<Item = Result<Record, Error>> + Send + '_ {
         futures::stream::unfold(self, async |consumer| Some((consumer.next().await, consumer)))
     }
@@ -325,11 +334,11 @@ impl Consumer {
         self.member.get().map(|committer| committer.member)
     }
 
-    /// Returns the reason why the consumer is stalled, if it is: a partition has no leader, the group has no
-    /// coordinator, or no broker responds.
+    /// Returns the reason why the consumer is stalled, if it is: a partition has no leader, the
+    /// group has no coordinator, or no broker responds.
     ///
-    /// Without a [retry timeout](ConsumerBuilder::retry_timeout), the consumer retries indefinitely and resumes
-    /// automatically. An application can use this method to apply its own timeout.
+    /// Without a [retry timeout](ConsumerBuilder::retry_timeout), the consumer retries indefinitely
+    /// and resumes automatically. An application can use this method to apply its own timeout.
     pub fn delay(&self) -> Option<Delay> {
         self.delays.longest()
     }
@@ -349,8 +358,8 @@ impl Consumer {
         self.fetch_buffer.partitions().cloned().collect()
     }
 
-    /// Returns the offset of the next record of a partition, or `None` if the partition is not assigned or its start
-    /// offset is still being resolved.
+    /// Returns the offset of the next record of a partition, or `None` if the partition is not
+    /// assigned or its start offset is still being resolved.
     pub fn position(&self, partition: &TopicPartition) -> Option<u64> {
         self.fetch_buffer.position(partition)
     }
@@ -372,8 +381,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Moves the position in every partition back to the group's committed offset, so that the records of a failed
-    /// [transaction](crate::TransactionBuilder::offsets_of) are returned again.
+    /// Moves the position in every partition back to the group's committed offset, so that the
+    /// records of a failed [transaction](crate::TransactionBuilder::offsets_of) are returned again.
     ///
     /// # Errors
     /// Fails if the consumer has no group.
@@ -382,7 +391,8 @@ impl Consumer {
         self.partitions().iter().try_for_each(|at| self.seek(at, StartPosition::Committed))
     }
 
-    /// Stops returning records from a partition until [`resume`](Self::resume) is called. The position is kept.
+    /// Stops returning records from a partition until [`resume`](Self::resume) is called. The
+    /// position is kept.
     ///
     /// # Errors
     /// Fails if the partition is not assigned to this consumer.
@@ -407,8 +417,8 @@ impl Consumer {
     /// Commits the offsets of all records returned so far, and waits for the response.
     ///
     /// # Errors
-    /// Fails without committing anything if the consumer has no group, or if a partition was reassigned to another
-    /// member.
+    /// Fails without committing anything if the consumer has no group, or if a partition was
+    /// reassigned to another member.
     pub async fn commit(&mut self) -> Result<(), Error> {
         let positions = self.positions();
         self.commits()?.commit(positions).await?;
@@ -416,8 +426,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Queues a commit of the offsets of all records returned so far, without waiting for the response. Await the
-    /// returned future to get the result.
+    /// Queues a commit of the offsets of all records returned so far, without waiting for the
+    /// response. Await the returned future to get the result.
     ///
     /// # Errors
     /// Fails if the consumer has no group.
@@ -445,11 +455,11 @@ impl Consumer {
         self.client.committed(group, partitions).await
     }
 
-    /// Makes a final commit if automatic commits are enabled, waits for all pending commits, leaves the group, and
-    /// stops the consumer.
+    /// Makes a final commit if automatic commits are enabled, waits for all pending commits, leaves
+    /// the group, and stops the consumer.
     ///
-    /// With automatic commits, this includes every record of the last poll. If processing them failed, call
-    /// [`close_without_commit`](Self::close_without_commit) instead.
+    /// With automatic commits, this includes every record of the last poll. If processing them
+    /// failed, call [`close_without_commit`](Self::close_without_commit) instead.
     ///
     /// # Errors
     /// Returns the error of the final commit, if it fails.
@@ -459,7 +469,8 @@ impl Consumer {
         self.commit_and_close(offsets).await
     }
 
-    /// Waits for the commits that have already begun and leaves the group, without committing anything else.
+    /// Waits for the commits that have already begun and leaves the group, without committing
+    /// anything else.
     ///
     /// The group reads the uncommitted records again, including all those of the last poll.
     ///
@@ -469,7 +480,8 @@ impl Consumer {
         self.commit_and_close(Vec::new()).await
     }
 
-    /// Returns the group, the member and the positions with which a transaction commits the records returned so far.
+    /// Returns the group, the member and the positions with which a transaction commits the records
+    /// returned so far.
     pub(crate) fn transaction_offsets(
         &self,
     ) -> Result<(&str, Option<Committer>, Vec<Commit>), Error> {
@@ -479,7 +491,8 @@ impl Consumer {
                 "a consumer whose offsets are committed in transactions requires manual_commit";
             return Err(Error::Invalid(reason.to_owned()));
         }
-        // A member keeps a partition until it releases it in a poll or is expelled, so its ID fences stale positions.
+        // A member keeps a partition until it releases it in a poll or is expelled, so its ID
+        // fences stale positions.
         let committer = self.owner.clone().map(|member| Committer { member, generation: None });
         Ok((group, committer, self.positions()))
     }
@@ -505,7 +518,8 @@ impl Consumer {
         Ok(self.wait_for(deadline, take).await?.unwrap_or_default())
     }
 
-    /// Handles fetcher and membership events until `take` finds something in the buffer, or until the deadline.
+    /// Handles fetcher and membership events until `take` finds something in the buffer, or until
+    /// the deadline.
     async fn wait_for<T>(
         &mut self,
         until: Option<Instant>,
@@ -537,8 +551,8 @@ impl Consumer {
         }
     }
 
-    /// Handles pending notifications from the membership task. If the future is dropped midway, the next call handles
-    /// the interrupted notification again from the start.
+    /// Handles pending notifications from the membership task. If the future is dropped midway, the
+    /// next call handles the interrupted notification again from the start.
     async fn handle_membership_events(&mut self) -> Result<(), Error> {
         loop {
             if self.pending_event.is_none() {
@@ -582,8 +596,8 @@ impl Consumer {
         }
     }
 
-    /// Releases revoked partitions. First waits for pending commits and, with automatic commits, commits their
-    /// positions.
+    /// Releases revoked partitions. First waits for pending commits and, with automatic commits,
+    /// commits their positions.
     async fn release(&mut self, partitions: &[Arc<TopicPartition>]) {
         let mut offsets = self.dirty_positions();
         offsets.retain(|commit| partitions.iter().any(|partition| **partition == commit.at));
@@ -652,7 +666,8 @@ impl Consumer {
         self.update_page_bytes();
     }
 
-    /// Divides the prefetch budget into two pages per partition: one in the buffer and one in flight.
+    /// Divides the prefetch budget into two pages per partition: one in the buffer and one in
+    /// flight.
     fn update_page_bytes(&self) {
         if self.options.fetch_bytes.is_some() {
             return;

@@ -8,19 +8,22 @@ use protocol::TopicPartition;
 pub enum StartPosition {
     /// The log start offset, which is the oldest available record.
     Earliest,
-    /// The end of the partition: its last stable offset, or its high watermark for uncommitted reads.
+    /// The end of the partition: its last stable offset, or its high watermark for uncommitted
+    /// reads.
     Latest,
     /// The record at this offset.
     Offset(u64),
-    /// The first record whose timestamp is at or after this time, in milliseconds since the Unix epoch.
+    /// The first record whose timestamp is at or after this time, in milliseconds since the Unix
+    /// epoch.
     Since(i64),
-    /// The group's committed offset. If there is none, the consumer's [`begin`](super::ConsumerBuilder::begin) setting
-    /// applies.
+    /// The group's committed offset. If there is none, the consumer's
+    /// [`begin`](super::ConsumerBuilder::begin) setting applies.
     Committed,
 }
 
 impl StartPosition {
-    /// Resolves the position to an offset. `group` and `offset_reset` are used only for [`StartPosition::Committed`].
+    /// Resolves the position to an offset. `group` and `offset_reset` are used only for
+    /// [`StartPosition::Committed`].
     pub(super) async fn resolve(
         self,
         client: &Client,
@@ -53,8 +56,8 @@ impl StartPosition {
     }
 }
 
-/// The policy for a partition that has no committed offset or whose position is out of range, like Kafka's
-/// `auto.offset.reset`.
+/// The policy for a partition that has no committed offset or whose position is out of range, like
+/// Kafka's `auto.offset.reset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum AutoOffsetReset {
     /// Start at the oldest available record.

@@ -11,19 +11,20 @@ use std::sync::Arc;
 pub enum Rebalance {
     /// The consumer starts reading these partitions.
     Assigned(Vec<Arc<TopicPartition>>),
-    /// These partitions move to other members after the listener returns. The listener can still commit their offsets.
-    /// With automatic commits, the consumer commits them right after the listener returns.
+    /// These partitions move to other members after the listener returns. The listener can still
+    /// commit their offsets. With automatic commits, the consumer commits them right after the
+    /// listener returns.
     Revoked(Vec<Arc<TopicPartition>>),
-    /// The member was expelled, typically because its session expired, and no longer owns these partitions. Their
-    /// offsets cannot be committed.
+    /// The member was expelled, typically because its session expired, and no longer owns these
+    /// partitions. Their offsets cannot be committed.
     Lost(Vec<Arc<TopicPartition>>),
 }
 
 /// A listener for assignment changes, called from within [`poll`](super::Consumer::poll) or
 /// [`next`](super::Consumer::next). Any `FnMut(&Rebalance) + Send` closure implements this trait.
 pub trait OnRebalance: Send {
-    /// Handles an assignment change. The change waits for the returned future, which must therefore complete within the
-    /// rebalance timeout.
+    /// Handles an assignment change. The change waits for the returned future, which must therefore
+    /// complete within the rebalance timeout.
     fn rebalance<'a>(&'a mut self, event: &'a Rebalance, commits: &'a Commits)
     -> BoxFuture<'a, ()>;
 }

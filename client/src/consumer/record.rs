@@ -43,12 +43,14 @@ impl Record {
         self.at.partition
     }
 
-    /// Returns the key as text, or an empty string if there is no key. Invalid UTF-8 is replaced with U+FFFD.
+    /// Returns the key as text, or an empty string if there is no key. Invalid UTF-8 is replaced
+    /// with U+FFFD.
     pub fn key_text(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(self.key.as_deref().unwrap_or_default())
     }
 
-    /// Returns the value as text, or an empty string for a tombstone. Invalid UTF-8 is replaced with U+FFFD.
+    /// Returns the value as text, or an empty string for a tombstone. Invalid UTF-8 is replaced
+    /// with U+FFFD.
     pub fn text(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(self.value.as_deref().unwrap_or_default())
     }

@@ -1,10 +1,12 @@
-//! Limits a consumer's concurrent requests. Each needs a connection, and a broker limits the connections of an address.
+//! Limits a consumer's concurrent requests. Each needs a connection, and a broker limits the
+//! connections of an address.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The maximum number of requests that may wait on a broker for records.
 const LONG_POLLS_MAX: usize = 1000;
-/// The maximum number of further requests. They do not wait for records, so idle partitions cannot block busy ones.
+/// The maximum number of further requests. They do not wait for records, so idle partitions cannot
+/// block busy ones.
 const SHORT_POLLS_MAX: usize = 64;
 
 #[derive(Debug)]

@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The maximum number of in-flight batches per partition. A partition remembers this many batches of each producer.
+/// The maximum number of in-flight batches per partition. A partition remembers this many batches
+/// of each producer.
 pub const IN_FLIGHT_MAX: usize = 5;
 /// The default batch size in bytes, before compression.
 const BATCH_BYTES: usize = 128 * 1024;
@@ -59,16 +60,16 @@ impl ProducerBuilder {
         }
     }
 
-    /// Sets the credentials and the trusted CA certificates. By default, connections are neither encrypted nor
-    /// authenticated.
+    /// Sets the credentials and the trusted CA certificates. By default, connections are neither
+    /// encrypted nor authenticated.
     #[must_use]
     pub fn security(mut self, security: Security) -> Self {
         self.bootstrap.security = Some(security);
         self
     }
 
-    /// Sets the partitioner for records that have a key. The default is murmur2, as in Kafka's clients. A closure that
-    /// takes the key and the partition count also works as a partitioner.
+    /// Sets the partitioner for records that have a key. The default is murmur2, as in Kafka's
+    /// clients. A closure that takes the key and the partition count also works as a partitioner.
     #[must_use]
     pub fn partitioner(mut self, partitioner: impl Partitioner) -> Self {
         self.partitioner = Arc::new(partitioner);
@@ -82,23 +83,24 @@ impl ProducerBuilder {
         self
     }
 
-    /// Sets the size in bytes, before compression, at which a batch is sent. The default is 128 KiB. A larger record is
-    /// sent in a batch of its own.
+    /// Sets the size in bytes, before compression, at which a batch is sent. The default is
+    /// 128 KiB. A larger record is sent in a batch of its own.
     #[must_use]
     pub const fn batch_bytes(mut self, bytes: usize) -> Self {
         self.limits.batch_bytes = bytes;
         self
     }
 
-    /// Sets the number of records at which a batch is sent. By default, only its size in bytes limits a batch.
+    /// Sets the number of records at which a batch is sent. By default, only its size in bytes
+    /// limits a batch.
     #[must_use]
     pub const fn batch_records(mut self, records: u32) -> Self {
         self.limits.batch_records = records;
         self
     }
 
-    /// Sets the maximum total bytes of unacknowledged records. When the buffer is full, [`Producer::send`] waits. The
-    /// default is 32 MiB.
+    /// Sets the maximum total bytes of unacknowledged records. When the buffer is full,
+    /// [`Producer::send`] waits. The default is 32 MiB.
     #[must_use]
     pub const fn buffer_bytes(mut self, bytes: usize) -> Self {
         self.buffer_bytes = bytes;
@@ -112,45 +114,49 @@ impl ProducerBuilder {
         self
     }
 
-    /// Enables or disables idempotence, which prevents retries from creating duplicates. It is enabled by default.
+    /// Enables or disables idempotence, which prevents retries from creating duplicates. It is
+    /// enabled by default.
     ///
-    /// Without idempotence, a batch that may have been appended is not retried, and fails with an unknown outcome.
+    /// Without idempotence, a batch that may have been appended is not retried, and fails with an
+    /// unknown outcome.
     #[must_use]
     pub const fn idempotent(mut self, idempotent: bool) -> Self {
         self.idempotent = idempotent;
         self
     }
 
-    /// Makes a producer that is not idempotent retry a batch whose outcome is unknown, at the risk of appending it
-    /// twice. It is disabled by default, and has no effect on an idempotent producer.
+    /// Makes a producer that is not idempotent retry a batch whose outcome is unknown, at the risk
+    /// of appending it twice. It is disabled by default, and has no effect on an idempotent
+    /// producer.
     #[must_use]
     pub const fn retry_unknown(mut self, retry: bool) -> Self {
         self.send_settings.on_failure.retry_unknown = retry;
         self
     }
 
-    /// Stops sending to a partition once one of its batches has failed, so that the partition receives a prefix of its
-    /// records, without gaps. All later records of that partition are [cancelled](super::SendError::is_cancelled). It
-    /// is disabled by default.
+    /// Stops sending to a partition once one of its batches has failed, so that the partition
+    /// receives a prefix of its records, without gaps. All later records of that partition are
+    /// [cancelled](super::SendError::is_cancelled). It is disabled by default.
     #[must_use]
     pub const fn stop_on_error(mut self, stop: bool) -> Self {
         self.send_settings.on_failure.stop = stop;
         self
     }
 
-    /// Sets the maximum number of in-flight batches per partition. The default is 5. A producer that is not idempotent
-    /// is limited to 1, because retries could reorder its batches. So is one that
-    /// [stops on an error](Self::stop_on_error).
+    /// Sets the maximum number of in-flight batches per partition. The default is 5. A producer
+    /// that is not idempotent is limited to 1, because retries could reorder its batches. So is one
+    /// that [stops on an error](Self::stop_on_error).
     #[must_use]
     pub const fn in_flight(mut self, batches: usize) -> Self {
         self.in_flight = Some(batches);
         self
     }
 
-    /// Sets the acknowledgement level at which a record counts as sent. The default is `Acks::Quorum`.
+    /// Sets the acknowledgement level at which a record counts as sent. The default is
+    /// `Acks::Quorum`.
     ///
-    /// The other levels require `idempotent(false)`. With `Acks::None`, the offset of every record is
-    /// [`Sent::UNKNOWN_OFFSET`](super::Sent::UNKNOWN_OFFSET).
+    /// The other levels require `idempotent(false)`. With `Acks::None`, the offset of every record
+    /// is [`Sent::UNKNOWN_OFFSET`](super::Sent::UNKNOWN_OFFSET).
     #[must_use]
     pub const fn acks(mut self, acks: Acks) -> Self {
         self.send_settings.acks = acks;
@@ -164,7 +170,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// Sets the total time allowed for delivering a record, including retries. The default is 2 minutes.
+    /// Sets the total time allowed for delivering a record, including retries. The default is 2
+    /// minutes.
     #[must_use]
     pub const fn delivery_timeout(mut self, timeout: Duration) -> Self {
         self.send_settings.delivery_timeout = timeout;
@@ -172,9 +179,11 @@ impl ProducerBuilder {
         self
     }
 
-    /// Replaces the [delivery timeout](Self::delivery_timeout) with a timeout that starts at a batch's first attempt.
+    /// Replaces the [delivery timeout](Self::delivery_timeout) with a timeout that starts at a
+    /// batch's first attempt.
     ///
-    /// Records then wait in the buffer for as long as earlier batches make progress, which suits bulk loads.
+    /// Records then wait in the buffer for as long as earlier batches make progress, which suits
+    /// bulk loads.
     #[must_use]
     pub const fn retry_timeout(mut self, timeout: Duration) -> Self {
         self.send_settings.delivery_timeout = timeout;
@@ -185,7 +194,8 @@ impl ProducerBuilder {
     /// Creates the producer, which connects when the first record is sent.
     ///
     /// # Errors
-    /// Returns [`Error::Invalid`] if a setting is invalid or conflicts with another. The message names the settings.
+    /// Returns [`Error::Invalid`] if a setting is invalid or conflicts with another. The message
+    /// names the settings.
     pub fn build(mut self) -> Result<Producer, Error> {
         self.send_settings.in_flight_max = self.validate().map_err(Error::Invalid)?;
         let Self {

@@ -20,7 +20,8 @@ pub struct Sent {
 }
 
 impl Sent {
-    /// The offset of a record that was sent with [`Acks::None`](crate::Acks::None), for which brokers report none.
+    /// The offset of a record that was sent with [`Acks::None`](crate::Acks::None), for which
+    /// brokers report none.
     pub const UNKNOWN_OFFSET: u64 = u64::MAX;
 }
 
@@ -34,8 +35,8 @@ pub struct SendError {
 }
 
 impl SendError {
-    /// Returns whether the producer gave up the record without sending it: the producer was closed, the record was
-    /// [discarded](super::TopicWriter::discard_open_batches), or its partition had
+    /// Returns whether the producer gave up the record without sending it: the producer was closed,
+    /// the record was [discarded](super::TopicWriter::discard_open_batches), or its partition had
     /// [stopped](super::ProducerBuilder::stop_on_error).
     pub fn is_cancelled(&self) -> bool {
         self.outcome == WriteOutcome::NotAppended && self.error == Error::Closed
@@ -72,8 +73,8 @@ pub(super) fn outcome_channel() -> (oneshot::Sender<Outcome>, OutcomeFuture) {
     (sender, receiver.shared())
 }
 
-/// A future that resolves to the partition and offset of a buffered record, or to the reason why it failed. Dropping
-/// the future does not cancel the send.
+/// A future that resolves to the partition and offset of a buffered record, or to the reason why it
+/// failed. Dropping the future does not cancel the send.
 #[derive(Debug, Clone)]
 pub struct Delivery {
     pub(super) outcome: OutcomeFuture,
@@ -90,8 +91,8 @@ impl Delivery {
 
     /// Returns whether the record is the first of its batch.
     ///
-    /// The partition's following records share its outcome, up to the next record that starts a batch. An application
-    /// can therefore keep one `Delivery` per batch instead of one per record.
+    /// The partition's following records share its outcome, up to the next record that starts a
+    /// batch. An application can therefore keep one `Delivery` per batch instead of one per record.
     pub fn starts_batch(&self) -> bool {
         self.index == 0
     }

@@ -1,4 +1,5 @@
-//! A producer that batches records and sends them directly to the partition leaders, without duplicates.
+//! A producer that batches records and sends them directly to the partition leaders, without
+//! duplicates.
 //!
 //! ```text
 //!   send ── buffer space ── partitioner ── queue (one per partition) ── send task ── leader
@@ -7,12 +8,13 @@
 //! ```
 //!
 //! Invariants:
-//! - Unacknowledged records take at most [`ProducerBuilder::buffer_bytes`] in total. When the buffer is full, `send`
-//!   waits. A [`TopicWriter`] also accepts a larger record, which then has the buffer to itself.
-//! - The records of a partition are appended in the order in which they were passed to the producer, except that failed
-//!   records are missing.
-//! - With idempotence, a record is appended at most once, regardless of retries. Without it, a record that may have
-//!   been appended is retried only with [`ProducerBuilder::retry_unknown`].
+//! - Unacknowledged records take at most [`ProducerBuilder::buffer_bytes`] in total. When the
+//!   buffer is full, `send` waits. A [`TopicWriter`] also accepts a larger record, which then has
+//!   the buffer to itself.
+//! - The records of a partition are appended in the order in which they were passed to the
+//!   producer, except that failed records are missing.
+//! - With idempotence, a record is appended at most once, regardless of retries. Without it, a
+//!   record that may have been appended is retried only with [`ProducerBuilder::retry_unknown`].
 //! - Every failure reports the outcome of the record: not appended, or unknown.
 
 mod builder;
@@ -102,7 +104,8 @@ struct Inner {
 }
 
 impl Producer {
-    /// Returns a builder for a producer. `servers` lists one or more brokers of the cluster as `host:port`.
+    /// Returns a builder for a producer. `servers` lists one or more brokers of the cluster as
+    /// `host:port`.
     pub fn builder(servers: impl IntoIterator<Item = impl Into<String>>) -> ProducerBuilder {
         ProducerBuilder::new(Bootstrap::servers(servers.into_iter().map(Into::into).collect()))
     }
@@ -134,13 +137,13 @@ impl Producer {
 
     /// Sends a record with a key and a value.
     ///
-    /// Waits until the record fits in the producer's buffer of [`ProducerBuilder::buffer_bytes`], and then returns a
-    /// future for its partition and offset. The records of a partition are appended in the order in which they were
-    /// buffered.
+    /// Waits until the record fits in the producer's buffer of [`ProducerBuilder::buffer_bytes`],
+    /// and then returns a future for its partition and offset. The records of a partition are
+    /// appended in the order in which they were buffered.
     ///
     /// # Errors
-    /// Fails without sending anything if the topic does not exist or cannot be looked up, or if the record is larger
-    /// than the buffer.
+    /// Fails without sending anything if the topic does not exist or cannot be looked up, or if the
+    /// record is larger than the buffer.
     pub async fn send(
         &self,
         topic: &str,
@@ -168,13 +171,14 @@ impl Producer {
     /// Returns a writer for loading many records into one topic.
     ///
     /// # Errors
-    /// Fails if the topic does not exist or cannot be looked up, or if no producer ID can be allocated.
+    /// Fails if the topic does not exist or cannot be looked up, or if no producer ID can be
+    /// allocated.
     pub async fn writer(&self, topic: &str) -> Result<TopicWriter, Error> {
         Ok(TopicWriter::new(self.clone(), self.topic(topic).await?))
     }
 
-    /// Sends all buffered records without waiting for the linger period, and waits until each of them is acknowledged
-    /// or has failed.
+    /// Sends all buffered records without waiting for the linger period, and waits until each of
+    /// them is acknowledged or has failed.
     ///
     /// # Errors
     /// Returns the first delivery failure since the last flush.
@@ -213,7 +217,8 @@ impl Producer {
         permit.map_err(|_closed| Error::Closed)
     }
 
-    /// Returns the state of a topic, looking up its metadata if the topic is new or the cached entry is stale.
+    /// Returns the state of a topic, looking up its metadata if the topic is new or the cached
+    /// entry is stale.
     async fn topic(&self, name: &str) -> Result<Arc<Topic>, Error> {
         let inner = &*self.inner;
         let cached = inner.topics.read().get(name).cloned();

@@ -1,5 +1,5 @@
-//! The unsent records of one partition, accumulated into batches. Callers of `send` fill the queue, and the partition's
-//! [`PartitionSender`](super::sender::PartitionSender) drains it.
+//! The unsent records of one partition, accumulated into batches. Callers of `send` fill the queue,
+//! and the partition's [`PartitionSender`](super::sender::PartitionSender) drains it.
 //!
 //! | the open batch | is closed |
 //! |---|---|
@@ -7,7 +7,8 @@
 //! | is as old as `linger`, and the queue is not corked | when the in-flight window has capacity |
 //! | is flushed | when the in-flight window has capacity |
 //!
-//! Batches keep growing while the window is full, so a slow cluster receives fewer, larger requests.
+//! Batches keep growing while the window is full, so a slow cluster receives fewer, larger
+//! requests.
 
 use super::delivery::{Delivery, Outcome, OutcomeFuture, outcome_channel};
 use super::record::NewRecord;
@@ -62,7 +63,8 @@ struct BatchQueueState {
     closed: VecDeque<Batch>,
     /// Whether the open batch was flushed and skips its linger period.
     flushed: bool,
-    /// The number of corked writers that keep the open batch from being closed by its linger period.
+    /// The number of corked writers that keep the open batch from being closed by its linger
+    /// period.
     corks: usize,
     /// Whether all batches are cancelled instead of being sent.
     stopped: bool,
@@ -77,8 +79,8 @@ impl Queue {
         Self { partition, limits, state: Mutex::default(), changed: Notify::new() }
     }
 
-    /// Returns whether there is an open batch with space for a record of this size. Closes the open batch if the record
-    /// does not fit.
+    /// Returns whether there is an open batch with space for a record of this size. Closes the open
+    /// batch if the record does not fit.
     pub(super) fn fits_open_batch(&self, bytes: usize) -> bool {
         let mut state = self.lock_state();
         let closed = state.close_unless_fits(bytes, self.limits);
@@ -156,7 +158,8 @@ impl Queue {
         state.closed.front().or(state.open.as_ref()).map(|batch| batch.created_at)
     }
 
-    /// Removes and returns the oldest batch, open or closed, if it was created no later than `cutoff`.
+    /// Removes and returns the oldest batch, open or closed, if it was created no later than
+    /// `cutoff`.
     pub(super) fn pop_expired(&self, cutoff: Instant) -> Option<Batch> {
         let mut state = self.lock_state();
         if state.closed.is_empty() && state.open.as_ref().is_some_and(|b| b.created_at <= cutoff) {
@@ -170,7 +173,8 @@ impl Queue {
         self.lock_state().outcomes.remove(&number);
     }
 
-    /// Ends the linger period of the open batch, and returns the outcome futures of all incomplete batches.
+    /// Ends the linger period of the open batch, and returns the outcome futures of all incomplete
+    /// batches.
     pub(super) fn flush(&self) -> Vec<OutcomeFuture> {
         self.end_linger();
         self.lock_state().outcomes.values().cloned().collect()
@@ -234,7 +238,8 @@ impl BatchQueueState {
         self.outcomes.remove(&batch.number);
     }
 
-    /// Closes the open batch if `bytes` more would exceed the limit. Returns whether it closed the batch.
+    /// Closes the open batch if `bytes` more would exceed the limit. Returns whether it closed the
+    /// batch.
     fn close_unless_fits(&mut self, bytes: usize, limits: Limits) -> bool {
         let is_full = |open: &Batch| open.records.len_bytes() + bytes > limits.batch_bytes;
         let should_close = self.open.as_ref().is_some_and(is_full);

@@ -1,4 +1,5 @@
-//! The record type that a producer accepts. It borrows its contents, because the producer copies them into a batch.
+//! The record type that a producer accepts. It borrows its contents, because the producer copies
+//! them into a batch.
 
 use protocol::PartitionId;
 

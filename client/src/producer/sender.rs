@@ -1,5 +1,5 @@
-//! The task that sends one partition's batches to its leader. It moves batches from the queue into the in-flight
-//! window, sends the requests, and reports their outcomes.
+//! The task that sends one partition's batches to its leader. It moves batches from the queue into
+//! the in-flight window, sends the requests, and reports their outcomes.
 
 use super::delivery::{SendError, Sent};
 use super::queue::{Batch, Queue};
@@ -71,7 +71,8 @@ pub(super) struct PartitionSender {
     pub(super) session: Option<Session>,
 }
 
-/// The outcome sender and buffer permit of a batch, which the window returns when the batch completes.
+/// The outcome sender and buffer permit of a batch, which the window returns when the batch
+/// completes.
 type BatchCompletion = (oneshot::Sender<Result<u64, SendError>>, OwnedSemaphorePermit);
 
 impl PartitionSender {
@@ -143,7 +144,8 @@ impl PartitionSender {
         (number, result)
     }
 
-    /// Returns when the next timer is due: the end of a linger period, a retry, or a delivery timeout.
+    /// Returns when the next timer is due: the end of a linger period, a retry, or a delivery
+    /// timeout.
     fn next_deadline(&self, window: &Window<BatchCompletion>) -> Option<Instant> {
         let queued = if window.has_capacity() {
             self.queue.next_ready_at()

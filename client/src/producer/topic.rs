@@ -1,4 +1,5 @@
-//! A producer's state for one topic. Each partition has a queue, which is created for its first record.
+//! A producer's state for one topic. Each partition has a queue, which is created for its first
+//! record.
 
 use super::queue::Queue;
 use super::record::NewRecord;
@@ -18,14 +19,17 @@ pub(super) struct Topic {
     pub(super) loaded_at: Instant,
     /// The number of partitions.
     pub(super) partitions: u32,
-    /// The counter of the sticky partitioner, which sends each batch of keyless records to the next partition.
+    /// The counter of the sticky partitioner, which sends each batch of keyless records to the next
+    /// partition.
     sticky_counter: AtomicU32,
-    /// Shared with the earlier and later states of this topic, so that a partition never has two queues.
+    /// Shared with the earlier and later states of this topic, so that a partition never has two
+    /// queues.
     queues: Arc<Mutex<Vec<Option<Arc<Queue>>>>>,
 }
 
 impl Topic {
-    /// Creates the state of a topic with at least one partition, keeping the queues of the previous state, `previous`.
+    /// Creates the state of a topic with at least one partition, keeping the queues of the previous
+    /// state, `previous`.
     pub(super) fn new(name: TopicName, partitions: u32, previous: Option<&Self>) -> Self {
         let queues = previous.map(|previous| Arc::clone(&previous.queues)).unwrap_or_default();
         let sticky_counter = AtomicU32::new(rand::random_range(0..partitions.max(1)));
@@ -51,8 +55,8 @@ impl Topic {
         Err(Error::Invalid(format!("topic {name} has no partition {partition}: it has {count}")))
     }
 
-    /// Chooses the partition for a keyless record. Stays on one partition while its open batch has space, then moves to
-    /// the next.
+    /// Chooses the partition for a keyless record. Stays on one partition while its open batch has
+    /// space, then moves to the next.
     fn sticky_partition(&self, bytes: usize) -> PartitionId {
         let partition_for = |counter: u32| PartitionId(counter % self.partitions.max(1));
         let counter = self.sticky_counter.load(Ordering::Relaxed);
@@ -61,7 +65,8 @@ impl Topic {
             return partition_for(counter);
         }
         let next = counter.wrapping_add(1);
-        // If two callers find the batch closed, only one advances the counter, and both use the same partition.
+        // If two callers find the batch closed, only one advances the counter, and both use the
+        // same partition.
         self.sticky_counter
             .compare_exchange(counter, next, Ordering::Relaxed, Ordering::Relaxed)
             .ok();

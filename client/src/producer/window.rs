@@ -1,8 +1,10 @@
-//! The in-flight batches of one partition, in order. This module does no I/O, and the caller passes in the time.
+//! The in-flight batches of one partition, in order. This module does no I/O, and the caller passes
+//! in the time.
 //!
-//! Each batch of an idempotent producer carries the sequence number of its first record. The partition accepts batches
-//! only in order and only once, so several can be in flight at a time. It rejects a batch that overtakes its
-//! predecessor with a sequence gap error, and it responds to a duplicate with the original offset.
+//! Each batch of an idempotent producer carries the sequence number of its first record. The
+//! partition accepts batches only in order and only once, so several can be in flight at a time. It
+//! rejects a batch that overtakes its predecessor with a sequence gap error, and it responds to a
+//! duplicate with the original offset.
 //!
 //! | result of an attempt | action |
 //! |---|---|
@@ -15,10 +17,10 @@
 //! | any other rejection, or delivery timeout | fail; the outcome is unknown if that of any attempt was |
 //!
 //! Invariants:
-//! - A batch is retried alone, once it is first in the window, and no new batch is sent until then. This keeps batches
-//!   in order, even without sequence numbers if only one may be in flight.
-//! - The first batch of an epoch is sent alone, because a partition accepts any initial sequence number from an unknown
-//!   producer.
+//! - A batch is retried alone, once it is first in the window, and no new batch is sent until then.
+//!   This keeps batches in order, even without sequence numbers if only one may be in flight.
+//! - The first batch of an epoch is sent alone, because a partition accepts any initial sequence
+//!   number from an unknown producer.
 
 use crate::{Backoff, Error};
 use protocol::WriteOutcome;
@@ -31,8 +33,8 @@ use tokio::time::Instant;
 pub(super) struct FailurePolicy {
     /// Whether a batch without a sequence number is retried although it may have been appended.
     pub(super) retry_unknown: bool,
-    /// Whether a partition receives no more batches after one has failed. A sequence gap can then only mean that
-    /// acknowledged records were lost, so it fails the batch.
+    /// Whether a partition receives no more batches after one has failed. A sequence gap can then
+    /// only mean that acknowledged records were lost, so it fails the batch.
     pub(super) stop: bool,
 }
 
@@ -52,7 +54,8 @@ impl Session {
         Self { id, epoch, next_sequence: 0, acknowledged: false }
     }
 
-    /// Allocates sequence numbers for a batch and returns the first. They count records and wrap to 0 after `i32::MAX`.
+    /// Allocates sequence numbers for a batch and returns the first. They count records and wrap to
+    /// 0 after `i32::MAX`.
     fn allocate(&mut self, records: u32) -> i32 {
         let sequence = self.next_sequence;
         let next = sequence.cast_unsigned().wrapping_add(records) & i32::MAX.cast_unsigned();
@@ -113,12 +116,14 @@ pub(super) struct Window<T> {
     policy: FailurePolicy,
     session: Option<Session>,
     batches: VecDeque<InFlightBatch<T>>,
-    /// Whether a batch of this epoch failed with an unknown outcome, and may therefore still reach the partition.
+    /// Whether a batch of this epoch failed with an unknown outcome, and may therefore still reach
+    /// the partition.
     has_unknown_outcome: bool,
 }
 
 impl<T> Window<T> {
-    /// Creates a window for at most `capacity` batches. Batches get sequence numbers if there is a session.
+    /// Creates a window for at most `capacity` batches. Batches get sequence numbers if there is a
+    /// session.
     pub(super) const fn new(
         capacity: usize,
         policy: FailurePolicy,
@@ -232,15 +237,16 @@ impl<T> Window<T> {
         self.fail(index, error)
     }
 
-    /// Starts a new epoch and renumbers the remaining batches, after the first one hit a gap left by an earlier failed
-    /// batch.
+    /// Starts a new epoch and renumbers the remaining batches, after the first one hit a gap left
+    /// by an earlier failed batch.
     fn begin_epoch(&mut self, error: Error, now: Instant) -> Option<BatchResult<T>> {
         let session = self.session.as_mut()?;
         let may_still_arrive = self.has_unknown_outcome && self.batches.front()?.outcome_unknown;
         let (false, Some(epoch)) = (may_still_arrive, session.epoch.checked_add(1)) else {
             return self.fail(0, error);
         };
-        // The new epoch makes the partition reject any batch of the old epoch that is still in transit.
+        // The new epoch makes the partition reject any batch of the old epoch that is still in
+        // transit.
         *session = Session::new(session.id, epoch);
         self.has_unknown_outcome = false;
         for entry in &mut self.batches {
@@ -318,7 +324,8 @@ mod tests {
             Self::new(Some(session))
         }
 
-        /// Admits a batch of `records` records and returns its producer ID, epoch and base sequence.
+        /// Admits a batch of `records` records and returns its producer ID, epoch and base
+        /// sequence.
         fn admit(&mut self, number: u64, records: u32) -> (i64, i16, i32) {
             assert!(self.window.has_capacity());
             let mut builder = BatchBuilder::new();
@@ -334,7 +341,8 @@ mod tests {
             self.window.on_response(number, response, self.now).map(|completed| completed.result)
         }
 
-        /// Advances the clock past the backoff and returns the number, epoch and sequence of the retried batch.
+        /// Advances the clock past the backoff and returns the number, epoch and sequence of the
+        /// retried batch.
         fn retry(&mut self) -> Option<(u64, i16, i32)> {
             self.now += Duration::from_secs(1);
             let attempt = self.window.poll_retry(self.now)?;

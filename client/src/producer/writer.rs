@@ -13,9 +13,12 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// A handle for loading many records into one topic, created by [`Producer::writer`].
 ///
-/// It uses the producer's settings, buffer and batches, and differs from [`Producer::send_record`] in three ways:
-/// - It keeps the partition count that the topic had at the start, so a key stays in one partition for the whole load.
-/// - When the buffer is full, it sends the topic's open batches without waiting for their linger period.
+/// It uses the producer's settings, buffer and batches, and differs from [`Producer::send_record`]
+/// in three ways:
+/// - It keeps the partition count that the topic had at the start, so a key stays in one partition
+///   for the whole load.
+/// - When the buffer is full, it sends the topic's open batches without waiting for their linger
+///   period.
 /// - It accepts a record that is larger than the buffer, once the buffer is empty.
 pub struct TopicWriter {
     producer: Producer,
@@ -34,11 +37,12 @@ impl TopicWriter {
         self.topic.partitions
     }
 
-    /// Waits until the record fits in the buffer, and then returns a future for its partition and offset.
+    /// Waits until the record fits in the buffer, and then returns a future for its partition and
+    /// offset.
     ///
     /// # Errors
-    /// Fails without sending anything if the record names another topic or an unknown partition, or if the producer is
-    /// closed.
+    /// Fails without sending anything if the record names another topic or an unknown partition, or
+    /// if the producer is closed.
     pub async fn send(&mut self, record: &NewRecord<'_>) -> Result<Delivery, SendError> {
         let Self { producer, topic, .. } = &*self;
         if record.topic != topic.name.as_str() {
@@ -55,7 +59,8 @@ impl TopicWriter {
         };
         let partition = topic.choose_partition(record, &*producer.inner.partitioner)?;
         let queue = topic.queue(partition, || producer.start_sender(&topic.name, partition));
-        // Cork only a batch that this record starts. Steady input could otherwise keep an older batch open forever.
+        // Cork only a batch that this record starts. Steady input could otherwise keep an older
+        // batch open forever.
         if let Some(corked) = &mut self.corked
             && !corked.contains_key(&partition)
             && !queue.fits_open_batch(record.bytes())
@@ -67,29 +72,33 @@ impl TopicWriter {
         Ok(queue.push(record, timestamp, permit))
     }
 
-    /// Keeps the batches that this writer starts from now on open until [`uncork`](Self::uncork), as `TCP_CORK` does for a socket.
+    /// Keeps the batches that this writer starts from now on open until [`uncork`](Self::uncork),
+    /// as `TCP_CORK` does for a socket.
     ///
-    /// Use it around records that are available at once, so that a short linger period does not split them. Full and
-    /// flushed batches are still sent. Dropping the writer uncorks it.
+    /// Use it around records that are available at once, so that a short linger period does not
+    /// split them. Full and flushed batches are still sent. Dropping the writer uncorks it.
     pub fn cork(&mut self) {
         self.corked.get_or_insert_default();
     }
 
-    /// Lets the linger period close batches again. The time spent corked counts towards that period.
+    /// Lets the linger period close batches again. The time spent corked counts towards that
+    /// period.
     pub fn uncork(&mut self) {
         for queue in self.corked.take().unwrap_or_default().values() {
             queue.uncork();
         }
     }
 
-    /// Ends the linger period of the topic's open batches. Unlike [`Producer::flush`], it does not wait for them.
+    /// Ends the linger period of the topic's open batches. Unlike [`Producer::flush`], it does not
+    /// wait for them.
     pub fn send_open_batches(&self) {
         for queue in self.topic.all_queues() {
             queue.end_linger();
         }
     }
 
-    /// [Cancels](SendError::is_cancelled) the records in the topic's open batches. Closed batches are still sent.
+    /// [Cancels](SendError::is_cancelled) the records in the topic's open batches. Closed batches
+    /// are still sent.
     pub fn discard_open_batches(&self) {
         for queue in self.topic.all_queues() {
             queue.cancel_open();

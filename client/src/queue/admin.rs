@@ -15,7 +15,8 @@ pub struct QueueSpec {
     /// All topics that the queue reads. It loses its progress in a topic that is no longer listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topics: Option<Vec<String>>,
-    /// Where the queue starts in the topics that are added. The default is [`QueueStart::Earliest`].
+    /// Where the queue starts in the topics that are added. The default is
+    /// [`QueueStart::Earliest`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<QueueStart>,
     /// The common settings.
@@ -99,7 +100,8 @@ impl<'a> SpecRequest<'a> {
     }
 }
 
-/// Returns whether a broker of an earlier release has rejected a field whose name ends with `field`.
+/// Returns whether a broker of an earlier release has rejected a field whose name ends with
+/// `field`.
 fn is_unknown_field(error: &Error, field: &str) -> bool {
     let Error::Refused { status: 400, error, .. } = error else { return false };
     error.message.contains("unknown field") && error.message.contains(&format!("{field}`,"))
@@ -123,8 +125,9 @@ impl Client {
 }
 
 impl Queue {
-    /// Creates the queue, or replaces its definition: absent common settings get their defaults, as do all other absent
-    /// settings if `overrides` is not empty. Also returns whether the queue is new.
+    /// Creates the queue, or replaces its definition: absent common settings get their defaults, as
+    /// do all other absent settings if `overrides` is not empty. Also returns whether the queue is
+    /// new.
     pub async fn declare(&self, spec: &QueueSpec) -> Result<(bool, QueueView), Error> {
         let response = self.client.call(&self.change(Method::PUT, &SpecRequest::of(spec))).await?;
         Ok((response.is_created(), response.json()?))
@@ -146,8 +149,9 @@ impl Queue {
         }
     }
 
-    /// Adds and removes topics, and applies `changes` in the same step. Unlike [`QueueSpec::topics`], this keeps a concurrent
-    /// change to the queue's other topics. The queue loses its progress in the removed topics.
+    /// Adds and removes topics, and applies `changes` in the same step. Unlike
+    /// [`QueueSpec::topics`], this keeps a concurrent change to the queue's other topics. The queue
+    /// loses its progress in the removed topics.
     pub async fn alter_topics(
         &self,
         add: &[String],
@@ -189,13 +193,15 @@ impl Queue {
         self.client.call(&Call::get(self.path(""))).await?.json()
     }
 
-    /// Restarts the queue in all partitions. It forgets its locks, delivery counts and dead records.
+    /// Restarts the queue in all partitions. It forgets its locks, delivery counts and dead
+    /// records.
     pub async fn reset(&self, to: QueueStart) -> Result<QueueView, Error> {
         let call = self.request(Method::POST, "/reset").json(&json!({ "to": to }));
         self.client.call(&call).await?.json()
     }
 
-    /// Restarts the queue in some partitions, where it forgets its locks, delivery counts and dead records.
+    /// Restarts the queue in some partitions, where it forgets its locks, delivery counts and dead
+    /// records.
     pub async fn reset_offsets(&self, offsets: &[QueueOffset]) -> Result<QueueView, Error> {
         let call = self.request(Method::POST, "/reset").json(&json!({ "offsets": offsets }));
         self.client.call(&call).await?.json()

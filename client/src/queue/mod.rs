@@ -1,4 +1,5 @@
-//! Work queues: any number of workers share the records of topics, and finish each record individually.
+//! Work queues: any number of workers share the records of topics, and finish each record
+//! individually.
 //!
 //! ```
 //! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -23,7 +24,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! [`Worker`] runs this loop for a handler. Delivery is at least once, so a handler must tolerate a repeated record.
+//! [`Worker`] runs this loop for a handler. Delivery is at least once, so a handler must tolerate a
+//! repeated record.
 
 mod admin;
 mod receive;

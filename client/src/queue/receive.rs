@@ -23,13 +23,14 @@ pub struct Receive {
 }
 
 impl Receive {
-    /// Asks for at most this many records, from 1 to [`QUEUE_RECORDS_MAX`](crate::api::QUEUE_RECORDS_MAX).
+    /// Asks for at most this many records, from 1 to
+    /// [`QUEUE_RECORDS_MAX`](crate::api::QUEUE_RECORDS_MAX).
     pub fn up_to(records: usize) -> Self {
         Self { max: records, wait_ms: 0, max_bytes: None, lock_ms: None }
     }
 
-    /// Waits up to this long for the first record, in addition to the client's timeout. The default is zero, and the
-    /// maximum is 30 seconds.
+    /// Waits up to this long for the first record, in addition to the client's timeout. The default
+    /// is zero, and the maximum is 30 seconds.
     pub fn wait(self, wait: Duration) -> Self {
         Self { wait_ms: millis(wait), ..self }
     }
@@ -55,7 +56,8 @@ pub struct Job {
     pub receipt: String,
     /// The number of this delivery, from 1.
     pub delivery_count: u32,
-    /// When the lock ends unless it is extended, in milliseconds since the Unix epoch on the broker's clock.
+    /// When the lock ends unless it is extended, in milliseconds since the Unix epoch on the
+    /// broker's clock.
     pub locked_until: i64,
 }
 
@@ -97,15 +99,16 @@ struct JsonJob {
 impl Queue {
     /// Locks and returns records. The result is empty if none became ready in time.
     ///
-    /// If a response is lost or this future is dropped, its records are delivered again when their locks expire.
+    /// If a response is lost or this future is dropped, its records are delivered again when their
+    /// locks expire.
     pub async fn receive(&self, receive: Receive) -> Result<Vec<Job>, Error> {
         Ok(self.ack_and_receive::<&str>(&[], receive).await?.jobs)
     }
 
     /// Acknowledges earlier deliveries and receives new ones in one request.
     ///
-    /// An acknowledgement with an unknown outcome is not retried, because the new locks would run down meanwhile. Pass
-    /// its receipt again, and all receipts after an error.
+    /// An acknowledgement with an unknown outcome is not retried, because the new locks would run
+    /// down meanwhile. Pass its receipt again, and all receipts after an error.
     pub async fn ack_and_receive<R: AsRef<str>>(
         &self,
         receipts: &[R],

@@ -1,4 +1,5 @@
-//! Acknowledges, releases, rejects and extends deliveries. A receipt names one delivery, so each call is safe to repeat.
+//! Acknowledges, releases, rejects and extends deliveries. A receipt names one delivery, so each
+//! call is safe to repeat.
 
 use super::{Queue, millis};
 use crate::{Backoff, Error, NoResponseCause};
@@ -35,21 +36,24 @@ struct SettleResponse {
 }
 
 impl Queue {
-    /// Finishes up to [`QUEUE_RECORDS_MAX`](crate::api::QUEUE_RECORDS_MAX) records, and returns the status of each.
+    /// Finishes up to [`QUEUE_RECORDS_MAX`](crate::api::QUEUE_RECORDS_MAX) records, and returns the
+    /// status of each.
     ///
-    /// Unknown outcomes are retried until the client's timeout expires. An acknowledgement succeeds even after its lock
-    /// has expired, unless the record is dead by then. If a retry is refused, the status is
-    /// `Unknown`, because an earlier attempt may still take effect.
+    /// Unknown outcomes are retried until the client's timeout expires. An acknowledgement succeeds
+    /// even after its lock has expired, unless the record is dead by then. If a retry is refused,
+    /// the status is `Unknown`, because an earlier attempt may still take effect.
     ///
     /// # Errors
-    /// Fails if no attempt returned statuses. If the error is [transient](Error::is_transient), all outcomes are unknown.
+    /// Fails if no attempt returned statuses. If the error is [transient](Error::is_transient), all
+    /// outcomes are unknown.
     pub async fn ack(&self, receipts: &[impl AsRef<str>]) -> Result<Vec<ReceiptStatus>, Error> {
         self.settle("/ack", SettleRequest::new(receipts)).await
     }
 
     /// Returns records for another delivery after `delay`, or else after the queue's back-off.
     ///
-    /// It retries as [`Queue::ack`] does. If an attempt succeeds but its response is lost, the status is `Unknown`.
+    /// It retries as [`Queue::ack`] does. If an attempt succeeds but its response is lost, the
+    /// status is `Unknown`.
     pub async fn release(
         &self,
         receipts: &[impl AsRef<str>],
@@ -59,8 +63,9 @@ impl Queue {
         self.settle("/release", request).await
     }
 
-    /// Returns records that the worker has not failed at, for example because it shuts down. They are ready at once, and
-    /// their deliveries do not count. A broker of an earlier release counts them.
+    /// Returns records that the worker has not failed at, for example because it shuts down. They
+    /// are ready at once, and their deliveries do not count. A broker of an earlier release counts
+    /// them.
     ///
     /// It retries as [`Queue::release`] does.
     pub async fn give_back(
@@ -78,7 +83,8 @@ impl Queue {
 
     /// Makes records dead without further deliveries. Their dead letters carry the reason.
     ///
-    /// It retries as [`Queue::ack`] does. If an attempt succeeds but its response is lost, the status is `Unknown`.
+    /// It retries as [`Queue::ack`] does. If an attempt succeeds but its response is lost, the
+    /// status is `Unknown`.
     pub async fn reject(
         &self,
         receipts: &[impl AsRef<str>],

@@ -1,7 +1,7 @@
 //! The run loop of a worker.
 //!
-//! A job occupies a slot from its receive until the response to its decision. The worker receives only for free slots,
-//! so no locked record waits in a buffer while another worker is idle.
+//! A job occupies a slot from its receive until the response to its decision. The worker receives
+//! only for free slots, so no locked record waits in a buffer while another worker is idle.
 
 use super::settle::is_permanent;
 use super::{Job, Queue, Receive};
@@ -17,9 +17,11 @@ use std::time::Duration;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::sleep;
 
-/// The duration of one long poll. A graceful stop waits for it, because an abandoned receive could lock records.
+/// The duration of one long poll. A graceful stop waits for it, because an abandoned receive could
+/// lock records.
 const RECEIVE_WAIT: Duration = Duration::from_secs(1);
-/// How often the locks are extended within their duration, so that one failed extension loses no lock.
+/// How often the locks are extended within their duration, so that one failed extension loses no
+/// lock.
 const EXTENSIONS_PER_LOCK: u32 = 3;
 
 /// What a handler decides about its job.
@@ -27,11 +29,13 @@ const EXTENSIONS_PER_LOCK: u32 = 3;
 pub enum Decision {
     /// The job is done.
     Ack,
-    /// The job has failed. It is delivered again after the queue's back-off, unless this was its last delivery.
+    /// The job has failed. It is delivered again after the queue's back-off, unless this was its
+    /// last delivery.
     Release,
     /// As [`Decision::Release`], with this delay instead of the back-off.
     ReleaseAfter(Duration),
-    /// The job can never succeed, for this reason. The reason is cut to [`REJECT_REASON_BYTES_MAX`] bytes.
+    /// The job can never succeed, for this reason. The reason is cut to [`REJECT_REASON_BYTES_MAX`]
+    /// bytes.
     Reject(String),
 }
 
@@ -45,7 +49,8 @@ pub struct WorkerTotals {
     pub released: u64,
     /// Confirmed rejections.
     pub rejected: u64,
-    /// Decisions whose lock was lost or whose outcome is unknown. Their records may be delivered again.
+    /// Decisions whose lock was lost or whose outcome is unknown. Their records may be delivered
+    /// again.
     pub unconfirmed: u64,
     /// Jobs that were returned without using up a delivery, because the worker was stopping.
     pub given_back: u64,
@@ -73,28 +78,29 @@ impl Worker {
         Self { concurrency, ..self }
     }
 
-    /// Sets the duration of the locks, which is how long the jobs of a crashed worker stay locked. The default is the
-    /// queue's `lock_ms` when the worker starts.
+    /// Sets the duration of the locks, which is how long the jobs of a crashed worker stay locked.
+    /// The default is the queue's `lock_ms` when the worker starts.
     pub fn lock(self, lock: Duration) -> Self {
         Self { lock: Some(lock), ..self }
     }
 
-    /// Limits how long a stopping worker waits for its handlers. It then aborts them, and gives their jobs back without using
-    /// up a delivery. By default it waits until they have ended.
+    /// Limits how long a stopping worker waits for its handlers. It then aborts them, and gives
+    /// their jobs back without using up a delivery. By default it waits until they have ended.
     pub fn stop_timeout(self, timeout: Duration) -> Self {
         Self { stop_timeout: Some(timeout), ..self }
     }
 
-    /// Handles jobs until `stop` completes, and then finishes the jobs that it has begun. Jobs that arrive later are
-    /// [given back](Queue::give_back).
+    /// Handles jobs until `stop` completes, and then finishes the jobs that it has begun. Jobs that
+    /// arrive later are [given back](Queue::give_back).
     ///
-    /// Each job runs in its own task, and its lock is extended for as long as it runs. A handler that can hang therefore
-    /// needs its own timeout. A panic releases the job. Dropping this future aborts the handlers, and their jobs are
-    /// delivered again when the locks expire.
+    /// Each job runs in its own task, and its lock is extended for as long as it runs. A handler
+    /// that can hang therefore needs its own timeout. A panic releases the job. Dropping this
+    /// future aborts the handlers, and their jobs are delivered again when the locks expire.
     ///
     /// # Errors
-    /// Fails if the queue cannot be described at the start. Later, the worker waits out any outage. It fails only if a
-    /// request is rejected, for example because the queue was deleted, and only after its running handlers have ended.
+    /// Fails if the queue cannot be described at the start. Later, the worker waits out any outage.
+    /// It fails only if a request is rejected, for example because the queue was deleted, and only
+    /// after its running handlers have ended.
     pub async fn run<H, F>(self, handler: H, stop: impl Future) -> Result<WorkerTotals, Error>
     where
         H: Fn(Job) -> F + Send + Sync + 'static,
@@ -211,8 +217,9 @@ impl<'a> WorkerRun<'a> {
             .push(Box::pin(async move { Response::Received(queue.receive(receive).await) }));
     }
 
-    /// Extends the locks of all running jobs. It does not wait for earlier extensions, which one unavailable partition
-    /// could delay. Each ends within the duration of a lock, which bounds their number.
+    /// Extends the locks of all running jobs. It does not wait for earlier extensions, which one
+    /// unavailable partition could delay. Each ends within the duration of a lock, which bounds
+    /// their number.
     fn extend_locks(&mut self) {
         let held = self.running.iter().filter(|(_, job)| job.is_extended);
         let (tasks, receipts): (Vec<Id>, Vec<String>) =
@@ -330,7 +337,8 @@ impl<'a> WorkerRun<'a> {
         }
     }
 
-    /// Stops extending the locks that are lost. Their handlers continue, because a late acknowledgement still counts.
+    /// Stops extending the locks that are lost. Their handlers continue, because a late
+    /// acknowledgement still counts.
     fn on_extended(&mut self, tasks: &[Id], statuses: Statuses) {
         let queue = self.worker.queue.name();
         let (statuses, cause) = match statuses {

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   storage  opens a location, and reads, writes and lists its files
-//!   objects  the same for a server: ranged reads, prompt failures, and credentials that are renewed
+//!   objects  the same for a server: ranged reads, prompt failures, and credentials that are
+//!            renewed
 //!   s3       configures the S3 client from the environment
 //!   profile  AWS profiles
 //!   wait     reports why S3 keeps a request waiting

@@ -37,7 +37,8 @@ pub(super) struct Profile {
 }
 
 impl Profile {
-    /// Reads the profile that `AWS_PROFILE` names, or else the default profile, which need not exist.
+    /// Reads the profile that `AWS_PROFILE` names, or else the default profile, which need not
+    /// exist.
     pub(super) fn read(env: &Environment) -> Result<Self, String> {
         let selected = env.get("AWS_PROFILE").or_else(|| env.get("AWS_DEFAULT_PROFILE"));
         let name = selected.map_or("default", String::as_str);
@@ -92,7 +93,8 @@ fn read_file(path: Option<&Path>) -> Result<BTreeMap<String, BTreeMap<String, St
     Ok(sections.collect())
 }
 
-/// Obtains credentials from a profile's `credential_process`, and refreshes them before they expire.
+/// Obtains credentials from a profile's `credential_process`, and refreshes them before they
+/// expire.
 #[derive(Debug)]
 pub(super) struct CredentialProcess {
     command: String,

@@ -8,8 +8,8 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use reqwest::Url;
 use std::sync::Arc;
 
-/// The request timeout, unless `AWS_TIMEOUT` overrides it. On a 0.5 MB/s link, transferring all files in flight takes
-/// about four minutes.
+/// The request timeout, unless `AWS_TIMEOUT` overrides it. On a 0.5 MB/s link, transferring all
+/// files in flight takes about four minutes.
 pub(super) const REQUEST_TIMEOUT: &str = "15m";
 /// The hint that is shown when no credentials are found.
 pub(super) const CREDENTIALS_HINT: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or select \
@@ -75,8 +75,8 @@ pub(super) fn configure(env: &Environment) -> Result<AmazonS3Builder, Error> {
     with_credentials(builder, env, &profile, endpoint.as_ref())
 }
 
-/// Adds the profile's credentials. If it has none, `object_store` obtains those of the pod's, container's or instance's
-/// IAM role.
+/// Adds the profile's credentials. If it has none, `object_store` obtains those of the pod's,
+/// container's or instance's IAM role.
 fn with_credentials(
     builder: AmazonS3Builder,
     env: &Environment,

@@ -15,12 +15,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// The address of the EC2 instance metadata service, which provides the credentials of an instance's IAM role.
+/// The address of the EC2 instance metadata service, which provides the credentials of an
+/// instance's IAM role.
 pub(super) const IMDS_ADDRESS: &str = "169.254.169.254";
 /// The timeout for a delete request, and for each result of a listing.
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(4);
-/// The duration after which `object_store` no longer retries a request, and the number of additional attempts for a
-/// transfer that fails after that long.
+/// The duration after which `object_store` no longer retries a request, and the number of
+/// additional attempts for a transfer that fails after that long.
 const SLOW_TRANSFER: (Duration, usize) = (Duration::from_mins(3), 2);
 
 /// The next step for each symptom in the error of an S3 request.
@@ -65,9 +66,11 @@ pub struct ListedFile {
 pub type Listing = BTreeMap<String, ListedFile>;
 
 impl Storage {
-    /// Opens a directory, or a location of the form `s3://BUCKET/PREFIX`, without sending a request.
+    /// Opens a directory, or a location of the form `s3://BUCKET/PREFIX`, without sending a
+    /// request.
     ///
-    /// A missing directory is created if `create` is set. `begin_wait` is called when S3 keeps a request waiting.
+    /// A missing directory is created if `create` is set. `begin_wait` is called when S3 keeps a
+    /// request waiting.
     pub fn open(location: &str, create: bool, begin_wait: BeginWait) -> Result<Self, Error> {
         let name = location.to_owned();
         let bucket_and_prefix =
@@ -95,7 +98,8 @@ impl Storage {
                     }
                     let path = fs::canonicalize(path).map_err(|error| Error::file(path, &error))?;
                     let store = LocalFileSystem::new_with_prefix(path);
-                    // Enable fsync, so that every file that a snapshot refers to survives a power failure.
+                    // Enable fsync, so that every file that a snapshot refers to survives a power
+                    // failure.
                     Arc::new(store.map_err(|error| store_failure(&name, &error))?.with_fsync(true))
                 }
             };
@@ -121,8 +125,8 @@ impl Storage {
         match self.store.put_opts(&location, content.clone().into(), options).await {
             Ok(_) => Ok(true),
             Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
-            // Some services and file systems do not support conditional writes, so fall back to a plain write. If the
-            // error had another cause, that write fails too.
+            // Some services and file systems do not support conditional writes, so fall back to a
+            // plain write. If the error had another cause, that write fails too.
             Err(_unsupported) => self.write(path, vec![content]).await.map(|()| true),
         }
     }
@@ -193,7 +197,8 @@ impl Storage {
     }
 }
 
-/// Returns whether a name begins with a URL scheme, perhaps mistyped as in `s3:/bucket` or `s3//bucket`.
+/// Returns whether a name begins with a URL scheme, perhaps mistyped as in `s3:/bucket` or
+/// `s3//bucket`.
 pub(super) fn looks_like_url(name: &str) -> bool {
     let scheme = name.split_once(":/").map(|(scheme, _)| scheme);
     let name = name.trim_start().to_ascii_lowercase();
@@ -229,7 +234,8 @@ fn store_failure(location: &str, error: &object_store::Error) -> Error {
     failure.hint(format!("AWS_TIMEOUT limits each request; the default is {}", s3::REQUEST_TIMEOUT))
 }
 
-/// Extracts an element from the XML error response that `object_store` includes in its error message.
+/// Extracts an element from the XML error response that `object_store` includes in its error
+/// message.
 pub(super) fn xml_element<'a>(text: &'a str, element: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{element}>"))?;
     Some(rest.split_once(&format!("</{element}>"))?.0)

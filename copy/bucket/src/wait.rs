@@ -1,4 +1,5 @@
-//! Reports why the S3 service keeps a caller waiting. `object_store` retries failed requests silently, for minutes.
+//! Reports why the S3 service keeps a caller waiting. `object_store` retries failed requests
+//! silently, for minutes.
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -43,7 +44,8 @@ impl HttpConnector for ReportingConnector {
 struct ReportingService {
     inner: HttpClient,
     begin_wait: BeginWait,
-    /// Completed by the first request. Only that one is reported for being slow, because later ones may be large.
+    /// Completed by the first request. Only that one is reported for being slow, because later ones
+    /// may be large.
     first: Once,
     /// The wait for the next response that is not retried.
     wait: Mutex<Option<Box<dyn Wait>>>,

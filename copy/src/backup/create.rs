@@ -100,7 +100,8 @@ pub async fn create(
     }
     let mut snapshot = backup.current_snapshot();
     if let Err(failure) = result {
-        // Save the progress for the next backup to resume from. If this write fails too, report the original failure.
+        // Save the progress for the next backup to resume from. If this write fails too, report the
+        // original failure.
         drop(snapshot.write(storage).await);
         return Err(failure);
     }
@@ -127,7 +128,8 @@ pub async fn create(
     Ok(BackupSummary { snapshot: snapshot.name(), topics, bytes, bytes_written, removed })
 }
 
-/// Returns the newest saved state of each topic, by id, going back to the last complete backup of the whole cluster.
+/// Returns the newest saved state of each topic, by id, going back to the last complete backup of
+/// the whole cluster.
 async fn previous_topics(
     storage: &Storage,
     names: &[String],
@@ -152,7 +154,8 @@ async fn previous_topics(
             return Err(Error::new(ErrorKind::Conflict, message)
                 .hint("each cluster needs its own location"));
         }
-        // Version 1 records no leader epochs, so its files cannot be checked against the log and are not reused.
+        // Version 1 records no leader epochs, so its files cannot be checked against the log and
+        // are not reused.
         if snapshot.version < snapshot::VERSION_WITH_EPOCHS {
             break;
         }
@@ -186,8 +189,8 @@ impl<'a> Backup<'a> {
             backup.snapshot.credentials =
                 Some(ClusterWideState::read(cluster, &[ClusterStateKind::Users]).await?.users);
         }
-        // Read the committed offsets before the high watermarks, so that no group's offset is past the end of the
-        // backup.
+        // Read the committed offsets before the high watermarks, so that no group's offset is past
+        // the end of the backup.
         let committed = offsets::read(cluster).await.unwrap_or_else(|failure| {
             backup
                 .omit(failure.kind, format!("the offsets of consumer groups: {}", failure.message));
@@ -213,7 +216,8 @@ impl<'a> Backup<'a> {
             );
         }
         if let Some(pattern) = &options.topics {
-            // Records cannot be decoded without the built-in registry, so every selection includes it.
+            // Records cannot be decoded without the built-in registry, so every selection includes
+            // it.
             inventory.topics.retain(|it| pattern.matches(&it.name) || schemas::is_registry(it));
             if !inventory.topics.iter().any(|topic| pattern.matches(&topic.name)) {
                 return Err(Error::new(
@@ -244,7 +248,8 @@ impl<'a> Backup<'a> {
         Ok(backup)
     }
 
-    /// Reports what the user may not describe. Only a backup of the whole cluster is incomplete without it.
+    /// Reports what the user may not describe. Only a backup of the whole cluster is incomplete
+    /// without it.
     fn report_hidden(
         &mut self,
         inventory: &Inventory,
@@ -300,7 +305,8 @@ impl<'a> Backup<'a> {
         self.omit(ErrorKind::Unavailable, format!("topic {}: {reason}", registry::TOPIC));
     }
 
-    /// Reports what open transactions keep out of the backup, and replaces the group offsets that may be ahead of it.
+    /// Reports what open transactions keep out of the backup, and replaces the group offsets that
+    /// may be ahead of it.
     async fn check_transactions(
         &mut self,
         cluster: &RemoteCluster,
@@ -338,7 +344,8 @@ impl<'a> Backup<'a> {
         Ok(())
     }
 
-    /// Saves all partitions. A topic that cannot be read is recorded as an omission, and one that was deleted is dropped.
+    /// Saves all partitions. A topic that cannot be read is recorded as an omission, and one that
+    /// was deleted is dropped.
     async fn save(
         &mut self,
         writer: &BackupWriter<'_>,
@@ -409,7 +416,8 @@ impl<'a> Backup<'a> {
     }
 }
 
-/// Returns one job for each partition of a topic, starting from the partition's state in an earlier backup.
+/// Returns one job for each partition of a topic, starting from the partition's state in an earlier
+/// backup.
 fn partition_jobs<'a>(
     cluster: &'a RemoteCluster,
     topic: &SourceTopic,
@@ -420,7 +428,8 @@ fn partition_jobs<'a>(
     let jobs = partitions.map(|((number, log), ends)| PartitionSaveJob {
         log,
         directory: snapshot::directory(topic.name.as_str(), topic.id, number),
-        // The registry is saved last and up to its end at that time, so that it covers all saved records.
+        // The registry is saved last and up to its end at that time, so that it covers all saved
+        // records.
         target_end: ends
             .filter(|_| topic.name.as_str() != registry::TOPIC)
             .map(|ends| ends.high_watermark),

@@ -1,6 +1,8 @@
-//! Chooses the offset at which a restore ends each partition, so that it shows only whole transactions.
+//! Chooses the offset at which a restore ends each partition, so that it shows only whole
+//! transactions.
 //!
-//! The limit is the end of the backup, or the first record at or after `--until`. The first row that applies decides:
+//! The limit is the end of the backup, or the first record at or after `--until`. The first row
+//! that applies decides:
 //!
 //! | at the limit | the partition ends |
 //! |---|---|
@@ -40,13 +42,15 @@ struct Scan {
     limit: Option<u64>,
     /// The transactions that are unfinished at the limit.
     spans: TransactionSpans,
-    /// The epoch of each producer's last transaction that ends before the limit, and that is restored in any case.
+    /// The epoch of each producer's last transaction that ends before the limit, and that is
+    /// restored in any case.
     kept: BTreeMap<i64, i16>,
     /// The first and the last epoch of each producer's complete transactions in the current chain.
     chained: BTreeMap<i64, (i16, i16)>,
     /// The epoch of each producer's first transaction that is left out.
     dropped: BTreeMap<i64, i16>,
-    /// Whether a transaction that is left out may have begun where compaction has removed the boundaries.
+    /// Whether a transaction that is left out may have begun where compaction has removed the
+    /// boundaries.
     may_continue_compacted: bool,
     /// By producer, whether its first batch in the scan follows earlier ones of its epoch.
     began_earlier: BTreeMap<i64, bool>,
@@ -78,7 +82,8 @@ impl Scan {
         self.kept.extend(chained.into_iter().map(|(producer_id, (_, last))| (producer_id, last)));
     }
 
-    /// Sorts the transactions of the last chain into those that are restored and those that are left out.
+    /// Sorts the transactions of the last chain into those that are restored and those that are
+    /// left out.
     fn finish(&mut self, keeps_chain: bool) {
         self.dropped.extend(self.spans.open().iter().map(|(id, span)| (*id, span.epoch)));
         if keeps_chain {
@@ -214,8 +219,9 @@ fn end_partition(
     stable_end
 }
 
-/// Returns the partitions that leave out a transaction of which another partition may restore a part. A producer's epoch
-/// can cover several transactions, so the result can have partitions that are consistent.
+/// Returns the partitions that leave out a transaction of which another partition may restore a
+/// part. A producer's epoch can cover several transactions, so the result can have partitions that
+/// are consistent.
 fn split_partitions(scans: &[Scan], names: Vec<String>) -> Vec<String> {
     let mut kept: BTreeMap<i64, Vec<(usize, i16)>> = BTreeMap::new();
     for (index, scan) in scans.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! Stores the records of a cluster in a directory or a bucket, and restores them with their offsets.
+//! Stores the records of a cluster in a directory or a bucket, and restores them with their
+//! offsets.
 //!
 //! ```text
 //!   snapshot      the manifest of one backup
@@ -12,8 +13,9 @@
 //!   restore       plans and runs a restore
 //! ```
 //!
-//! Record files are immutable, and their names include a checksum of their content. A snapshot is marked complete only
-//! after all its files are written, so an interrupted command leaves the earlier backups intact.
+//! Record files are immutable, and their names include a checksum of their content. A snapshot is
+//! marked complete only after all its files are written, so an interrupted command leaves the
+//! earlier backups intact.
 
 mod create;
 mod ends;

@@ -12,9 +12,11 @@ use std::collections::BTreeSet;
 /// Files younger than this are kept, because a backup that is still running may need them.
 const GRACE_PERIOD_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// Keeps the last `keep` complete backups with the same selection of topics as `newest`, and returns the names of those removed.
+/// Keeps the last `keep` complete backups with the same selection of topics as `newest`, and
+/// returns the names of those removed.
 ///
-/// Backups with a different `--topics` pattern, and those that started after `newest`, are never removed.
+/// Backups with a different `--topics` pattern, and those that started after `newest`, are never
+/// removed.
 pub(super) async fn prune(
     storage: &Storage,
     newest: &Snapshot,
@@ -39,8 +41,8 @@ pub(super) async fn prune(
             snapshot => snapshot?,
         };
         if name <= newest.name() && snapshot.selection == newest.selection {
-            // An empty backup must not displace one with topics: the cluster may have lost them, or the user may lack
-            // the permission to describe them.
+            // An empty backup must not displace one with topics: the cluster may have lost them, or
+            // the user may lack the permission to describe them.
             let is_spared =
                 snapshot.is_complete && newest.topics.is_empty() && !snapshot.topics.is_empty();
             if snapshot.is_complete && kept < keep {

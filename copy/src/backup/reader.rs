@@ -55,8 +55,8 @@ pub(super) struct TransactionBatch {
     pub(super) is_marker: bool,
 }
 
-/// Opens a topic of a backup and its partitions. Fails if the snapshot is inconsistent, or a file is missing or has the
-/// wrong size.
+/// Opens a topic of a backup and its partitions. Fails if the snapshot is inconsistent, or a file
+/// is missing or has the wrong size.
 pub(super) fn open_topic<'a>(
     storage: &'a Storage,
     listing: &Listing,
@@ -74,8 +74,8 @@ pub(super) fn open_topic<'a>(
     else {
         return Err(corruption("is missing its settings or its partitions"));
     };
-    // A version 1 backup read the partitions after the topic metadata, so it may contain more partitions than it
-    // declares.
+    // A version 1 backup read the partitions after the topic metadata, so it may contain more
+    // partitions than it declares.
     if saved.partitions.len() < usize::try_from(declared.partitions.max(1)).unwrap_or(usize::MAX) {
         return Err(corruption("is missing partitions"));
     }
@@ -117,7 +117,8 @@ pub(super) fn open_topic<'a>(
     Ok((topic, logs))
 }
 
-/// Returns whether the files of a partition are in order and cover its offsets. Version 1 omits offsets without records.
+/// Returns whether the files of a partition are in order and cover its offsets. Version 1 omits
+/// offsets without records.
 fn is_covered(partition: &SavedPartition, version: u32) -> bool {
     let SavedPartition { log_start, next, files, .. } = partition;
     let follows = |end: u64, first: u64| end == first || (version == 1 && end < first);
@@ -173,8 +174,8 @@ impl<'a> SavedLog<'a> {
         files.get(first..end).unwrap_or_default()
     }
 
-    /// Verifies a file and validates its records, as a broker does during a restore. Also finds the first record at or
-    /// after `until`.
+    /// Verifies a file and validates its records, as a broker does during a restore. Also finds the
+    /// first record at or after `until`.
     pub(super) async fn check(
         &self,
         file: &SavedFile,
@@ -302,8 +303,8 @@ fn first_at_or_after(
     log_start: u64,
     until: i64,
 ) -> Result<Option<u64>, BatchError> {
-    // The maximum timestamp is reliable only in uncompressed batches. Earlier releases stored the header of a
-    // compressed batch as the producer sent it, possibly without that timestamp.
+    // The maximum timestamp is reliable only in uncompressed batches. Earlier releases stored the
+    // header of a compressed batch as the producer sent it, possibly without that timestamp.
     if batch.compression() == Compression::None && batch.max_timestamp() < until {
         return Ok(None);
     }

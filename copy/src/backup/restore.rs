@@ -33,10 +33,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use uuid::Uuid;
 
-/// The maximum number of partitions that are restored concurrently. Each holds up to two files in memory.
-const CONCURRENT_PARTITIONS_MAX: usize = 4;
-/// The maximum number of topics that are planned concurrently. Checking a non-empty partition holds up to two files in
+/// The maximum number of partitions that are restored concurrently. Each holds up to two files in
 /// memory.
+const CONCURRENT_PARTITIONS_MAX: usize = 4;
+/// The maximum number of topics that are planned concurrently. Checking a non-empty partition holds
+/// up to two files in memory.
 const CONCURRENT_PLANS_MAX: usize = 2;
 /// The maximum number of groups, and of rejected topics, that are listed individually.
 const LISTED_MAX: usize = 20;
@@ -124,7 +125,8 @@ struct Plan<'a> {
     lines: Vec<String>,
 }
 
-/// Restores a backup into the cluster. If `stop` resolves first, releases the topics and fails with its error.
+/// Restores a backup into the cluster. If `stop` resolves first, releases the topics and fails with
+/// its error.
 pub async fn restore(
     storage: &Storage,
     client: &Client,
@@ -167,7 +169,8 @@ impl<'a> Restore<'a> {
             sources.push(open_topic(storage, &listing, self.snapshot, name)?);
         }
         let can_abort = self.session.target().supports_copied_transactions();
-        // Producers choose timestamps, so a record from before `--until` can name a schema from after it.
+        // Producers choose timestamps, so a record from before `--until` can name a schema from
+        // after it.
         let keeps_schemas = self.options.until.is_some() && sources.len() > 1;
         let mut uncut: Vec<_> = sources
             .extract_if(.., |(it, _)| keeps_schemas && it.settings().is_registry())
@@ -196,7 +199,8 @@ impl<'a> Restore<'a> {
             lines,
         };
         if let Some(new_name) = &self.options.new_name {
-            // Groups and queues stay with the original name. On the copy they would process its records a second time.
+            // Groups and queues stay with the original name. On the copy they would process its
+            // records a second time.
             for (source, _) in &mut sources {
                 source.name = new_name.clone();
                 source.config.remove(SCHEMA_REGISTRY_BUILTIN);
@@ -276,8 +280,8 @@ impl<'a> Restore<'a> {
         Ok(names)
     }
 
-    /// Plans the users, ACLs, quotas and broker settings. A cluster that is in use gets only the kinds listed in
-    /// `--include`.
+    /// Plans the users, ACLs, quotas and broker settings. A cluster that is in use gets only the
+    /// kinds listed in `--include`.
     async fn plan_cluster_state(&self) -> Result<(ClusterWideStatePlan, Vec<String>), Error> {
         let options = self.options;
         let snapshot = self.snapshot;
@@ -349,8 +353,8 @@ impl<'a> Restore<'a> {
         Ok((plan, lines))
     }
 
-    /// Plans every topic, and returns those whose group offsets are to be restored. If any topics are rejected, fails
-    /// with one error that lists them.
+    /// Plans every topic, and returns those whose group offsets are to be restored. If any topics
+    /// are rejected, fails with one error that lists them.
     async fn plan_topics(
         &self,
         sources: Vec<(SourceTopic, Vec<SavedLog<'a>>)>,
@@ -395,8 +399,8 @@ impl<'a> Restore<'a> {
         Err(conflict.hint(format!("{remedy}use --topic to restore only the other topics")))
     }
 
-    /// Plans one topic. Returns `None` if the target still has the original topic and it has lost no records since the
-    /// backup.
+    /// Plans one topic. Returns `None` if the target still has the original topic and it has lost
+    /// no records since the backup.
     async fn plan_topic(
         &self,
         source: &SourceTopic,
@@ -432,7 +436,8 @@ impl<'a> Restore<'a> {
         Ok(Some(plan))
     }
 
-    /// Returns the commits of each group, lowered to those of `fallback` and those that the backup has replaced.
+    /// Returns the commits of each group, lowered to those of `fallback` and those that the backup
+    /// has replaced.
     fn safe_commits(
         &self,
         fallback: &GroupOffsets,
@@ -481,7 +486,8 @@ impl<'a> Restore<'a> {
             let Some(topic) = topics.get(&commit.at.topic) else { continue };
             let ends = topic.partitions.get(usize::try_from(number).unwrap_or(usize::MAX));
             let Some(Some(ends)) = ends else { continue };
-            // Clamp the offset, because the group may have consumed records that `--until` excludes.
+            // Clamp the offset, because the group may have consumed records that `--until`
+            // excludes.
             let desired = (commit.offset.min(ends.high_watermark), commit.metadata);
             let current = plan
                 .target_ids
@@ -553,8 +559,8 @@ impl<'a> Restore<'a> {
     ) -> Result<RestoreSummary, Error> {
         let session = self.session;
         let target = self.session.target();
-        // Apply the cluster-wide state first: once a topic exists, a rerun of the restore considers the cluster to be
-        // in use and skips that state.
+        // Apply the cluster-wide state first: once a topic exists, a rerun of the restore considers
+        // the cluster to be in use and skips that state.
         plan.cluster_state.apply(target).await?;
         let applied = stream::iter(&plan.topics).map(|(topic, _)| session.apply(topic));
         let ids: Vec<Uuid> = applied.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
@@ -577,7 +583,8 @@ impl<'a> Restore<'a> {
             }
             Ok(())
         };
-        // The schemas come first, so that an interrupted restore leaves no record without its schema.
+        // The schemas come first, so that an interrupted restore leaves no record without its
+        // schema.
         for copies in [registry, others] {
             let copying = stream::iter(copies).map(|mut copy| {
                 let records = &records;
@@ -616,7 +623,8 @@ impl<'a> Restore<'a> {
                 rejected.group
             ));
         }
-        // Plan the queues again, because workers may have advanced them while the records were restored.
+        // Plan the queues again, because workers may have advanced them while the records were
+        // restored.
         let queues = self.plan_queues(&plan.offset_topics).await?;
         let new_notes = queues.notes.iter().filter(|note| !plan.lines.contains(note));
         new_notes.filter_map(|note| note.strip_prefix("! ")).for_each(|note| reporter.warn(note));

@@ -1,7 +1,8 @@
 //! The group offsets that a restore may commit without skipping input whose output it lacks.
 //!
-//! If a backup or a restore leaves out committed transactions, the groups' latest offsets may belong to them. Each group
-//! then falls back to its offset in an earlier backup whose output is complete, or else to the log start offset.
+//! If a backup or a restore leaves out committed transactions, the groups' latest offsets may
+//! belong to them. Each group then falls back to its offset in an earlier backup whose output is
+//! complete, or else to the log start offset.
 
 use super::snapshot::{GroupOffsets, SavedPartition, Snapshot};
 use crate::error::{Error, ErrorKind};
@@ -33,7 +34,8 @@ pub(super) struct Fallback {
 }
 
 impl Fallback {
-    /// Takes the offsets from the newest backup before `snapshot` whose output the `lacking` partitions have.
+    /// Takes the offsets from the newest backup before `snapshot` whose output the `lacking`
+    /// partitions have.
     pub(super) async fn find(
         storage: &Storage,
         snapshot: &Snapshot,
@@ -124,8 +126,9 @@ async fn find_earlier(
                     || saved.is_none_or(|saved| needed(saved) <= it.stable_end)
             })
         };
-        // Offsets that were ahead of their own backup are safe once a later one has their output. Otherwise producers that
-        // always have a transaction open would keep the groups at the same offsets forever.
+        // Offsets that were ahead of their own backup are safe once a later one has their output.
+        // Otherwise producers that always have a transaction open would keep the groups at the same
+        // offsets forever.
         if is_covered(|saved| saved.offsets_end.unwrap_or(u64::MAX)) {
             return Ok(Some(Snapshot { replaced_offsets: None, ..earlier }));
         }
@@ -136,7 +139,8 @@ async fn find_earlier(
     Ok(None)
 }
 
-/// Returns the safe offsets of `earlier` by group, topic and partition, for the topics that `later` still has.
+/// Returns the safe offsets of `earlier` by group, topic and partition, for the topics that `later`
+/// still has.
 fn safe_by_partition(
     earlier: &Snapshot,
     later: &Snapshot,

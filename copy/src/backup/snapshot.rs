@@ -1,10 +1,12 @@
-//! The manifest of one backup, called a snapshot: the cluster's configuration and the list of record files.
+//! The manifest of one backup, called a snapshot: the cluster's configuration and the list of
+//! record files.
 //!
-//! Format version 2 adds each partition's leader epochs and compaction state, the list of omissions, and a checksum in
-//! each file name. Its files cover a partition without gaps.
+//! Format version 2 adds each partition's leader epochs and compaction state, the list of
+//! omissions, and a checksum in each file name. Its files cover a partition without gaps.
 //!
-//! Format version 3 has the batches and commit markers of transactions in its files, or group offsets that must not be
-//! restored. A backup without either stays at version 2, which earlier releases can read.
+//! Format version 3 has the batches and commit markers of transactions in its files, or group
+//! offsets that must not be restored. A backup without either stays at version 2, which earlier
+//! releases can read.
 
 use crate::declaration::Declaration;
 use crate::error::{Error, ErrorKind};
@@ -48,7 +50,8 @@ pub(super) struct Snapshot {
     pub(super) omitted: Vec<String>,
     /// The configuration of the cluster and the committed offsets of its consumer groups.
     pub(super) cluster: Declaration,
-    /// The offsets that replace those in `cluster` which may be ahead of the saved output. `None` if that was not checked.
+    /// The offsets that replace those in `cluster` which may be ahead of the saved output. `None`
+    /// if that was not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) replaced_offsets: Option<GroupOffsets>,
     /// The warnings about transactions, which a restore repeats.
@@ -101,14 +104,16 @@ pub(super) struct SavedPartition {
     /// The leader epochs of the saved offsets. Empty for a cluster below feature level 2.
     #[serde(default)]
     pub(super) epochs: Vec<EpochStart>,
-    /// The compaction state that all files reflect; `None` if it is unknown or changed while they were read.
+    /// The compaction state that all files reflect; `None` if it is unknown or changed while they
+    /// were read.
     #[serde(default)]
     pub(super) compaction: Option<CompactionMark>,
-    /// The fingerprint of the last batch from which compaction had removed no records. The next backup uses it to
-    /// detect a diverged log.
+    /// The fingerprint of the last batch from which compaction had removed no records. The next
+    /// backup uses it to detect a diverged log.
     #[serde(default)]
     pub(super) last_batch: Option<Fingerprint>,
-    /// The high watermark after the group offsets were read. The output that was committed with them lies below it.
+    /// The high watermark after the group offsets were read. The output that was committed with
+    /// them lies below it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) offsets_end: Option<u64>,
     /// `None` if the files may have records of transactions without their boundaries.
@@ -133,7 +138,8 @@ pub(super) struct SavedTransactions {
     pub(super) has_batches: bool,
     /// Below this offset markers may be missing, so all batches count as plain ones.
     pub(super) unmarked_below: u64,
-    /// No committed transaction had a record at or after this offset when the partition was last read.
+    /// No committed transaction had a record at or after this offset when the partition was last
+    /// read.
     pub(super) commits_end: u64,
     /// The transactions whose markers lie beyond the files.
     pub(super) unfinished: TransactionSpans,
@@ -220,8 +226,8 @@ impl Snapshot {
         loop {
             let now = Timestamp::now();
             let start = earliest.map_or(now, |earliest| earliest.max(now));
-            // Wait at most one second. A longer wait means that a clock was set back; the name is then in the future,
-            // so that names still sort chronologically.
+            // Wait at most one second. A longer wait means that a clock was set back; the name is
+            // then in the future, so that names still sort chronologically.
             sleep(now.duration_until(start).min(NAME_RESOLUTION).unsigned_abs()).await;
             self.begun = start.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
             if storage.create(&path(&self.name()), self.encode()).await? {
@@ -322,7 +328,8 @@ impl SavedTopic {
 }
 
 impl SavedFile {
-    /// Describes a new file. The name starts with the base offset and a dot, as Kafka's tools expect of a segment file.
+    /// Describes a new file. The name starts with the base offset and a dot, as Kafka's tools
+    /// expect of a segment file.
     pub(super) fn new(first: u64, next: u64, bytes: u64, sha256: String) -> Self {
         let name = format!("{first:020}.{next}.{}.log", sha256.get(..16).unwrap_or_default());
         Self { first, next, bytes, sha256, name: Some(name) }

@@ -75,7 +75,8 @@ pub async fn list(storage: &Storage) -> Result<Vec<BackupListEntry>, Error> {
     Ok(entries)
 }
 
-/// Runs all checks that a restore runs on the backup itself. Without a `name`, checks the newest complete one.
+/// Runs all checks that a restore runs on the backup itself. Without a `name`, checks the newest
+/// complete one.
 pub async fn verify(
     storage: &Storage,
     name: Option<&str>,
@@ -104,8 +105,8 @@ pub async fn verify(
     })
 }
 
-/// Returns the names of the topics in a backup. Topics that a version 1 snapshot declares without records are ignored,
-/// because they were deleted during the backup.
+/// Returns the names of the topics in a backup. Topics that a version 1 snapshot declares without
+/// records are ignored, because they were deleted during the backup.
 pub(super) fn topic_names(snapshot: &Snapshot) -> Vec<&str> {
     let declared = snapshot.cluster.topics.keys().filter(|_| snapshot.version > 1);
     let mut names: Vec<&str> = declared.chain(snapshot.topics.keys()).map(String::as_str).collect();
@@ -137,8 +138,8 @@ pub(super) async fn check_files(
 
 /// Returns the backup called `name`, or else the newest complete one.
 ///
-/// A backup created with `--topics` is selected only if it contains all of `topics`, or if there is no complete backup
-/// of the whole cluster.
+/// A backup created with `--topics` is selected only if it contains all of `topics`, or if there is
+/// no complete backup of the whole cluster.
 pub(super) async fn select_snapshot(
     storage: &Storage,
     name: Option<&str>,

@@ -1,8 +1,9 @@
 //! Writes the files of one partition.
 //!
-//! The files of an earlier backup are reused only if the partition still contains exactly their records. If a recovery
-//! has replaced the end of the log, or the partition has been compacted since, the partition is read again from its
-//! start, and only the files whose content changed are written.
+//! The files of an earlier backup are reused only if the partition still contains exactly their
+//! records. If a recovery has replaced the end of the log, or the partition has been compacted
+//! since, the partition is read again from its start, and only the files whose content changed are
+//! written.
 
 use super::snapshot::{Fingerprint, SavedFile, SavedPartition, SavedTransactions};
 use crate::error::{Error, ErrorKind};
@@ -32,12 +33,13 @@ use tokio::time::{Instant, sleep};
 
 /// The size at which a new file is started. A file is buffered in memory until it is written.
 const FILE_BYTES: u64 = 16 << 20;
-/// The maximum number of buffered files across all partitions, which bounds the command's memory use.
+/// The maximum number of buffered files across all partitions, which bounds the command's memory
+/// use.
 const BUFFERED_FILES_MAX: usize = 6;
 /// The maximum number of attempts to read a partition that keeps changing during the read.
 const ATTEMPTS_MAX: usize = 5;
-/// The length of the batch header before the attributes: base offset, length, leader epoch, magic byte and CRC. A
-/// fingerprint excludes these bytes.
+/// The length of the batch header before the attributes: base offset, length, leader epoch, magic
+/// byte and CRC. A fingerprint excludes these bytes.
 const UNCHECKED_BYTES: usize = 21;
 
 /// Writes the partitions of one backup.
@@ -55,13 +57,14 @@ pub(super) struct BackupWriter<'a> {
 pub(super) struct PartitionSaveJob<'a> {
     pub(super) log: RemoteLog<'a>,
     pub(super) directory: String,
-    /// The partition's high watermark when the backup started, or `None` to save all that it has when its turn comes.
+    /// The partition's high watermark when the backup started, or `None` to save all that it has
+    /// when its turn comes.
     pub(super) target_end: Option<u64>,
     /// When the wait for open transactions began.
     pub(super) created_at: Instant,
     pub(super) is_compacted_only: bool,
-    /// The state saved so far, initially that of the earlier backup. It is always consistent, so a checkpoint can be
-    /// taken at any time.
+    /// The state saved so far, initially that of the earlier backup. It is always consistent, so a
+    /// checkpoint can be taken at any time.
     pub(super) saved: Mutex<SavedPartition>,
 }
 
@@ -82,7 +85,8 @@ struct Reader<'a> {
     /// The partition's state after the last file that was read, with an empty file list.
     state: SavedPartition,
     end: u64,
-    /// The offset up to which a restore should show all records. The reader continues past it to reach their markers.
+    /// The offset up to which a restore should show all records. The reader continues past it to
+    /// reach their markers.
     target_end: u64,
     /// The last stable offset that the source has reported.
     source_stable: u64,
@@ -203,7 +207,8 @@ impl<'a> BackupWriter<'a> {
         Ok(())
     }
 
-    /// Returns the state to resume from: the files of an earlier backup that still match the partition.
+    /// Returns the state to resume from: the files of an earlier backup that still match the
+    /// partition.
     async fn reusable_state(
         &self,
         job: &PartitionSaveJob<'_>,
@@ -309,16 +314,16 @@ impl<'a> BackupWriter<'a> {
 }
 
 impl Reader<'_> {
-    /// Extends the range to read up to the compaction point. Compaction may have removed a value in favor of a later
-    /// record with the same key, and the backup must include that record.
+    /// Extends the range to read up to the compaction point. Compaction may have removed a value in
+    /// favor of a later record with the same key, and the backup must include that record.
     fn extend_past_compaction(&mut self, history: &PartitionHistory) {
         if history.compaction_decided != UNKNOWN_COMPACTION {
             self.end = self.end.max(history.compaction_decided.compacted_below);
         }
     }
 
-    /// Returns whether there is more to read. A transaction that began below the target is followed up to its marker, as
-    /// far as the source can be read.
+    /// Returns whether there is more to read. A transaction that began below the target is followed
+    /// up to its marker, as far as the source can be read.
     async fn has_more(&mut self) -> Result<bool, PartitionSaveError> {
         let next = self.state.next;
         if next < self.end {
@@ -432,7 +437,8 @@ fn fingerprint(batch: &RecordBatch) -> Fingerprint {
     Fingerprint { base_offset: span(batch).start, checksum }
 }
 
-/// Returns whether the log still contains the last batch of its backup, or `None` if that cannot be determined.
+/// Returns whether the log still contains the last batch of its backup, or `None` if that cannot be
+/// determined.
 async fn has_last_batch(
     log: &RemoteLog<'_>,
     saved: &SavedPartition,
@@ -444,7 +450,8 @@ async fn has_last_batch(
     Ok(actual.map(|batch| fingerprint(batch) == expected))
 }
 
-/// Coalesces small buffers into buffers of about 1 MiB, because writing each one costs a system call.
+/// Coalesces small buffers into buffers of about 1 MiB, because writing each one costs a system
+/// call.
 fn coalesce(chunks: Vec<Bytes>) -> Vec<Bytes> {
     const CHUNK_BYTES: usize = 1 << 20;
     let mut joined = Vec::new();

@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 
 /// Deserializes settings as the text that the cluster expects.
 ///
-/// A value may be a string, a number, a boolean or a list. TOML reads the unquoted key `retention.ms` as a nested table,
-/// so the keys of nested tables are joined with dots. Durations and sizes become plain numbers.
+/// A value may be a string, a number, a boolean or a list. TOML reads the unquoted key
+/// `retention.ms` as a nested table, so the keys of nested tables are joined with dots. Durations
+/// and sizes become plain numbers.
 pub(super) fn settings<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {
@@ -46,8 +47,8 @@ fn setting_text(value: Value) -> Option<String> {
     }
 }
 
-/// Deserializes ACLs, and rejects unknown fields. An ACL with an ignored `pattern_type` would match other resources than
-/// intended.
+/// Deserializes ACLs, and rejects unknown fields. An ACL with an ignored `pattern_type` would match
+/// other resources than intended.
 pub(super) fn access_rules<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<AccessRule>, D::Error> {
@@ -55,7 +56,8 @@ pub(super) fn access_rules<'de, D: Deserializer<'de>>(
     serde_json::to_value(rules).and_then(serde_json::from_value).map_err(D::Error::custom)
 }
 
-/// Deserializes quotas, and rejects unknown fields. A misspelled limit would otherwise remove the quota.
+/// Deserializes quotas, and rejects unknown fields. A misspelled limit would otherwise remove the
+/// quota.
 pub(super) fn quotas<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<QuotaEntry>, D::Error> {

@@ -1,4 +1,5 @@
-//! The configuration of a cluster as a document. Each backup contains one, and `ottla cluster export` prints one.
+//! The configuration of a cluster as a document. Each backup contains one, and
+//! `ottla cluster export` prints one.
 
 mod fields;
 mod queues;

@@ -37,7 +37,8 @@ pub fn parse_setting_name(text: &str) -> Result<String, String> {
     })
 }
 
-/// Deserializes settings, which may also have the names of the HTTP API. Validation reports unknown names.
+/// Deserializes settings, which may also have the names of the HTTP API. Validation reports unknown
+/// names.
 fn settings<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {

@@ -19,7 +19,8 @@ const LITERAL_PATTERN: i8 = 3;
 const PREFIXED_PATTERN: i8 = 4;
 
 impl KafkaCluster {
-    /// Reads the given kinds of state. Also returns the lines of a plan about the entries that Ottla cannot represent.
+    /// Reads the given kinds of state. Also returns the lines of a plan about the entries that
+    /// Ottla cannot represent.
     pub(crate) async fn state(
         &self,
         kinds: &[ClusterStateKind],
@@ -138,7 +139,8 @@ fn convert_quota(
         }
     }
     for limit in entry.values {
-        // Ottla's quotas are positive integers. Kafka's are positive too, so a whole one that yields 0 is too large to count.
+        // Ottla's quotas are positive integers. Kafka's are positive too, so a whole one that
+        // yields 0 is too large to count.
         let value = match limit.value.round_to_u64() {
             0 if limit.value.is_integer() => None,
             rounded => Some(rounded.max(1)),

@@ -14,7 +14,8 @@ const FRAME_BYTES: usize = 12;
 /// Every message format has its version here.
 const MAGIC_POSITION: usize = 16;
 const CRC_FIELD: Range<usize> = 17..21;
-/// The attribute with which Kafka's cleaner marks a base timestamp that is also a deadline for tombstones (KIP-534).
+/// The attribute with which Kafka's cleaner marks a base timestamp that is also a deadline for
+/// tombstones (KIP-534).
 const DELETE_HORIZON: u8 = 1 << 6;
 
 /// The committed part of a fetch response.
@@ -28,7 +29,8 @@ pub(super) struct Committed {
     pub(super) has_gaps: bool,
 }
 
-/// Returns the committed batches among `records`. `readable` runs from the fetched offset to the last stable one.
+/// Returns the committed batches among `records`. `readable` runs from the fetched offset to the
+/// last stable one.
 pub(super) fn committed(
     log_name: &str,
     mut records: Bytes,
@@ -75,7 +77,8 @@ pub(super) fn committed(
     Ok(result)
 }
 
-/// Takes the first batch from `records` and checks its checksum. A response may end with a part of a batch.
+/// Takes the first batch from `records` and checks its checksum. A response may end with a part of
+/// a batch.
 fn next_batch(log_name: &str, records: &mut Bytes) -> Result<Option<RecordBatch>, Error> {
     let Some(&magic) = records.get(MAGIC_POSITION) else { return Ok(None) };
     let mut frame = records.as_ref();
@@ -94,8 +97,8 @@ fn next_batch(log_name: &str, records: &mut Bytes) -> Result<Option<RecordBatch>
     Ok(batch::split(log_name, records.split_to(FRAME_BYTES + length))?.pop())
 }
 
-/// Clears [`DELETE_HORIZON`], because the target times its tombstones itself. The records keep their timestamps, which are
-/// relative to the base timestamp either way.
+/// Clears [`DELETE_HORIZON`], because the target times its tombstones itself. The records keep
+/// their timestamps, which are relative to the base timestamp either way.
 fn without_delete_horizon(log_name: &str, batch: RecordBatch) -> Result<RecordBatch, Error> {
     if batch.bytes().get(ATTRIBUTES_POSITION).is_none_or(|it| it & DELETE_HORIZON == 0) {
         return Ok(batch);

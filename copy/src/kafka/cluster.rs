@@ -24,8 +24,8 @@ pub struct KafkaCluster {
     bootstrap: Vec<String>,
     cluster_id: Uuid,
     layout: Mutex<Arc<Layout>>,
-    /// The preferred broker for metadata requests. Using one broker keeps the responses monotonic. The lock also
-    /// lets concurrent callers share one request.
+    /// The preferred broker for metadata requests. Using one broker keeps the responses monotonic.
+    /// The lock also lets concurrent callers share one request.
     metadata_broker: tokio::sync::Mutex<String>,
     /// The settings of the topics, by topic id. Those of deleted topics are dropped.
     pub(super) settings: Mutex<BTreeMap<Uuid, TopicSettings>>,
@@ -66,7 +66,8 @@ impl KafkaCluster {
         self.layout().cluster_name == cluster_id.to_string()
     }
 
-    /// Disables retries of transient errors, for a caller that has its own retry loop and polls the inventory.
+    /// Disables retries of transient errors, for a caller that has its own retry loop and polls the
+    /// inventory.
     pub(crate) fn without_retries(self) -> Self {
         Self { retry_timeout: Duration::ZERO, ..self }
     }
@@ -165,7 +166,8 @@ impl KafkaCluster {
         Ok(Box::pin(self.pool.version::<R>(address, versions)).await?.is_some())
     }
 
-    /// Repeats `attempt` after transient errors, each time with fresh metadata, until the retry timeout expires.
+    /// Repeats `attempt` after transient errors, each time with fresh metadata, until the retry
+    /// timeout expires.
     pub(crate) async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,

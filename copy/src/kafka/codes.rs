@@ -5,12 +5,13 @@ use protocol::kafka::ErrorCode;
 use server_core::security::terminal::escape_line;
 
 const NETWORK_EXCEPTION: ErrorCode = ErrorCode(13);
-/// A new leader returns this until its high watermark has reached that of its predecessor (KIP-207).
+/// A new leader returns this until its high watermark has reached that of its predecessor
+/// (KIP-207).
 const OFFSET_NOT_AVAILABLE: ErrorCode = ErrorCode(78);
 const INCONSISTENT_TOPIC_ID: ErrorCode = ErrorCode(103);
 
-/// The codes after which a request is repeated with fresh metadata. An unknown topic is among them, because a broker may
-/// not know a new one yet. Only the metadata shows that a topic was deleted.
+/// The codes after which a request is repeated with fresh metadata. An unknown topic is among them,
+/// because a broker may not know a new one yet. Only the metadata shows that a topic was deleted.
 const TRANSIENT: [ErrorCode; 17] = [
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode::LEADER_NOT_AVAILABLE,
@@ -37,7 +38,8 @@ const DENIED: [ErrorCode; 3] = [
     ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
 ];
 
-/// Checks the error code of a request that needs the ACL `operation` on `resource`, such as `Read` on `topic orders`.
+/// Checks the error code of a request that needs the ACL `operation` on `resource`, such as `Read`
+/// on `topic orders`.
 pub(super) fn check(code: i16, operation: &str, resource: &str) -> Result<(), Error> {
     let code = ErrorCode(code);
     if code == ErrorCode::NONE {

@@ -1,4 +1,5 @@
-//! Derives the leader epochs of a partition, with which a copy notices that its source was truncated.
+//! Derives the leader epochs of a partition, with which a copy notices that its source was
+//! truncated.
 
 use super::cluster::KafkaCluster;
 use super::codes::{check, omitted};
@@ -11,11 +12,13 @@ use protocol::kafka::offset_for_leader_epoch::{
 use std::ops::RangeInclusive;
 
 const VERSIONS: RangeInclusive<i16> = 3..=4;
-/// The maximum number of epochs, each of which takes a request. Before the oldest one, only records are compared.
+/// The maximum number of epochs, each of which takes a request. Before the oldest one, only records
+/// are compared.
 const EPOCHS_MAX: usize = 64;
 
 impl KafkaCluster {
-    /// Returns the epochs from `log_start` on, oldest first. They hold for as long as the leader's epoch does.
+    /// Returns the epochs from `log_start` on, oldest first. They hold for as long as the leader's
+    /// epoch does.
     pub(super) async fn epochs(
         &self,
         topic: &str,

@@ -54,7 +54,8 @@ pub(crate) struct GroupOffsets {
 }
 
 impl KafkaCluster {
-    /// Lists all groups. Fails unless every coordinator responds, because the list would silently be incomplete.
+    /// Lists all groups. Fails unless every coordinator responds, because the list would silently
+    /// be incomplete.
     pub(crate) async fn groups(&self) -> Result<Vec<Group>, Error> {
         let layout = self.layout();
         if layout.topics.get(OFFSETS_TOPIC).is_some_and(|topic| topic.leaders.contains(&None)) {
@@ -72,8 +73,8 @@ impl KafkaCluster {
         Ok(by_name.into_values().collect())
     }
 
-    /// Sends a request about a group to its coordinator, and checks the error code that `code_of` finds in the response.
-    /// Returns `None` if the group no longer exists.
+    /// Sends a request about a group to its coordinator, and checks the error code that `code_of`
+    /// finds in the response. Returns `None` if the group no longer exists.
     pub(super) async fn call_coordinator<R: Request + Sync>(
         &self,
         group: &Group,
@@ -96,13 +97,15 @@ impl KafkaCluster {
         Ok(Some(response))
     }
 
-    /// Reads the offsets of all consumer groups. Their leader epochs are dropped, because a copy has its own.
+    /// Reads the offsets of all consumer groups. Their leader epochs are dropped, because a copy
+    /// has its own.
     pub(crate) async fn offsets(&self, pending: PendingCommits) -> Result<GroupOffsets, Error> {
         self.retry(|| self.read_offsets(pending)).await
     }
 
     async fn read_offsets(&self, pending: PendingCommits) -> Result<GroupOffsets, Error> {
-        // If a topic is created again in the meantime, its offsets get the old id and match no topic.
+        // If a topic is created again in the meantime, its offsets get the old id and match no
+        // topic.
         let layout = self.layout();
         let groups = self.groups().await?.into_iter().filter(|it| it.kind != GroupKind::Share);
         let responses = stream::iter(groups).map(|group| async move {

@@ -129,7 +129,8 @@ impl KafkaCluster {
         Ok(results.into_iter().map(|result| (result.resource_name.clone(), result)).collect())
     }
 
-    /// Returns one end of the selected topics' partitions. A partition whose leader does not report it is left out.
+    /// Returns one end of the selected topics' partitions. A partition whose leader does not report
+    /// it is left out.
     pub(crate) async fn bounds(
         &self,
         bound: Bound,

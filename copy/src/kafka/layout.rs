@@ -42,7 +42,8 @@ pub(super) struct Topic {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Leader {
     pub(super) address: String,
-    /// The leader epoch, or -1 if the cluster has none. A broker rejects requests with any other than its own.
+    /// The leader epoch, or -1 if the cluster has none. A broker rejects requests with any other
+    /// than its own.
     pub(super) epoch: i32,
 }
 
@@ -122,14 +123,16 @@ pub(super) fn address(host: &str, port: i32) -> String {
     }
 }
 
-/// Returns the id that stands for a name in the origin of a copy. Targets store it, so it must never change.
+/// Returns the id that stands for a name in the origin of a copy. Targets store it, so it must
+/// never change.
 pub(super) fn derive_id(name: &str) -> Uuid {
     let digest = Sha256::digest(name);
     let bytes = digest.first_chunk().expect("a SHA-256 digest has 32 bytes");
     Builder::from_custom_bytes(*bytes).into_uuid()
 }
 
-/// Returns whether the source of a copy is a Kafka cluster. The ids of Ottla's clusters are random UUIDs.
+/// Returns whether the source of a copy is a Kafka cluster. The ids of Ottla's clusters are random
+/// UUIDs.
 pub(crate) fn is_kafka_cluster(cluster_id: Uuid) -> bool {
     cluster_id.get_version() == Some(Version::Custom)
 }

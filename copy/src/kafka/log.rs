@@ -1,7 +1,7 @@
 //! Reads the committed records of one partition of a Kafka cluster.
 //!
-//! Every request names the leader epoch, and a log is never truncated within one. So the epochs that were derived from a
-//! leader describe all pages that it serves.
+//! Every request names the leader epoch, and a log is never truncated within one. So the epochs
+//! that were derived from a leader describe all pages that it serves.
 
 use super::batches::committed;
 use super::cluster::KafkaCluster;
@@ -28,7 +28,8 @@ const FETCH_BY_NAME: RangeInclusive<i16> = 5..=12;
 const FETCH_BY_ID: RangeInclusive<i16> = 13..=13;
 /// The maximum size of a page, unless its first batch is larger.
 const PAGE_BYTES_MAX: i32 = 2 << 20;
-/// How long a broker may take to get records from tiered storage. A fetch does not wait for new records.
+/// How long a broker may take to get records from tiered storage. A fetch does not wait for new
+/// records.
 const REMOTE_READ_WAIT_MS: i32 = 5000;
 /// The maximum pause after a response that a quota has throttled.
 const QUOTA_PAUSE_MAX: Duration = Duration::from_mins(1);
@@ -117,8 +118,8 @@ impl<'a> KafkaLog<'a> {
 
     async fn read_page(&self, from: u64, bytes_max: u64) -> Result<Page, Error> {
         let leader = self.leader()?;
-        // A new leader serves fetches while its high watermark is still behind, which would look like a truncation. It
-        // refuses to list offsets until then, so the history comes first.
+        // A new leader serves fetches while its high watermark is still behind, which would look
+        // like a truncation. It refuses to list offsets until then, so the history comes first.
         let mut history = match self.known_history(&leader) {
             Some(history) => history,
             None => self.read_history(&leader).await?,
@@ -145,7 +146,8 @@ impl<'a> KafkaLog<'a> {
         if end < from {
             history = self.read_history(&leader).await?;
         }
-        // Kafka does not report which markers its cleaner has removed, so a compacted copy cannot wait for any.
+        // Kafka does not report which markers its cleaner has removed, so a compacted copy cannot
+        // wait for any.
         let unmarked_below = if self.tombstones_kept.is_some() { u64::MAX } else { 0 };
         Ok(Page {
             batches: flatten_below(read.batches, unmarked_below),
@@ -169,7 +171,8 @@ impl<'a> KafkaLog<'a> {
         Ok(Page { log_start, next: log_start.max(from), history: Some(history), ..Page::default() })
     }
 
-    /// Returns the error for an empty response inside the log. Callers would take an empty page for the end of the log.
+    /// Returns the error for an empty response inside the log. Callers would take an empty page for
+    /// the end of the log.
     fn no_records(&self, from: u64) -> Error {
         let message = format!("the source returned no records of {} at offset {from}", self.name());
         Error::new(ErrorKind::Unavailable, message)

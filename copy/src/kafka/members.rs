@@ -10,7 +10,8 @@ use protocol::kafka::{consumer, consumer_group_describe, describe_groups, share_
 use server_core::registry;
 use std::collections::BTreeSet;
 
-/// The protocol type of the group in which the nodes of Confluent's registry and of Karapace elect their writer.
+/// The protocol type of the group in which the nodes of Confluent's registry and of Karapace elect
+/// their writer.
 const REGISTRY_PROTOCOL: &str = "sr";
 
 /// A group with members.
@@ -88,7 +89,8 @@ impl KafkaCluster {
         let request = Request { group_ids: vec![group.name.clone()], ..Default::default() };
         let code_of = |it: &Response| it.groups.first().map_or(0, |group| group.error_code);
         let response = match self.call_coordinator(group, 0..=1, &request, code_of).await {
-            // Kafka also refuses this request if the group reads one topic that the user may not describe.
+            // Kafka also refuses this request if the group reads one topic that the user may not
+            // describe.
             Err(error) if is_denied(&error) => None,
             response => response?,
         };

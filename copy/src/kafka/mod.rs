@@ -1,4 +1,5 @@
-//! A cluster that is read over the Kafka protocol, as the source of a mirror. No request changes it.
+//! A cluster that is read over the Kafka protocol, as the source of a mirror. No request changes
+//! it.
 //!
 //! ```text
 //!   cluster       finds the brokers, and retries requests

@@ -1,4 +1,5 @@
-//! Identifies the producers of a partition, as far as Kafka tells: it knows only idempotent ones, and not their client ids.
+//! Identifies the producers of a partition, as far as Kafka tells: it knows only idempotent ones,
+//! and not their client ids.
 
 use super::cluster::KafkaCluster;
 use futures::future::join_all;
@@ -7,12 +8,13 @@ use uuid::Uuid;
 
 /// The maximum number of producers that are named.
 const PRODUCERS_MAX: usize = 5;
-/// The age, relative to the partition's newest record, up to which a producer's last record makes it a current writer.
+/// The age, relative to the partition's newest record, up to which a producer's last record makes
+/// it a current writer.
 const RECENT_MS: i64 = 5000;
 
 impl KafkaCluster {
-    /// Names the producers that have a transaction open in a partition, or else those that have written to it last. The
-    /// list is empty if the source does not tell.
+    /// Names the producers that have a transaction open in a partition, or else those that have
+    /// written to it last. The list is empty if the source does not tell.
     pub(crate) async fn producers(&self, topic: &str, id: Uuid, partition: u32) -> Vec<String> {
         let layout = self.layout();
         let Ok(leader) = layout.leader(topic, id, partition) else { return Vec::new() };

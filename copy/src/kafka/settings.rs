@@ -1,7 +1,7 @@
 //! Translates the effective settings of Kafka's topics and share groups into Ottla's.
 //!
-//! A value that comes from a broker's default is set on the copy if Ottla's default differs, so that the copy behaves like
-//! the original.
+//! A value that comes from a broker's default is set on the copy if Ottla's default differs, so
+//! that the copy behaves like the original.
 
 use protocol::kafka::describe_configs::ResourceResult;
 use server_core::metadata::settings::{
@@ -12,7 +12,8 @@ use server_core::registry;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The values of `config_source` for a setting of the topic, Kafka's own default, and a setting of the group.
+/// The values of `config_source` for a setting of the topic, Kafka's own default, and a setting of
+/// the group.
 const SET_ON_TOPIC: i8 = 1;
 const KAFKA_DEFAULT: i8 = 5;
 const SET_ON_GROUP: i8 = 8;
@@ -70,7 +71,8 @@ pub(super) fn of_topic(topic: &str, partitions: usize, entries: &[ResourceResult
     Translated { values, warnings }
 }
 
-/// Returns the value that takes the place of one which Ottla rejects. It never makes the copy delete records sooner.
+/// Returns the value that takes the place of one which Ottla rejects. It never makes the copy
+/// delete records sooner.
 fn replacement(setting: &Setting, rejected: &str) -> String {
     match setting.name {
         "cleanup.policy" => String::new(),
@@ -82,7 +84,8 @@ fn replacement(setting: &Setting, rejected: &str) -> String {
     }
 }
 
-/// Replaces [`TIMESTAMP_DIFFERENCE`] with those of the two bounds that the source lacks or leaves unlimited.
+/// Replaces [`TIMESTAMP_DIFFERENCE`] with those of the two bounds that the source lacks or leaves
+/// unlimited.
 fn split_timestamp_difference(entries: &[ResourceResult]) -> Vec<ResourceResult> {
     let mut by_name: BTreeMap<&str, ResourceResult> =
         entries.iter().map(|entry| (entry.name.as_str(), entry.clone())).collect();
@@ -119,7 +122,8 @@ pub(super) fn of_share_group(group: &str, entries: &[ResourceResult]) -> Transla
     translated
 }
 
-/// Checks one value. The settings that bound it get their most lenient values, because the source has checked the pairs.
+/// Checks one value. The settings that bound it get their most lenient values, because the source
+/// has checked the pairs.
 fn is_valid(setting: &QueueSetting, value: &str) -> bool {
     let changes = [
         (names::HEARTBEAT_INTERVAL, "100"),
@@ -130,7 +134,8 @@ fn is_valid(setting: &QueueSetting, value: &str) -> bool {
     QueueSettings::from(BTreeMap::new()).with(&changes.into_iter().collect()).is_ok()
 }
 
-/// Returns how long a topic with these settings keeps its tombstones, or `None` if it is not compacted.
+/// Returns how long a topic with these settings keeps its tombstones, or `None` if it is not
+/// compacted.
 pub(crate) fn tombstones_kept(config: &BTreeMap<String, String>) -> Option<Duration> {
     config.get("cleanup.policy").filter(|policy| policy.contains("compact"))?;
     let setting = Setting::named("delete.retention.ms").ok()?;

@@ -1,4 +1,5 @@
-//! Reads Kafka's share groups as queues. Kafka exports only their start offsets, below which all records are finished.
+//! Reads Kafka's share groups as queues. Kafka exports only their start offsets, below which all
+//! records are finished.
 
 use super::cluster::KafkaCluster;
 use super::codes::{check, is_denied, omitted};
@@ -25,7 +26,8 @@ type KnownEnds = BTreeMap<String, (Uuid, Vec<u64>)>;
 #[derive(Debug, Default)]
 pub(crate) struct ShareGroups {
     pub(crate) queues: BTreeMap<String, SourceQueue>,
-    /// By group, the number of offsets after its start offsets that it may have finished, if there are any.
+    /// By group, the number of offsets after its start offsets that it may have finished, if there
+    /// are any.
     pub(crate) finished_ahead: BTreeMap<String, u64>,
     /// The lines of a plan about settings that do not carry over.
     pub(crate) warnings: Vec<String>,
@@ -93,7 +95,8 @@ impl ShareGroups {
         settings: Translated,
         topics: &KnownEnds,
     ) -> Result<(), Error> {
-        // A partition that was never fetched has no start offset. By default, the first fetch starts at its end.
+        // A partition that was never fetched has no start offset. By default, the first fetch
+        // starts at its end.
         let starts_at_end = !settings.values.contains_key(names::INITIAL_OFFSET);
         let mut queue = SourceQueue { config: settings.values, topics: BTreeMap::new() };
         let mut finished_ahead: u64 = 0;
@@ -114,7 +117,8 @@ impl ShareGroups {
                 let start = match reported.get(&partition).copied() {
                     None if starts_at_end => end,
                     None => 0,
-                    // Kafka's stored start offset stays behind the last acknowledgement, but its lag is exact.
+                    // Kafka's stored start offset stays behind the last acknowledgement, but its
+                    // lag is exact.
                     Some((start, Some(0))) => start.max(end),
                     Some((start, lag)) => {
                         let finished = end.saturating_sub(start).saturating_sub(lag.unwrap_or(0));

@@ -8,7 +8,8 @@ use protocol::kafka::{ErrorCode, describe_log_dirs};
 use std::collections::BTreeMap;
 
 impl KafkaCluster {
-    /// Returns the bytes of the largest replica, by topic and partition. Segments in tiered storage are not included.
+    /// Returns the bytes of the largest replica, by topic and partition. Segments in tiered storage
+    /// are not included.
     ///
     /// Unlike the metadata, the result also has the topics that the user may not describe.
     pub(crate) async fn sizes(&self) -> Result<BTreeMap<String, BTreeMap<i32, u64>>, Error> {

@@ -1,4 +1,5 @@
-//! Finds the clients that still use topics of a Kafka cluster. Nothing can fence them, so a cutover can only look.
+//! Finds the clients that still use topics of a Kafka cluster. Nothing can fence them, so a cutover
+//! can only look.
 
 use crate::error::{Error, ErrorKind};
 use crate::kafka::{Bound, GroupOffsets, KafkaCluster, PendingCommits};
@@ -102,7 +103,8 @@ impl Snapshot {
         lines
     }
 
-    /// Returns the first partition of a topic that has grown or has a transaction open, and says which.
+    /// Returns the first partition of a topic that has grown or has a transaction open, and says
+    /// which.
     fn find_write(&self, topic: &InventoryTopic, before: &InventoryTopic) -> Option<(u32, String)> {
         let name = &topic.name;
         let mut partitions = (0..).zip(end_offsets(topic).into_iter().zip(end_offsets(before)));

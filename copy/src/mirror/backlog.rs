@@ -16,7 +16,8 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 /// The offsets that a copy lacks, by partition.
 type Lagging = BTreeMap<u32, Range<u64>>;
 
-/// Keeps the counts of the lagging topics current. A topic that cannot be counted keeps its last count.
+/// Keeps the counts of the lagging topics current. A topic that cannot be counted keeps its last
+/// count.
 pub(super) async fn follow_backlogs(mirror: &Mirror<'_>) -> Infallible {
     // Kafka cannot count records, so its lag stays a number of offsets.
     let Some(source) = mirror.source.ottla() else { return std::future::pending().await };
@@ -40,7 +41,8 @@ async fn count(source: &Client, topic: &str, lagging: &Lagging) -> Option<BTreeM
     if lagging.is_empty() {
         return Some(BTreeMap::new());
     }
-    // A count ends at the first open transaction, but a failover would also lose the records behind it.
+    // A count ends at the first open transaction, but a failover would also lose the records behind
+    // it.
     let held = held_back::in_topics(source, [topic]).await;
     let starts: Vec<_> = lagging
         .iter()

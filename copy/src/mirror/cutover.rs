@@ -1,7 +1,7 @@
 //! Prepares copies of Kafka topics for their promotion.
 //!
-//! A cutover compares the two clusters itself and commits the last offsets. It does not rely on the reports of a running
-//! mirror, whose other topics may be hours behind.
+//! A cutover compares the two clusters itself and commits the last offsets. It does not rely on the
+//! reports of a running mirror, whose other topics may be hours behind.
 
 use super::activity::{Snapshot, end_offsets};
 use super::engine::{Mode, Options};
@@ -61,7 +61,8 @@ pub(super) struct Cutover<'a> {
 }
 
 impl Cutover<'_> {
-    /// Succeeds if the source topics have no active producer or group, and the target has all their records and offsets.
+    /// Succeeds if the source topics have no active producer or group, and the target has all their
+    /// records and offsets.
     pub(super) async fn run(&self, stop: impl Future<Output = Error>) -> Result<(), Error> {
         let wait = self.reporter.wait("the source");
         wait.set_cause(&format!("it must be idle for {} s", QUIET_PERIOD.as_secs()));
@@ -76,7 +77,8 @@ impl Cutover<'_> {
         self.check_share_groups(&idle)?;
 
         let copies = Box::pin(self.await_copies(&idle.topics, stop)).await;
-        // A writer that has woken up explains a failure of the copies better than that failure does.
+        // A writer that has woken up explains a failure of the copies better than that failure
+        // does.
         if let Ok(copies) = &copies {
             self.commit_offsets(&idle, copies).await?;
             Box::pin(self.copy_share_groups(&idle)).await?;
@@ -111,7 +113,8 @@ impl Cutover<'_> {
         Ok(())
     }
 
-    /// Kafka does not export which records after a start offset are finished, so a queue would deliver them again.
+    /// Kafka does not export which records after a start offset are finished, so a queue would
+    /// deliver them again.
     fn check_share_groups(&self, source: &Snapshot) -> Result<(), Error> {
         let mut failures = Vec::new();
         for (group, count) in &source.finished_ahead {
@@ -173,7 +176,8 @@ impl Cutover<'_> {
         }
     }
 
-    /// Adds the copies that have become complete to `complete`, and returns what each of the others lacks.
+    /// Adds the copies that have become complete to `complete`, and returns what each of the others
+    /// lacks.
     async fn check_copies(
         &self,
         topics: &[InventoryTopic],

@@ -36,7 +36,8 @@ pub(super) async fn show_progress(mirror: &Mirror<'_>, activity: &str) -> Infall
 struct Estimate(VecDeque<(Instant, u64)>);
 
 impl Estimate {
-    /// Returns the time until the backlog is gone, if it is shrinking. That includes the records which arrive meanwhile.
+    /// Returns the time until the backlog is gone, if it is shrinking. That includes the records
+    /// which arrive meanwhile.
     fn update(&mut self, now: Instant, backlog: u64) -> Option<Duration> {
         if self.0.len() == SAMPLES_MAX {
             self.0.pop_front();

@@ -1,4 +1,5 @@
-//! Runs the same checks as a real mirror, and reports the changes that it would make and all obstacles.
+//! Runs the same checks as a real mirror, and reports the changes that it would make and all
+//! obstacles.
 
 use super::engine::{Mirror, TargetView};
 use super::queues::{CopiedTopics, plan_queues};
@@ -87,14 +88,15 @@ async fn plan_topic(
     Ok(plan)
 }
 
-/// Reports how many groups would change, and returns a failure for each that the target would reject.
+/// Reports how many groups would change, and returns a failure for each that the target would
+/// reject.
 async fn plan_offsets(
     mirror: &Mirror<'_>,
     committed: Offsets,
     plans: &[TopicPlan],
 ) -> Result<Vec<Error>, Error> {
-    // A topic that does not exist in the target yet has no id there. Use the source's id, under which the target has no
-    // committed offsets either.
+    // A topic that does not exist in the target yet has no id there. Use the source's id, under
+    // which the target has no committed offsets either.
     let target_id = |plan: &TopicPlan| plan.existing.map_or(plan.source.id, |(id, _)| id);
     let copies: CopiedEnds =
         plans.iter().map(|plan| (plan.source.id, (target_id(plan), source_ends(plan)))).collect();

@@ -1,4 +1,5 @@
-//! The state that the tasks of a mirror share, and the steps that are common to continuous mirroring and `--once`.
+//! The state that the tasks of a mirror share, and the steps that are common to continuous
+//! mirroring and `--once`.
 
 use super::progress::Progress;
 use super::schemas::SchemaBarrier;
@@ -26,15 +27,15 @@ use tokio::time::Instant;
 
 /// The maximum number of partitions that are copied concurrently. Each holds one page in memory.
 const CONCURRENT_PARTITIONS_MAX: usize = 16;
-/// The maximum number of partitions that are retried concurrently. Retries have their own permits, so that failing
-/// partitions cannot starve healthy ones.
+/// The maximum number of partitions that are retried concurrently. Retries have their own permits,
+/// so that failing partitions cannot starve healthy ones.
 const CONCURRENT_RETRIES_MAX: usize = 4;
 
 /// How long a mirror runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Follows the source until all topics are promoted. Its tasks retry by themselves, so pass both clusters
-    /// [without retries](Source::without_retries).
+    /// Follows the source until all topics are promoted. Its tasks retry by themselves, so pass
+    /// both clusters [without retries](Source::without_retries).
     Continuous,
     /// Copies the records that the source has at the start.
     Once,
@@ -57,7 +58,8 @@ pub struct Options<'a> {
     pub session: &'a SessionOptions,
     /// The cluster-wide state that is mirrored as well.
     pub include: &'a [ClusterStateKind],
-    /// Whether users, ACLs, quotas and settings that exist only in the target are removed, for the kinds in `include`.
+    /// Whether users, ACLs, quotas and settings that exist only in the target are removed, for the
+    /// kinds in `include`.
     pub prune: bool,
     /// Whether a copy is trimmed when the log start offset of its source advances.
     pub follow_trims: bool,
@@ -146,7 +148,8 @@ impl<'a> Mirror<'a> {
         }
     }
 
-    /// Polls the source, records the offsets of the selected topics for lag tracking, and returns those topics.
+    /// Polls the source, records the offsets of the selected topics for lag tracking, and returns
+    /// those topics.
     pub(super) async fn poll_source(&self) -> Result<SourceView, Error> {
         let polled_at = Instant::now();
         let is_polled = |name: &str| name == registry::TOPIC || (self.options.is_selected)(name);
@@ -163,8 +166,8 @@ impl<'a> Mirror<'a> {
         Ok(inventory)
     }
 
-    /// Polls the source for the first time. Fails if `--topics` matches nothing, and warns about hidden topics,
-    /// hidden queues and a target that does not support claims.
+    /// Polls the source for the first time. Fails if `--topics` matches nothing, and warns about
+    /// hidden topics, hidden queues and a target that does not support claims.
     pub(super) async fn initial_poll(&self) -> Result<SourceView, Error> {
         let inventory = self.poll_source().await?;
         let mut warnings: Vec<String> = self.session.warning().into_iter().collect();
@@ -189,7 +192,8 @@ impl<'a> Mirror<'a> {
         Ok(inventory)
     }
 
-    /// Returns a view of the target from a poll that started at or after `since`. Concurrent callers share one request.
+    /// Returns a view of the target from a poll that started at or after `since`. Concurrent
+    /// callers share one request.
     pub(super) async fn poll_target(&self, since: Instant) -> Result<Arc<TargetView>, Error> {
         let _permit = self.poll_permits.acquire().await;
         if let Some(view) = self.target.borrow().clone().filter(|view| view.polled_at >= since) {
@@ -203,7 +207,8 @@ impl<'a> Mirror<'a> {
         Ok(view)
     }
 
-    /// Checks a topic and returns its plan. `adopt` lists the topics that the user declares to be copies.
+    /// Checks a topic and returns its plan. `adopt` lists the topics that the user declares to be
+    /// copies.
     pub(super) async fn plan(
         &self,
         topic: SourceTopic,
@@ -246,7 +251,8 @@ impl<'a> Mirror<'a> {
         Ok(PartitionCopy::all(self.session, plan, id, logs))
     }
 
-    /// Checks that the target has the source's schemas although this mirror does not copy them. Another mirror may.
+    /// Checks that the target has the source's schemas although this mirror does not copy them.
+    /// Another mirror may.
     async fn check_target_schemas(&self) -> Result<(), Error> {
         if self.schemas.is_foreign.load(Ordering::Relaxed) {
             return Ok(());

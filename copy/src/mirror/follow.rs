@@ -1,8 +1,9 @@
 //! The tasks of a running mirror.
 //!
-//! One task polls the source and publishes the results to one task per topic. A topic's task plans the topic, and then
-//! runs one task per partition until the topic fails or its id, partition count or settings change. Group offsets,
-//! queues and cluster-wide state have their own tasks. Each task retries indefinitely, and does not stop the others.
+//! One task polls the source and publishes the results to one task per topic. A topic's task plans
+//! the topic, and then runs one task per partition until the topic fails or its id, partition count
+//! or settings change. Group offsets, queues and cluster-wide state have their own tasks. Each task
+//! retries indefinitely, and does not stop the others.
 
 use super::backlog::follow_backlogs;
 use super::display::show_progress;
@@ -29,11 +30,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The minimum delay between polls of the source. It accounts for most of the lag of a mirror that keeps up.
+/// The minimum delay between polls of the source. It accounts for most of the lag of a mirror that
+/// keeps up.
 const SOURCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum delay between syncs of group offsets.
 const OFFSET_SYNC_INTERVAL: Duration = Duration::from_millis(500);
-/// The factor by which both are longer for Kafka, where a round takes requests to every broker or for every group.
+/// The factor by which both are longer for Kafka, where a round takes requests to every broker or
+/// for every group.
 const KAFKA_INTERVAL_FACTOR: u32 = 4;
 /// The minimum delay between syncs of queues.
 const QUEUE_SYNC_INTERVAL: Duration = Duration::from_secs(2);
@@ -54,7 +57,8 @@ type SourceTopicSenders = BTreeMap<String, watch::Sender<Option<InventoryTopic>>
 
 /// Mirrors until all topics are promoted.
 pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Error> {
-    // Errors at startup are fatal, because they usually mean wrong arguments. Later errors are reported and retried.
+    // Errors at startup are fatal, because they usually mean wrong arguments. Later errors are
+    // reported and retried.
     let topics = mirror.initial_poll().await?.topics;
     plan_cluster_state(
         mirror,
@@ -79,13 +83,14 @@ fn source_interval(mirror: &Mirror<'_>, interval: Duration) -> Duration {
     if mirror.source.kafka().is_some() { KAFKA_INTERVAL_FACTOR * interval } else { interval }
 }
 
-/// Sleeps for twice the time since `start`, but at least for `min_delay`, so that polling leaves most of a slow link's
-/// bandwidth for records.
+/// Sleeps for twice the time since `start`, but at least for `min_delay`, so that polling leaves
+/// most of a slow link's bandwidth for records.
 async fn pace(start: Instant, min_delay: Duration) {
     sleep(min_delay.max(2 * start.elapsed())).await;
 }
 
-/// Records the result of one iteration of a task. Reports a new error, or a note when the task recovers.
+/// Records the result of one iteration of a task. Reports a new error, or a note when the task
+/// recovers.
 fn report<T>(mirror: &Mirror<'_>, task: &'static str, result: Result<T, Error>) -> Option<T> {
     match result {
         Ok(value) => {
@@ -146,7 +151,8 @@ async fn follow_topics(mirror: &Mirror<'_>, first: Vec<InventoryTopic>) {
     }
 }
 
-/// Sends the result of a source poll to each topic's task. Returns the topics that have no task yet.
+/// Sends the result of a source poll to each topic's task. Returns the topics that have no task
+/// yet.
 fn publish(
     senders: &mut SourceTopicSenders,
     topics: Vec<InventoryTopic>,
@@ -164,7 +170,8 @@ fn publish(
     new_topics.collect()
 }
 
-/// Copies one topic. Returns its name once the source has deleted it and no copy is left to report on.
+/// Copies one topic. Returns its name once the source has deleted it and no copy is left to report
+/// on.
 async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTopicWatch) -> String {
     // `--adopt` applies only to the first claim, so that it cannot undo a later promotion.
     let mut adopt: Vec<_> =
@@ -213,8 +220,8 @@ async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTop
         } else {
             REPLAN_BACKOFF.1.min(2 * backoff)
         };
-        // A deletion or promotion first surfaces as a less specific copy error. The next plan reports the real cause,
-        // so report this error only if it persists.
+        // A deletion or promotion first surfaces as a less specific copy error. The next plan
+        // reports the real cause, so report this error only if it persists.
         let is_explained_later =
             is_deleted(&failure) || (was_copying && failure.kind == ErrorKind::Conflict);
         if !is_explained_later || backoff > TARGET_POLL_INTERVAL {
@@ -237,7 +244,8 @@ fn has_same_shape(left: Option<&InventoryTopic>, right: Option<&InventoryTopic>)
     left == right
 }
 
-/// Copies all partitions until one fails with a non-transient error, or the topic changes in either cluster.
+/// Copies all partitions until one fails with a non-transient error, or the topic changes in either
+/// cluster.
 async fn copy_until_changed(
     mirror: &Mirror<'_>,
     plan: &TopicPlan,
@@ -307,11 +315,12 @@ async fn follow_partition(
         }
         match result {
             Ok(_) if copy.end() > previous_end => backoff = None,
-            // No records were copied, so the last poll of the source may be stale. Avoid a busy loop.
+            // No records were copied, so the last poll of the source may be stale. Avoid a busy
+            // loop.
             Ok(_) => sleep(source_interval(mirror, SOURCE_POLL_INTERVAL)).await,
             Err(failure) if failure.kind == ErrorKind::Unavailable => {
-                // Report only repeated failures, because a leader election normally completes before the second
-                // attempt.
+                // Report only repeated failures, because a leader election normally completes
+                // before the second attempt.
                 if backoff.is_some() {
                     report_topic(mirror, topic, Some(number), &failure);
                 }
@@ -389,7 +398,8 @@ async fn follow_target(mirror: &Mirror<'_>) -> Infallible {
     }
 }
 
-/// Discovers brokers that have joined either cluster. Every poll of a Kafka source does so by itself.
+/// Discovers brokers that have joined either cluster. Every poll of a Kafka source does so by
+/// itself.
 async fn discover_brokers(mirror: &Mirror<'_>) -> Infallible {
     loop {
         sleep(DISCOVERY_INTERVAL).await;

@@ -1,7 +1,8 @@
-//! Mirrors group offsets, each only once the target shows the output that may have been committed with it.
+//! Mirrors group offsets, each only once the target shows the output that may have been committed
+//! with it.
 //!
-//! Until then, a group keeps its earlier offsets in the target. A group without any gets the log start offsets, so that it
-//! does not start at the end after a failover.
+//! Until then, a group keeps its earlier offsets in the target. A group without any gets the log
+//! start offsets, so that it does not start at the end after a failover.
 
 use super::engine::Mirror;
 use super::source::SourceLog;
@@ -37,7 +38,8 @@ struct Reading {
 /// What a running mirror remembers between its rounds.
 #[derive(Debug, Default)]
 pub(super) struct OffsetFollower {
-    /// The offsets that wait for their output. Newer ones do not replace them, or a mirror that lags would commit none.
+    /// The offsets that wait for their output. Newer ones do not replace them, or a mirror that
+    /// lags would commit none.
     waiting: Option<Reading>,
 }
 
@@ -146,7 +148,8 @@ async fn await_output(
     Ok(lacking.into_iter().flatten().collect())
 }
 
-/// Returns the log start offset for each of the `source` offsets that has no counterpart in the target.
+/// Returns the log start offset for each of the `source` offsets that has no counterpart in the
+/// target.
 pub(super) fn start_offsets(
     mut source: Offsets,
     topics: &[InventoryTopic],

@@ -28,10 +28,11 @@ const CONCURRENT_TOPICS_MAX: usize = 64;
 /// The maximum number of failures that the final error lists.
 const FAILURES_MAX: usize = 20;
 
-/// Copies the source up to its current high watermarks, or up to a transaction that stays open. A topic that fails does
-/// not stop the others.
+/// Copies the source up to its current high watermarks, or up to a transaction that stays open. A
+/// topic that fails does not stop the others.
 pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
-    // Read the committed offsets before the high watermarks, so that no group's offset is past the end of a copy.
+    // Read the committed offsets before the high watermarks, so that no group's offset is past the
+    // end of a copy.
     let start = Instant::now();
     let committed = mirror.source.offsets().await?;
     let topics = mirror.initial_poll().await?.topics;
@@ -56,8 +57,8 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
     Ok(mirror.progress().totals())
 }
 
-/// Copies the topics, and returns the failures. The registry comes first, and again whenever a page of another topic
-/// may name a schema that was registered since.
+/// Copies the topics, and returns the failures. The registry comes first, and again whenever a page
+/// of another topic may name a schema that was registered since.
 async fn copy_topics(mirror: &Mirror<'_>, topics: &[InventoryTopic], start: Instant) -> Vec<Error> {
     let mut failures = Vec::new();
     if let Some(registry) = topics.iter().find(|topic| topic.name == registry::TOPIC) {
@@ -111,7 +112,8 @@ async fn copy_offsets(
         return Ok(());
     }
     for cut in cuts(mirror, &failed) {
-        // The failure of the topic is reported already. If it cannot be checked either, it may lack output.
+        // The failure of the topic is reported already. If it cannot be checked either, it may lack
+        // output.
         if cut.lacks_output().await.unwrap_or(true) {
             report.lacking_output.push(cut);
         }
@@ -147,7 +149,8 @@ async fn copy_topic(
 ) -> Result<(), Error> {
     let mut result = try_copy_topic(mirror, topic, start).await;
     if result.as_ref().is_err_and(|failure| failure.kind == ErrorKind::Conflict) {
-        // The view of the target may be stale, so retry once with a fresh one. A real conflict fails again.
+        // The view of the target may be stale, so retry once with a fresh one. A real conflict
+        // fails again.
         result = try_copy_topic(mirror, topic, Instant::now()).await;
     }
     let Err(failure) = result else { return Ok(()) };

@@ -1,7 +1,8 @@
 //! Tracks the progress and lag of a mirror.
 //!
-//! The time lag is the age of the latest source poll whose records have all been copied. It therefore keeps growing
-//! while the source is unreachable, and it depends only on the mirror's clock.
+//! The time lag is the age of the latest source poll whose records have all been copied. It
+//! therefore keeps growing while the source is unreachable, and it depends only on the mirror's
+//! clock.
 
 use crate::text::{Count, Size, pluralize};
 use crate::transfer::partition::CopyStepOutcome;
@@ -50,19 +51,21 @@ pub(super) struct TopicProgress {
     pub(super) is_promoted: bool,
     /// The last known offsets of each partition of the source.
     source: Vec<PartitionEnds>,
-    /// The start time and high watermarks of each poll whose records have not all been copied, oldest first.
+    /// The start time and high watermarks of each poll whose records have not all been copied,
+    /// oldest first.
     pending: VecDeque<(Instant, Vec<u64>)>,
     /// The start time of the latest poll whose records have all been copied.
     caught_up_at: Option<Instant>,
-    /// The timestamp of the last copied record. It is used to estimate the lag while `caught_up_at` is `None`.
+    /// The timestamp of the last copied record. It is used to estimate the lag while `caught_up_at`
+    /// is `None`.
     timestamp: Option<i64>,
     missed: u64,
     /// The latest count of each lagging partition.
     pub(super) backlogs: BTreeMap<u32, Backlog>,
 }
 
-/// The number of records that a copy lacked below an offset of its source. Markers and gaps make it smaller than the lag in
-/// offsets.
+/// The number of records that a copy lacked below an offset of its source. Markers and gaps make it
+/// smaller than the lag in offsets.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Backlog {
     pub(super) records: u64,
@@ -122,7 +125,8 @@ impl Progress {
         for (stored, polled) in topic.source.iter_mut().zip(partitions) {
             *stored = polled.unwrap_or(*stored);
         }
-        // A leaderless partition has an unknown high watermark, so such a poll cannot show that the copy has caught up.
+        // A leaderless partition has an unknown high watermark, so such a poll cannot show that the
+        // copy has caught up.
         let ends = partitions.iter().map(|ends| ends.map(|ends| ends.high_watermark));
         if let Some(ends) = ends.collect() {
             if topic.pending.len() == PENDING_POLLS_MAX {
@@ -169,7 +173,8 @@ impl Progress {
         }
     }
 
-    /// Returns the number of records that are still to be copied, also in topics that have not started yet.
+    /// Returns the number of records that are still to be copied, also in topics that have not
+    /// started yet.
     pub(super) fn backlog(&self) -> u64 {
         let copied =
             self.topics.values().filter(|it| !it.is_promoted && !it.errors.contains_key(&None));
@@ -240,7 +245,8 @@ impl TopicProgress {
         (0..).zip(lacking).filter(|(_, offsets)| !offsets.is_empty())
     }
 
-    /// Returns the lag in records. It is an upper bound if the copy or the source has advanced since the last count.
+    /// Returns the lag in records. It is an upper bound if the copy or the source has advanced
+    /// since the last count.
     fn lag_records(&self) -> u64 {
         let lag = |(partition, offsets): (u32, Range<u64>)| {
             let counted = self

@@ -66,7 +66,8 @@ pub struct Promotion<'a> {
 }
 
 impl<'a> Promotion<'a> {
-    /// Reads the status of the selected copies, and fails if there are none. `target` is the cluster of `client`.
+    /// Reads the status of the selected copies, and fails if there are none. `target` is the
+    /// cluster of `client`.
     pub async fn begin(
         client: &'a Client,
         target: &'a RemoteCluster,
@@ -85,8 +86,8 @@ impl<'a> Promotion<'a> {
         Ok(Self { client, target, options, reporter, views, needs_check })
     }
 
-    /// Returns whether only [`Promotion::catch_up`] can check the copies, because no mirror is running or their source is
-    /// Kafka.
+    /// Returns whether only [`Promotion::catch_up`] can check the copies, because no mirror is
+    /// running or their source is Kafka.
     pub fn needs_source(&self) -> bool {
         let is_running = |view: &MirrorView| matches!(view.state.as_str(), "mirroring" | "failing");
         self.needs_check && (self.is_from_kafka() || !self.views.iter().any(is_running))
@@ -98,7 +99,8 @@ impl<'a> Promotion<'a> {
 
     /// Completes the copies, and checks that the source is idle.
     ///
-    /// `on_copied` gets the outcome of a copy from Ottla, which stands even if the check then fails.
+    /// `on_copied` gets the outcome of a copy from Ottla, which stands even if the check then
+    /// fails.
     pub async fn catch_up(
         &mut self,
         source: &Source,
@@ -153,7 +155,8 @@ impl<'a> Promotion<'a> {
         cutover.run(stop).await
     }
 
-    /// Copies the records that a stopped mirror has not copied from `cluster`, and checks that it receives no new ones.
+    /// Copies the records that a stopped mirror has not copied from `cluster`, and checks that it
+    /// receives no new ones.
     async fn copy_rest(
         &self,
         source: &Source,
@@ -286,7 +289,8 @@ async fn queues_on(
     Ok(queues)
 }
 
-/// Returns the number of jobs that the queues on `topics` have finished, which grows while their workers run.
+/// Returns the number of jobs that the queues on `topics` have finished, which grows while their
+/// workers run.
 async fn finished_jobs(cluster: &RemoteCluster, topics: &BTreeSet<&str>) -> Result<u64, Error> {
     let queues = queues_on(cluster, topics).await?;
     Ok(queues.iter().map(|it| it.counts.acknowledged_total + it.counts.dead_total).sum())
@@ -314,7 +318,8 @@ fn describe_loss(view: &MirrorView) -> String {
     }
 }
 
-/// Waits until the running mirror has caught up and the source has received no records for [`QUIET_PERIOD`].
+/// Waits until the running mirror has caught up and the source has received no records for
+/// [`QUIET_PERIOD`].
 async fn await_mirror(
     options: &PromotionOptions,
     target: &RemoteCluster,
@@ -346,8 +351,8 @@ async fn await_mirror(
             changed_at = Instant::now();
             changes += 1;
         }
-        // The mirror must have caught up with a poll of the source that started at least `QUIET_PERIOD` after the copies last
-        // grew.
+        // The mirror must have caught up with a poll of the source that started at least
+        // `QUIET_PERIOD` after the copies last grew.
         let lag_max = polled_at.saturating_duration_since(changed_at + QUIET_PERIOD).as_secs_f64();
         let is_current = |seconds: Option<f64>| seconds.is_some_and(|seconds| seconds < lag_max);
         let is_caught_up = |view: &MirrorView| {
@@ -382,7 +387,8 @@ async fn await_mirror(
     }
 }
 
-/// Fails if a transaction is open in the source. The copies would lack it, and all records that follow its first one.
+/// Fails if a transaction is open in the source. The copies would lack it, and all records that
+/// follow its first one.
 async fn check_stable(source: &RemoteCluster, topics: &HighWatermarks) -> Result<(), Error> {
     if !source.supports_copies() {
         return Ok(());

@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// The minimum interval between two rounds that advance start offsets. Each advance of a queue is a metadata change in
-/// the target.
+/// The minimum interval between two rounds that advance start offsets. Each advance of a queue is a
+/// metadata change in the target.
 const ADVANCE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The id of each copied topic in the source, and the end offsets of its copy.
@@ -37,7 +37,8 @@ pub(super) async fn plan_queues(
     }
 }
 
-/// Plans the share groups, or returns `None` if there are none. Each topic of a group follows the source until it is promoted.
+/// Plans the share groups, or returns `None` if there are none. Each topic of a group follows the
+/// source until it is promoted.
 async fn plan_from_kafka(
     mirror: &Mirror<'_>,
     source: &KafkaCluster,
@@ -96,8 +97,8 @@ async fn plan_from_ottla(
     planner.plan(&source, mirror.session.target()).await
 }
 
-/// Removes what the source no longer has, and plans its queues for the records that are copied so far. Returns `None` if it
-/// has none.
+/// Removes what the source no longer has, and plans its queues for the records that are copied so
+/// far. Returns `None` if it has none.
 async fn plan_current(mirror: &Mirror<'_>) -> Result<Option<QueuePlan>, Error> {
     let cluster = match &mirror.source.cluster {
         Cluster::Ottla(cluster) => cluster,

@@ -1,4 +1,5 @@
-//! The checks that a dry run adds for a Kafka source: permissions, message formats, what stays behind, and disk space.
+//! The checks that a dry run adds for a Kafka source: permissions, message formats, what stays
+//! behind, and disk space.
 
 use super::engine::Mirror;
 use crate::error::{Error, ErrorKind};
@@ -15,7 +16,8 @@ use server_core::registry;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// With a shorter `delete.retention.ms`, a copy has to search for deleted keys so often that it is noticeably slower.
+/// With a shorter `delete.retention.ms`, a copy has to search for deleted keys so often that it is
+/// noticeably slower.
 const TOMBSTONES_KEPT_MIN: Duration = Duration::from_hours(1);
 
 /// The disk space that a migration still needs in the target, for all replicas.
@@ -61,7 +63,8 @@ pub(super) async fn check(
             let consequence =
                 "so the disk space is unknown, and hidden topics and groups go unnoticed";
             let message = format!("{error}, {consequence}");
-            // A tenant of a shared cluster moves only its own topics, and does not get this permission.
+            // A tenant of a shared cluster moves only its own topics, and does not get this
+            // permission.
             if mirror.options.is_whole_cluster {
                 readiness.blockers.push(Error { message, ..error });
             } else {
@@ -160,7 +163,8 @@ impl Readiness {
     }
 }
 
-/// Reads the oldest batch of each partition, which needs the permission to read and has the oldest message format.
+/// Reads the oldest batch of each partition, which needs the permission to read and has the oldest
+/// message format.
 async fn probe(mirror: &Mirror<'_>, topic: &InventoryTopic) -> Result<(), Error> {
     // The plan reports unreadable settings.
     let topic = InventoryTopic { config: Some(BTreeMap::new()), ..topic.clone() };
@@ -171,7 +175,8 @@ async fn probe(mirror: &Mirror<'_>, topic: &InventoryTopic) -> Result<(), Error>
     Ok(())
 }
 
-/// Estimates the bytes that one replica of a copy lacks, assuming that all offsets of a partition take the same space.
+/// Estimates the bytes that one replica of a copy lacks, assuming that all offsets of a partition
+/// take the same space.
 fn uncopied_bytes(plan: &TopicPlan, sizes: &BTreeMap<i32, u64>) -> u64 {
     let mut total: u128 = 0;
     for (number, (copy, source)) in (0..).zip(plan.partitions.iter().zip(&plan.source.partitions)) {

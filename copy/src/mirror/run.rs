@@ -23,7 +23,8 @@ pub enum Outcome {
     Planned(MirrorDryRun),
 }
 
-/// Mirrors `source` into `target`. If `stop` resolves first, releases the topics and fails with its error.
+/// Mirrors `source` into `target`. If `stop` resolves first, releases the topics and fails with its
+/// error.
 pub async fn run(
     source: &Source,
     target: &RemoteCluster,

@@ -1,7 +1,7 @@
 //! Holds back records until the target has every schema that they can name.
 //!
-//! A schema is registered before a record names it. The end of `_schemas`, read after a page of records, therefore covers
-//! all schemas of that page.
+//! A schema is registered before a record names it. The end of `_schemas`, read after a page of
+//! records, therefore covers all schemas of that page.
 
 use super::progress::Progress;
 use super::source::Source;
@@ -23,7 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The condition that pages of records wait for.
 #[derive(Default)]
 pub(super) struct SchemaBarrier {
-    /// Whether another registry owns the source's `_schemas`. Its topic is then mirrored like any other.
+    /// Whether another registry owns the source's `_schemas`. Its topic is then mirrored like any
+    /// other.
     pub(super) is_foreign: AtomicBool,
     /// Signals that a page waits, for a mirror that does not follow `_schemas` by itself.
     pub(super) wanted: Notify,

@@ -1,4 +1,5 @@
-//! The cluster that a mirror reads: another Ottla cluster over HTTP, or any cluster over the Kafka protocol.
+//! The cluster that a mirror reads: another Ottla cluster over HTTP, or any cluster over the Kafka
+//! protocol.
 
 use super::throttle::Throttle;
 use crate::error::{Error, ErrorKind};
@@ -157,7 +158,8 @@ impl Source {
         }
     }
 
-    /// Reads cluster-wide state. Also returns the lines of a plan about the entries that are left out.
+    /// Reads cluster-wide state. Also returns the lines of a plan about the entries that are left
+    /// out.
     pub(super) async fn state(
         &self,
         kinds: &[ClusterStateKind],
@@ -170,7 +172,8 @@ impl Source {
         }
     }
 
-    /// Returns the id and the current end offset of `_schemas`, or `None` if the source has no such topic for this user.
+    /// Returns the id and the current end offset of `_schemas`, or `None` if the source has no such
+    /// topic for this user.
     pub(super) async fn registry_end(&self) -> Result<Option<(Uuid, u64)>, Error> {
         match &self.cluster {
             Cluster::Ottla(cluster) => {
@@ -241,7 +244,8 @@ impl ClusterLog for SourceLog<'_> {
     async fn history_with_decisions(&self) -> Result<Option<History>, Error> {
         match &self.partition {
             Partition::Ottla(log) => log.history_with_decisions().await,
-            // Kafka does not report its commits, so every record counts as the possible output of one.
+            // Kafka does not report its commits, so every record counts as the possible output of
+            // one.
             Partition::Kafka(log) => log.history().await.map(Some),
         }
     }

@@ -1,6 +1,7 @@
 //! Follows the deletion of a queue in the source, and the removal of one of its topics.
 //!
-//! Only an unchanged copy is removed. A queue that the target's users have created or worked on is theirs.
+//! Only an unchanged copy is removed. A queue that the target's users have created or worked on is
+//! theirs.
 
 use super::engine::Mirror;
 use crate::error::Error;
@@ -14,7 +15,8 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Removes what the target's queues have of the `copied` topics, given with their ids in the source, and `source` lacks.
+/// Removes what the target's queues have of the `copied` topics, given with their ids in the
+/// source, and `source` lacks.
 pub(super) async fn remove_stale(
     mirror: &Mirror<'_>,
     cluster: &RemoteCluster,
@@ -55,7 +57,8 @@ async fn remove_topics(
         return Ok(());
     }
 
-    // A list omits the queues that the user may not describe, and a queue also loses a topic that is deleted.
+    // A list omits the queues that the user may not describe, and a queue also loses a topic that
+    // is deleted.
     let original = describe_all(source, vec![name.clone()]).await?.remove(name);
     let ids = topic_ids(source).await?;
     let view = mirror.poll_target(Instant::now()).await?;

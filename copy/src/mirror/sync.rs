@@ -17,7 +17,8 @@ pub(super) fn copied_ends(mirror: &Mirror<'_>) -> CopiedEnds {
     copied.map(|((source, target), ends)| (source, (target, ends))).collect()
 }
 
-/// Returns the commits that advance the target's groups to their offsets in the source, clamped to the ends of the copies.
+/// Returns the commits that advance the target's groups to their offsets in the source, clamped to
+/// the ends of the copies.
 pub(super) fn pending_commits(
     source: Offsets,
     target: &Offsets,
@@ -43,7 +44,8 @@ pub(super) fn desired_commits(
     commits.collect()
 }
 
-/// Commits the source's group offsets for the topics being copied, and updates the cached offsets in `target`.
+/// Commits the source's group offsets for the topics being copied, and updates the cached offsets
+/// in `target`.
 pub(super) async fn sync_offsets(
     mirror: &Mirror<'_>,
     source: Offsets,
@@ -58,10 +60,11 @@ pub(super) async fn sync_offsets(
     offsets::check_rejected(&rejected)
 }
 
-/// Plans the cluster-wide state selected by `--include`. Returns the plan and the source's current state.
+/// Plans the cluster-wide state selected by `--include`. Returns the plan and the source's current
+/// state.
 ///
-/// Without `--prune`, an entry is removed from the target only if it is in `previous`, the source's state at the previous
-/// sync.
+/// Without `--prune`, an entry is removed from the target only if it is in `previous`, the source's
+/// state at the previous sync.
 pub(super) async fn plan_cluster_state(
     mirror: &Mirror<'_>,
     target: &TargetView,

@@ -6,9 +6,11 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// How much unused time a reader may make up for, so that the time spent on appends does not lower the rate.
+/// How much unused time a reader may make up for, so that the time spent on appends does not lower
+/// the rate.
 const CREDIT_MAX: Duration = Duration::from_millis(250);
-/// The number of pages into which one second's bytes are divided. That many partitions are read at a time.
+/// The number of pages into which one second's bytes are divided. That many partitions are read at
+/// a time.
 const PAGES_PER_SECOND: u64 = 16;
 
 /// A rate that all partitions share.

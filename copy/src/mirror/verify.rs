@@ -19,7 +19,8 @@ use tokio::time::{Instant, sleep};
 
 /// The maximum number of partitions that are compared concurrently.
 const CONCURRENT_PARTITIONS_MAX: usize = 4;
-/// How long a running mirror gets to copy the records that the source had when the verification started.
+/// How long a running mirror gets to copy the records that the source had when the verification
+/// started.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -43,7 +44,8 @@ pub struct Difference {
     reason: String,
 }
 
-/// Compares the committed records that the matching topics of `source` have now with those of `target`.
+/// Compares the committed records that the matching topics of `source` have now with those of
+/// `target`.
 pub async fn verify(
     source: &Source,
     target: &RemoteCluster,
@@ -126,7 +128,8 @@ impl Verifier<'_> {
         let (_, partition) = source.topic_partition();
         let copy = RemoteLog::new(self.target, topic, target.id, partition.0);
         let polled = usize::try_from(partition.0).ok().and_then(|it| *topic.partitions.get(it)?);
-        // The copy is read first, so that a running mirror cannot have carried it beyond the source's end.
+        // The copy is read first, so that a running mirror cannot have carried it beyond the
+        // source's end.
         let mut copied = copy.history().await?;
         let original = source.history().await?;
         let is_longer = copied.ends.high_watermark > original.ends.high_watermark;

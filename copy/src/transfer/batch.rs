@@ -18,7 +18,8 @@ const LOG_APPEND_TIME: u8 = 1 << 3;
 /// A record with its offset.
 pub(crate) type RecordWithOffset = (u64, Record);
 
-/// Splits the bytes of a log into batches and checks their checksums. `log_name` names the log in the error.
+/// Splits the bytes of a log into batches and checks their checksums. `log_name` names the log in
+/// the error.
 pub(crate) fn split(log_name: &str, bytes: Bytes) -> Result<Vec<RecordBatch>, Error> {
     RecordBatch::split_stored(bytes).map_err(|error| corruption_failure(log_name, &error))
 }
@@ -28,7 +29,8 @@ pub(crate) fn corruption_failure(log_name: &str, error: &BatchError) -> Error {
     Error::new(ErrorKind::Corrupt, format!("{log_name}: {error}"))
 }
 
-/// Turns the batches of committed transactions that begin below `offset` into plain ones, and drops their markers.
+/// Turns the batches of committed transactions that begin below `offset` into plain ones, and drops
+/// their markers.
 pub(crate) fn flatten_below(batches: Vec<RecordBatch>, offset: u64) -> Vec<RecordBatch> {
     let flatten = |batch: RecordBatch| {
         if !batch.is_transactional() || span(&batch).start >= offset {
@@ -51,7 +53,8 @@ pub(crate) fn span(batch: &RecordBatch) -> Range<u64> {
     first..next
 }
 
-/// Returns whether a batch has a record at every offset that it spans, that is, compaction has removed none.
+/// Returns whether a batch has a record at every offset that it spans, that is, compaction has
+/// removed none.
 pub(crate) fn is_dense(batch: &RecordBatch) -> bool {
     batch.record_count() == batch.span()
 }
@@ -61,7 +64,8 @@ pub(crate) fn total_bytes(batches: &[RecordBatch]) -> u64 {
     batches.iter().map(|batch| u64::try_from(batch.bytes().len()).unwrap_or(0)).sum()
 }
 
-/// Returns an empty batch that advances the log end offset to `end`. The broker fills any gap before it.
+/// Returns an empty batch that advances the log end offset to `end`. The broker fills any gap
+/// before it.
 pub(crate) fn hole_before(end: u64) -> RecordBatch {
     RecordBatch::hole(to_signed(end) - 1, 1)
 }
@@ -78,7 +82,8 @@ pub(crate) fn records(batch: &RecordBatch) -> Result<Vec<RecordWithOffset>, Batc
     with_offsets.collect()
 }
 
-/// Returns the batches that have records in `range`. A batch that crosses an end of the range is rebuilt.
+/// Returns the batches that have records in `range`. A batch that crosses an end of the range is
+/// rebuilt.
 pub(crate) fn clip_to_range(
     batches: Vec<RecordBatch>,
     range: &Range<u64>,
@@ -97,8 +102,9 @@ pub(crate) fn clip_to_range(
     Ok(clipped)
 }
 
-/// Moves tombstones from `pending` into the lowest offsets of `range` that have no record, splitting batches as needed.
-/// Drops those whose key has a record in `batches`, because that record decides about the key.
+/// Moves tombstones from `pending` into the lowest offsets of `range` that have no record,
+/// splitting batches as needed. Drops those whose key has a record in `batches`, because that
+/// record decides about the key.
 pub(crate) fn insert_tombstones(
     batches: Vec<RecordBatch>,
     range: &Range<u64>,
@@ -154,7 +160,8 @@ fn tombstone_batches(mut free: Range<u64>, pending: &mut Vec<Record>) -> Vec<Rec
     batches
 }
 
-/// Builds batches of some records of `original`, which keep its transaction and its type of timestamp.
+/// Builds batches of some records of `original`, which keep its transaction and its type of
+/// timestamp.
 fn rebuild_from(original: &RecordBatch, records: Vec<RecordWithOffset>) -> Vec<RecordBatch> {
     let mut runs = rebuild(records, original.compression());
     if original.bytes().get(ATTRIBUTES_POSITION).is_some_and(|it| it & LOG_APPEND_TIME != 0) {

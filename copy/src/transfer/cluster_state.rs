@@ -1,4 +1,5 @@
-//! Plans and applies changes to cluster-wide state: users, ACLs, quotas and dynamic broker settings.
+//! Plans and applies changes to cluster-wide state: users, ACLs, quotas and dynamic broker
+//! settings.
 
 use super::remote::RemoteCluster;
 use crate::acl::validate_acl;
@@ -141,8 +142,8 @@ impl ClusterWideState {
         difference
     }
 
-    /// Keeps only the entries whose keys are in `other` if `is_in_other` is set, and only the remaining entries
-    /// otherwise.
+    /// Keeps only the entries whose keys are in `other` if `is_in_other` is set, and only the
+    /// remaining entries otherwise.
     fn retain_by_name(&mut self, other: &Self, is_in_other: bool) {
         self.users.retain(|name, _| other.users.contains_key(name) == is_in_other);
         self.acls.retain(|rule| other.acls.contains(rule) == is_in_other);
@@ -150,7 +151,8 @@ impl ClusterWideState {
         self.settings.retain(|name, _| other.settings.contains_key(name) == is_in_other);
     }
 
-    /// Removes the entries that an earlier release accepted and this one rejects, and returns a warning for each.
+    /// Removes the entries that an earlier release accepted and this one rejects, and returns a
+    /// warning for each.
     pub(crate) fn remove_invalid(&mut self) -> Vec<String> {
         let mut warnings = Vec::new();
         let mut keep = |kind: &str, result: Result<(), String>| {
@@ -180,8 +182,9 @@ impl ClusterWideState {
 impl ClusterWideStatePlan {
     /// Plans the changes from the target's current state, `current`, to the state `desired`.
     ///
-    /// An entry that is not in `desired` is removed only if it is in `removable`. The user who runs the command is never
-    /// modified and keeps its ACLs, so that the command cannot lock itself out.
+    /// An entry that is not in `desired` is removed only if it is in `removable`. The user who runs
+    /// the command is never modified and keeps its ACLs, so that the command cannot lock itself
+    /// out.
     pub(crate) fn new(
         target: &Inventory,
         current: &ClusterWideState,
@@ -277,7 +280,8 @@ impl ClusterWideStatePlan {
         for (name, user) in &upserts.users {
             target.retry(|| client.import_credentials(name, user)).await?;
         }
-        // Add deny ACLs first and remove them last, so that no intermediate state allows more than the source does.
+        // Add deny ACLs first and remove them last, so that no intermediate state allows more than
+        // the source does.
         let sorted = |acls: &BTreeSet<AccessRule>, first: &str| {
             let mut acls: Vec<AccessRule> = acls.iter().cloned().collect();
             acls.sort_by_key(|rule| rule.permission != first);

@@ -1,4 +1,5 @@
-//! Compares the records of a copy with those of its source. Either side may have lost records to compaction or retention.
+//! Compares the records of a copy with those of its source. Either side may have lost records to
+//! compaction or retention.
 
 use super::batch::RecordWithOffset;
 use super::log::{Cursor, Log};
@@ -9,10 +10,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use tokio::sync::Semaphore;
 
-/// The number of offsets at the end of a copy that are compared first. While no common record is found, the window
-/// moves back and grows by this factor.
+/// The number of offsets at the end of a copy that are compared first. While no common record is
+/// found, the window moves back and grows by this factor.
 const WINDOW: u64 = 16;
-/// The memory limit for keys in a search for deleted keys. A search that exceeds it is split into several passes.
+/// The memory limit for keys in a search for deleted keys. A search that exceeds it is split into
+/// several passes.
 const KEYS_BYTES_MAX: usize = 64 << 20;
 /// The estimated memory overhead of one key in a map.
 const KEY_OVERHEAD_BYTES: usize = 96;
@@ -86,11 +88,11 @@ pub(super) enum UncopiedTombstones {
     Remember,
 }
 
-/// Returns a tombstone for each key that has a value in the `copied` range of the copy, but no longer has a record in
-/// the source.
+/// Returns a tombstone for each key that has a value in the `copied` range of the copy, but no
+/// longer has a record in the source.
 ///
-/// The source has deleted these keys and has since removed their tombstones too. Each result has the offset from which the
-/// copy needs it: that of a remembered tombstone, or else 0.
+/// The source has deleted these keys and has since removed their tombstones too. Each result has
+/// the offset from which the copy needs it: that of a remembered tombstone, or else 0.
 pub(super) async fn missed_tombstones(
     source: &impl Log,
     copy: &impl Log,
@@ -164,7 +166,8 @@ impl DeletedKeys {
     }
 }
 
-/// Returns the deleted keys in one hash bucket, or `None` if the search needs more than [`KEYS_BYTES_MAX`].
+/// Returns the deleted keys in one hash bucket, or `None` if the search needs more than
+/// [`KEYS_BYTES_MAX`].
 async fn deleted_keys(
     source: &impl Log,
     copy: &impl Log,
@@ -186,9 +189,10 @@ async fn deleted_keys(
             return Ok(None);
         }
     }
-    // The remaining keys were either overwritten or deleted, so discard those that have a later record in the source. A
-    // concurrent compaction may have removed a value in favor of a record that was appended after the search started,
-    // so keep reading until the latest compaction point is passed.
+    // The remaining keys were either overwritten or deleted, so discard those that have a later
+    // record in the source. A concurrent compaction may have removed a value in favor of a record
+    // that was appended after the search started, so keep reading until the latest compaction point
+    // is passed.
     let mut unread = copied.end..source.history().await?.last_stable_offset;
     while !keys.deletions.is_empty() && !unread.is_empty() {
         let mut later = Cursor::new(source, unread.clone());

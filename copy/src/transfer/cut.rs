@@ -1,9 +1,10 @@
 //! Checks what the ends of a backup or a copy mean for transactions.
 //!
-//! Group offsets are read first, and the high watermarks after them. Each transaction that committed one of these offsets
-//! therefore has all its records below the high watermarks. The offsets are safe for a copy that shows every record of a
-//! committed transaction below them. The cluster does not record which group a transaction committed offsets for, so one
-//! missing transaction makes the offsets of all groups unsafe.
+//! Group offsets are read first, and the high watermarks after them. Each transaction that
+//! committed one of these offsets therefore has all its records below the high watermarks. The
+//! offsets are safe for a copy that shows every record of a committed transaction below them. The
+//! cluster does not record which group a transaction committed offsets for, so one missing
+//! transaction makes the offsets of all groups unsafe.
 
 use super::log::{ClusterLog, History};
 use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster, is_deleted};
@@ -62,7 +63,8 @@ impl<L: ClusterLog> PartitionCut<L> {
         self.stable_end.max(history.ends.log_start_offset) < self.source_end.min(commits_end)
     }
 
-    /// Returns the partition with the offsets that an open transaction keeps out of the copy, if any.
+    /// Returns the partition with the offsets that an open transaction keeps out of the copy, if
+    /// any.
     fn held_back(&self, history: &History) -> Option<HeldPartition> {
         let (topic, partition) = self.source.topic_partition();
         let end = self.source_end.min(history.ends.high_watermark);
@@ -72,7 +74,8 @@ impl<L: ClusterLog> PartitionCut<L> {
     }
 }
 
-/// Checks the ends of all partitions, after their records were copied. An Ottla `source` names the open transactions.
+/// Checks the ends of all partitions, after their records were copied. An Ottla `source` names the
+/// open transactions.
 pub(crate) async fn check<L: ClusterLog>(
     source: Option<&RemoteCluster>,
     cuts: &[PartitionCut<L>],
@@ -130,7 +133,8 @@ fn describe_left_out(held: &HeldPartition, first: u64) -> String {
     format!("{topic}-{partition}: offsets {first} to {last} are left out, because {cause}{overlap}")
 }
 
-/// Returns the warning for partitions that end before transactions of which other partitions may have a part.
+/// Returns the warning for partitions that end before transactions of which other partitions may
+/// have a part.
 pub(crate) fn describe_split(partitions: &[String]) -> String {
     format!(
         "the cut is not consistent across partitions: transactions that are left out of {} may be present in other partitions",
@@ -153,7 +157,8 @@ pub(crate) fn describe_old_source() -> String {
     )
 }
 
-/// Returns the warning for a target that shows each record of a transaction as soon as it is copied.
+/// Returns the warning for a target that shows each record of a transaction as soon as it is
+/// copied.
 pub(crate) fn describe_old_target() -> String {
     format!(
         "the target is below feature level {COPIED_TRANSACTIONS_LEVEL} and cannot hide a transaction until it is copied \

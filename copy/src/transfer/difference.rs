@@ -1,7 +1,9 @@
-//! Finds a difference between a log and its copy, while each cluster applies retention and compaction on its own.
+//! Finds a difference between a log and its copy, while each cluster applies retention and
+//! compaction on its own.
 //!
-//! Records at the same offset must be equal. A record that only one log has must be explained by the other's cleanup:
-//! either retention has passed it, or the topic is compacted and its key has the same last value in both logs.
+//! Records at the same offset must be equal. A record that only one log has must be explained by
+//! the other's cleanup: either retention has passed it, or the topic is compacted and its key has
+//! the same last value in both logs.
 
 use super::log::{Cursor, Log};
 use crate::error::Error;
@@ -12,7 +14,8 @@ use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// The maximum number of keys that one pass remembers. With more, it is split into two passes for half of the keys each.
+/// The maximum number of keys that one pass remembers. With more, it is split into two passes for
+/// half of the keys each.
 const KEYS_MAX: usize = 500_000;
 
 const MISSING: &str = "the copy lacks this record";
@@ -180,7 +183,8 @@ async fn last_records(
 ) -> Result<BTreeMap<u128, LastRecord>, Error> {
     let mut last = BTreeMap::new();
     let mut next = start;
-    // Compaction may replace a record with one that was appended during the first round. The second is too short for that.
+    // Compaction may replace a record with one that was appended during the first round. The second
+    // is too short for that.
     for _ in 0..2 {
         let end = log.history().await?.last_stable_offset.max(next);
         let mut cursor = Cursor::new(log, next..end);

@@ -1,5 +1,6 @@
-//! Decides whether an existing target topic is a copy of the source topic, so that copying can resume. A topic's
-//! *origin* is the source cluster and topic that the target's metadata records for it.
+//! Decides whether an existing target topic is a copy of the source topic, so that copying can
+//! resume. A topic's *origin* is the source cluster and topic that the target's metadata records
+//! for it.
 //!
 //! | the target topic | is accepted if none of its records differs from the source's, and |
 //! |---|---|
@@ -9,7 +10,8 @@
 //! | has an earlier topic of the same name as its origin | never |
 //! | has no origin | it shares a record with the source, or the source's retention or compaction explains why it shares none |
 //!
-//! With `--adopt`, a topic is accepted unless its leader epochs or records conflict with the source's.
+//! With `--adopt`, a topic is accepted unless its leader epochs or records conflict with the
+//! source's.
 
 use super::compare::{self, LogTailComparison, UncopiedTombstones};
 use super::lineage::{self, Lineage};
@@ -43,7 +45,8 @@ pub(super) enum PartitionCheckResult {
     Confirmed,
     /// The partition is consistent with being a copy, although its records do not prove it.
     Plausible,
-    /// The partition has records that cannot be compared, because the source has none at those offsets.
+    /// The partition has records that cannot be compared, because the source has none at those
+    /// offsets.
     Unconfirmed,
 }
 
@@ -58,8 +61,8 @@ pub(super) struct PartitionPair<'a, S, C> {
     pub(super) recorded: &'a [EpochStart],
 }
 
-/// Returns the evidence that a non-empty target topic requires. Fails if it is a copy of a deleted topic of the same
-/// name.
+/// Returns the evidence that a non-empty target topic requires. Fails if it is a copy of a deleted
+/// topic of the same name.
 pub(super) fn match_requirement(
     source: &SourceTopic,
     target: &InventoryTopic,
@@ -92,8 +95,8 @@ pub(super) fn match_requirement(
 }
 
 impl<S: Log, C: Log> PartitionPair<'_, S, C> {
-    /// Fails if the partition's leader epochs or records conflict with the source's. Otherwise returns the results of
-    /// both comparisons.
+    /// Fails if the partition's leader epochs or records conflict with the source's. Otherwise
+    /// returns the results of both comparisons.
     pub(super) async fn check_consistent(&self) -> Result<(Lineage, LogTailComparison), Error> {
         let name = self.copy.name();
         let end = self.copied.end;
@@ -145,8 +148,8 @@ impl<S: Log, C: Log> PartitionPair<'_, S, C> {
                 Ok(PartitionCheckResult::Confirmed)
             }
             TopicMatchRequirement::AnyRecord if is_empty => Ok(PartitionCheckResult::Plausible),
-            // If this is a real copy, compaction removed its records from the source because every key has a later
-            // record there.
+            // If this is a real copy, compaction removed its records from the source because every
+            // key has a later record there.
             TopicMatchRequirement::AnyRecord if is_compacted => {
                 let copied = self.copied.clone();
                 let missing = compare::missed_tombstones(
@@ -170,8 +173,9 @@ impl<S: Log, C: Log> PartitionPair<'_, S, C> {
     }
 }
 
-/// Fails if transactions were aborted in one log, because it had only a part of them, and the other log has the rest.
-/// `end` is the end offset of the copy. Returns the offset at which its copied records end.
+/// Fails if transactions were aborted in one log, because it had only a part of them, and the other
+/// log has the rest. `end` is the end offset of the copy. Returns the offset at which its copied
+/// records end.
 pub(super) fn check_cuts(
     name: &str,
     end: u64,
@@ -211,7 +215,8 @@ pub(super) fn check_results(topic: &str, results: &[PartitionCheckResult]) -> Re
     Ok(())
 }
 
-/// Fails if the source ends before `end`, the end offset of the copy, or has diverged from the copy.
+/// Fails if the source ends before `end`, the end offset of the copy, or has diverged from the
+/// copy.
 pub(super) fn check_lineage(
     name: &str,
     lineage: Lineage,
@@ -234,16 +239,16 @@ pub(super) fn check_lineage(
     Err(mismatch_failure(name, &reason))
 }
 
-/// Returns the error for a copy whose source went through `ottla recover` and may have been truncated at an unknown
-/// offset.
+/// Returns the error for a copy whose source went through `ottla recover` and may have been
+/// truncated at an unknown offset.
 pub(super) fn recovered_failure(name: &str) -> Error {
     unverifiable_failure(name, "the source was recovered, and no longer has the records to compare")
 }
 
 /// Returns the error for a topic or partition that is not a copy of its source.
 pub(super) fn mismatch_failure(name: &str, reason: &str) -> Error {
-    // The hint deliberately contains no command: if pasted, it would run against the default cluster, which may be the
-    // source.
+    // The hint deliberately contains no command: if pasted, it would run against the default
+    // cluster, which may be the source.
     Error::new(ErrorKind::Conflict, format!("{name} does not match its source: {reason}"))
         .hint("delete the topic in the target cluster if it is not needed there; it is then copied from the start")
 }

@@ -1,7 +1,8 @@
 //! Decides from leader epochs whether a log still has the records that were copied from it.
 //!
-//! Within one topic id, an offset and its leader epoch identify a record and everything before it. Compaction and retention do
-//! not change the epoch of an offset, and a recovery starts a new epoch. It is therefore enough to compare the last offset.
+//! Within one topic id, an offset and its leader epoch identify a record and everything before it.
+//! Compaction and retention do not change the epoch of an offset, and a recovery starts a new
+//! epoch. It is therefore enough to compare the last offset.
 
 use protocol::api::{EpochStart, ORIGIN_EPOCHS_MAX, PartitionHistory, RECOVERY_EPOCH_STEP};
 use std::ops::Range;
@@ -15,7 +16,8 @@ pub(crate) enum Lineage {
     Shorter,
     /// The source has a different leader epoch at the last offset of the copy.
     Diverged,
-    /// The source was recovered, and has removed the records that would show whether the copy is affected.
+    /// The source was recovered, and has removed the records that would show whether the copy is
+    /// affected.
     Recovered,
     /// One side has no epochs for the last offset of the copy.
     Unknown,
@@ -27,8 +29,8 @@ pub(crate) fn epoch_at(epochs: &[EpochStart], offset: u64) -> Option<u64> {
     epochs.get(count.checked_sub(1)?).map(|start| start.epoch)
 }
 
-/// Compares a source with a copy that ends at `end`. `recorded` holds the source's leader epochs at the time of
-/// copying.
+/// Compares a source with a copy that ends at `end`. `recorded` holds the source's leader epochs at
+/// the time of copying.
 pub(crate) fn compare(recorded: &[EpochStart], source: &PartitionHistory, end: u64) -> Lineage {
     let Some(last) = end.checked_sub(1) else { return Lineage::Same };
     if source.ends.high_watermark < end {
@@ -48,7 +50,8 @@ pub(crate) fn compare(recorded: &[EpochStart], source: &PartitionHistory, end: u
     }
 }
 
-/// Returns the epochs to record for a copy that ends at `end`, and the offset up to which they are valid.
+/// Returns the epochs to record for a copy that ends at `end`, and the offset up to which they are
+/// valid.
 pub(crate) fn epoch_window(source: &[EpochStart], end: u64) -> (Vec<EpochStart>, u64) {
     let first = source.partition_point(|start| start.start_offset < end).saturating_sub(1);
     let mut rest = source.iter().skip(first).copied();
@@ -56,7 +59,8 @@ pub(crate) fn epoch_window(source: &[EpochStart], end: u64) -> (Vec<EpochStart>,
     (window, rest.next().map_or(u64::MAX, |start| start.start_offset))
 }
 
-/// Returns whether `recorded` agrees with `source` on the leader epoch of every offset in `range` that `source` covers.
+/// Returns whether `recorded` agrees with `source` on the leader epoch of every offset in `range`
+/// that `source` covers.
 pub(crate) fn epochs_agree(
     recorded: &[EpochStart],
     source: &[EpochStart],

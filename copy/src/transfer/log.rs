@@ -26,7 +26,8 @@ const TRANSACTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The result of one read.
 #[derive(Debug, Default)]
 pub(crate) struct Page {
-    /// Batches in order. The first may begin before the requested offset, and offsets between them have no records.
+    /// Batches in order. The first may begin before the requested offset, and offsets between them
+    /// have no records.
     pub(crate) batches: Vec<RecordBatch>,
     /// The first offset that the log can still serve.
     pub(crate) log_start: u64,
@@ -36,12 +37,13 @@ pub(crate) struct Page {
     pub(crate) is_at_head: bool,
     /// The offset below which the batches of transactions are plain, and have no markers.
     pub(crate) unmarked_below: u64,
-    /// Whether the page has records of transactions, although its cluster does not report where they end.
+    /// Whether the page has records of transactions, although its cluster does not report where
+    /// they end.
     pub(crate) lacks_boundaries: bool,
     /// The size of the records that a cluster has sent for this page.
     pub(crate) transferred_bytes: u64,
-    /// Set if compaction has changed the page, and the log does not report whether it has removed tombstones: how long a
-    /// tombstone outlasts the values of its key.
+    /// Set if compaction has changed the page, and the log does not report whether it has removed
+    /// tombstones: how long a tombstone outlasts the values of its key.
     pub(crate) tombstones_kept: Option<Duration>,
     /// The history of the log, if the read itself proves that the page belongs to it.
     pub(crate) history: Option<History>,
@@ -55,7 +57,8 @@ pub(crate) trait Log {
     /// Returns the partition's current offsets, leader epochs, compaction state and transactions.
     async fn history(&self) -> Result<History, Error>;
 
-    /// Reads about `bytes_max` bytes from an offset. Returns an empty page if the offset is out of range.
+    /// Reads about `bytes_max` bytes from an offset. Returns an empty page if the offset is out of
+    /// range.
     async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Error>;
 
     /// Prefetches the data at an offset while the caller processes the previous page.
@@ -64,7 +67,8 @@ pub(crate) trait Log {
     /// Frees any data that earlier reads have cached.
     fn release(&self) {}
 
-    /// Returns whether the history shows when the log is truncated or created again. Otherwise only its records do.
+    /// Returns whether the history shows when the log is truncated or created again. Otherwise only
+    /// its records do.
     fn reports_replacement(&self) -> bool {
         true
     }
@@ -75,8 +79,8 @@ pub(crate) trait ClusterLog: Log + Clone {
     /// Returns the topic and the partition.
     fn topic_partition(&self) -> (&TopicName, PartitionId);
 
-    /// Returns the history, in which commits count even if their marker is not written yet, or `None` if the cluster cannot
-    /// have transactions.
+    /// Returns the history, in which commits count even if their marker is not written yet, or
+    /// `None` if the cluster cannot have transactions.
     async fn history_with_decisions(&self) -> Result<Option<History>, Error>;
 }
 
@@ -91,8 +95,8 @@ pub(crate) struct RemoteLog<'a> {
 }
 
 impl<'a> RemoteLog<'a> {
-    /// Returns a partition of the topic with id `id` in `remote`. The topic's name and settings are taken from
-    /// `source`.
+    /// Returns a partition of the topic with id `id` in `remote`. The topic's name and settings are
+    /// taken from `source`.
     pub(crate) fn new(
         remote: &'a RemoteCluster,
         source: &SourceTopic,
@@ -156,8 +160,8 @@ impl Log for RemoteLog<'_> {
         match self.remote.fetch(topic, partition, from, bytes_max, self.batch_bytes_max).await {
             Ok(fetched) => {
                 let mut batches = batch::split(&self.name(), fetched.batches)?;
-                // The reported log start offset may reflect a trim after the read, which must not exclude the fetched
-                // batches.
+                // The reported log start offset may reflect a trim after the read, which must not
+                // exclude the fetched batches.
                 let limit = if batches.is_empty() { u64::MAX } else { from };
                 let log_start = fetched.log_start.min(limit);
                 if planted!(CutSplitsTransaction) {
@@ -186,8 +190,9 @@ impl Log for RemoteLog<'_> {
     }
 }
 
-/// Reads a page, then the partition's history. In this order, the history proves that the page belongs to the same
-/// topic id and that no recovery has replaced its records, and tells which markers compaction may have removed.
+/// Reads a page, then the partition's history. In this order, the history proves that the page
+/// belongs to the same topic id and that no recovery has replaced its records, and tells which
+/// markers compaction may have removed.
 pub(crate) async fn read_with_history(log: &impl Log, from: u64) -> Result<(Page, History), Error> {
     let mut page = log.read(from, u64::MAX).await?;
     if let Some(history) = page.history.take() {
@@ -210,7 +215,8 @@ pub(crate) async fn read_with_history(log: &impl Log, from: u64) -> Result<(Page
     Ok((page, history))
 }
 
-/// Returns the history of a log once no open transaction precedes `end`, or [`TRANSACTION_WAIT_MAX`] after `start`.
+/// Returns the history of a log once no open transaction precedes `end`, or
+/// [`TRANSACTION_WAIT_MAX`] after `start`.
 pub(crate) async fn await_stable(
     log: &impl Log,
     end: u64,
@@ -226,8 +232,8 @@ pub(crate) async fn await_stable(
     }
 }
 
-/// How far a leader has removed tombstones. As long as the horizon is unchanged, no further tombstones have been
-/// removed.
+/// How far a leader has removed tombstones. As long as the horizon is unchanged, no further
+/// tombstones have been removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TombstoneHorizon {
     leader_epoch: u64,
@@ -276,8 +282,8 @@ impl Page {
         from < self.unmarked_below.max(self.log_start)
     }
 
-    /// Returns whether compaction may have removed a tombstone from this page since the reader saw the horizon `known`.
-    /// `from` is the offset that the page was read from.
+    /// Returns whether compaction may have removed a tombstone from this page since the reader saw
+    /// the horizon `known`. `from` is the offset that the page was read from.
     pub(crate) fn may_lack_tombstones(
         &self,
         from: u64,

@@ -1,5 +1,5 @@
-//! Copies topics into a cluster and preserves their offsets. Restores and mirrors use all of this module, and backups
-//! use it for reading.
+//! Copies topics into a cluster and preserves their offsets. Restores and mirrors use all of this
+//! module, and backups use it for reading.
 //!
 //! ```text
 //!   remote         a cluster, with fallbacks for one below feature level 2
@@ -21,8 +21,9 @@
 //!   cluster_state  plans and applies users, ACLs, quotas and broker settings
 //! ```
 //!
-//! The commands keep no local state. The target's metadata records the source of each copy, and copying resumes from
-//! the end offsets of the target's partitions, so a command can be killed at any point.
+//! The commands keep no local state. The target's metadata records the source of each copy, and
+//! copying resumes from the end offsets of the target's partitions, so a command can be killed at
+//! any point.
 
 pub(crate) mod batch;
 pub mod cluster_state;

@@ -1,5 +1,5 @@
-//! Reads and commits the offsets of many consumer groups. Below feature level 2 this needs separate requests for each
-//! group.
+//! Reads and commits the offsets of many consumer groups. Below feature level 2 this needs separate
+//! requests for each group.
 
 use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use super::source::parse_topic_name;
@@ -52,7 +52,8 @@ pub(crate) async fn read(remote: &RemoteCluster) -> Result<Offsets, Error> {
 
 async fn read_by_group(remote: &RemoteCluster) -> Result<Offsets, client::Error> {
     let client = remote.client();
-    // Read the topic ids first. If a topic is recreated in the meantime, its offsets get the old id and match no topic.
+    // Read the topic ids first. If a topic is recreated in the meantime, its offsets get the old id
+    // and match no topic.
     let ids: BTreeMap<String, Uuid> =
         client.topics().await?.into_iter().map(|topic| (topic.name, topic.id)).collect();
     let groups = stream::iter(client.groups().await?).map(|group| async move {
@@ -119,8 +120,8 @@ pub(crate) async fn commit(
         return commit_by_group(target, &offsets, mode).await;
     }
     let mut rejected = Vec::new();
-    // Send half the maximum per request: with maximum-size metadata, a full request would exceed the size limit of one
-    // commit.
+    // Send half the maximum per request: with maximum-size metadata, a full request would exceed
+    // the size limit of one commit.
     for chunk in offsets.chunks(IMPORT_OFFSETS_MAX / 2) {
         let import = OffsetsImport { offsets: chunk.to_vec(), mode };
         rejected.extend(target.retry(|| target.client().import_offsets(&import)).await?.refused);
@@ -170,8 +171,8 @@ async fn commit_by_group(
     Ok(rejected.into_iter().flatten().collect())
 }
 
-/// Returns whether a group's commit was rejected because the group has members in the target, whose commits take
-/// precedence.
+/// Returns whether a group's commit was rejected because the group has members in the target, whose
+/// commits take precedence.
 pub(crate) fn is_active(rejected: &RefusedGroup) -> bool {
     let kinds = [protocol::ErrorKind::NotOwner, protocol::ErrorKind::GroupNotEmpty];
     kinds.iter().any(|kind| kind.row().code == rejected.error_code)

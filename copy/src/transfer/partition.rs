@@ -1,13 +1,15 @@
 //! Copies the records of one partition, a page at a time.
 //!
-//! Compaction removes a tombstone some time after it has removed the values of its key. A copy that misses the
-//! tombstone would keep the key forever. Whenever the source may have removed a tombstone that was not copied, this
-//! module searches the copy for such keys, and writes new tombstones for them at offsets that compaction has emptied.
-//! Ottla reports when it removes tombstones. Kafka only promises to keep them for a time, so a compacted page from Kafka is
-//! safe if the last search was more recent than that.
+//! Compaction removes a tombstone some time after it has removed the values of its key. A copy that
+//! misses the tombstone would keep the key forever. Whenever the source may have removed a
+//! tombstone that was not copied, this module searches the copy for such keys, and writes new
+//! tombstones for them at offsets that compaction has emptied. Ottla reports when it removes
+//! tombstones. Kafka only promises to keep them for a time, so a compacted page from Kafka is safe
+//! if the last search was more recent than that.
 //!
-//! Transactions are copied with their markers, and the target hides each until it is complete. A page ends between
-//! transactions where it can, so that a copy which stops there can be continued even after a promotion.
+//! Transactions are copied with their markers, and the target hides each until it is complete. A
+//! page ends between transactions where it can, so that a copy which stops there can be continued
+//! even after a promotion.
 
 use super::batch::{self, RecordWithOffset, span};
 use super::compare::UncopiedTombstones;
@@ -38,15 +40,18 @@ pub(crate) struct PartitionCopy<'a, L> {
     copy: RemoteLog<'a>,
     state: PartitionPlan,
     is_compacted_only: bool,
-    /// The source's tombstone horizon when the copy was last checked for missed tombstones, or when it was empty.
+    /// The source's tombstone horizon when the copy was last checked for missed tombstones, or when
+    /// it was empty.
     horizon: Option<TombstoneHorizon>,
-    /// When the copy was last checked for missed tombstones, or was empty, for a source without a horizon.
+    /// When the copy was last checked for missed tombstones, or was empty, for a source without a
+    /// horizon.
     checked_at: Option<Instant>,
     /// The tombstones that are still to be written, each with the offset from which it is needed.
     tombstones: Vec<RecordWithOffset>,
     /// When the copy started waiting for the source's compaction.
     waiting_since: Option<Instant>,
-    /// The source's last stable offset, while the copy waits for the end of a transaction that lies beyond it.
+    /// The source's last stable offset, while the copy waits for the end of a transaction that lies
+    /// beyond it.
     held_at: Option<u64>,
 }
 
@@ -59,8 +64,8 @@ pub(crate) struct CopyStepOutcome {
     pub(crate) missed: Option<Range<u64>>,
     /// The latest timestamp among the copied records.
     pub(crate) timestamp: Option<i64>,
-    /// The source's compaction point. Compaction has removed values in favor of later records below this offset, so the
-    /// copy may be missing keys until it reaches it.
+    /// The source's compaction point. Compaction has removed values in favor of later records below
+    /// this offset, so the copy may be missing keys until it reaches it.
     pub(crate) compacted_below: u64,
     /// The last stable offset of the source.
     pub(crate) source_end: u64,
@@ -73,7 +78,8 @@ pub(crate) struct CopyStepOutcome {
 }
 
 impl<'a, L: Log> PartitionCopy<'a, L> {
-    /// Returns a copy for each partition of a topic whose plan has been applied. `id` is the id of the target topic.
+    /// Returns a copy for each partition of a topic whose plan has been applied. `id` is the id of
+    /// the target topic.
     pub(crate) fn all(
         session: &'a Session<'a>,
         plan: &TopicPlan,
@@ -111,7 +117,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         self.state.stable_end()
     }
 
-    /// Aborts the transactions of which the copy has only a part. It cannot be continued afterwards.
+    /// Aborts the transactions of which the copy has only a part. It cannot be continued
+    /// afterwards.
     pub(crate) async fn abort_unfinished(&mut self) -> Result<(), Error> {
         self.end_unfinished(None).await
     }
@@ -136,13 +143,15 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         self.state.end < source.end || self.state.start < source.start.min(self.state.trim_limit)
     }
 
-    /// Returns whether the copy is empty, or was compared with the source in this leader epoch or a later one.
+    /// Returns whether the copy is empty, or was compared with the source in this leader epoch or a
+    /// later one.
     pub(crate) fn is_checked_in_epoch(&self, leader_epoch: u64) -> bool {
         self.state.end == 0
             || self.state.checked_epoch.is_some_and(|checked| checked >= leader_epoch)
     }
 
-    /// Copies the next page. If its records name schemas, they are written only after `await_schemas` succeeds.
+    /// Copies the next page. If its records name schemas, they are written only after
+    /// `await_schemas` succeeds.
     pub(crate) async fn step(
         &mut self,
         await_schemas: impl Future<Output = Result<(), Error>>,
@@ -183,7 +192,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             ));
         }
         let mut may_lack_tombstones = page.may_lack_tombstones(from, self.horizon, &history);
-        // Half of the time is a margin for the source's clocks and for the duration of its cleaning.
+        // Half of the time is a margin for the source's clocks and for the duration of its
+        // cleaning.
         let mut is_check_due = page.tombstones_kept.is_some_and(|kept| {
             self.checked_at.is_none_or(|checked_at| checked_at.elapsed() >= kept / 2)
         });
@@ -197,7 +207,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             self.checked_at = Some(started_at);
         }
         if may_lack_tombstones {
-            // The next step reads the page again, and thereby checks that the horizon did not move during the search.
+            // The next step reads the page again, and thereby checks that the horizon did not move
+            // during the search.
             outcome.must_wait = !self.find_missed_tombstones(&history).await?;
             return Ok(outcome);
         }
@@ -232,8 +243,9 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         Ok(outcome)
     }
 
-    /// Returns the offset up to which a page is copied, at most `limit`. Transactions that are unfinished there wait for
-    /// the next page, unless they already fill this one or are part of a long chain.
+    /// Returns the offset up to which a page is copied, at most `limit`. Transactions that are
+    /// unfinished there wait for the next page, unless they already fill this one or are part of a
+    /// long chain.
     fn end_between_transactions(&self, page: &Page, limit: u64) -> u64 {
         let mut spans = self.state.unfinished.clone();
         page.batches.iter().take_while(|it| span(it).start < limit).for_each(|it| spans.follow(it));
@@ -244,8 +256,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         if start > self.state.end || can_wait { start.max(self.state.end) } else { limit }
     }
 
-    /// Checks from the leader epochs that the copy is still a prefix of the source. After a leader change in the
-    /// source, also compares the last records.
+    /// Checks from the leader epochs that the copy is still a prefix of the source. After a leader
+    /// change in the source, also compares the last records.
     async fn check_source(&mut self, history: &PartitionHistory) -> Result<(), Error> {
         let name = self.copy.name();
         let end = self.state.end;
@@ -269,8 +281,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         Ok(())
     }
 
-    /// Queues the tombstones that the copy has missed, and adopts the source's horizon. Returns `false` if the source
-    /// is still removing tombstones.
+    /// Queues the tombstones that the copy has missed, and adopts the source's horizon. Returns
+    /// `false` if the source is still removing tombstones.
     async fn find_missed_tombstones(&mut self, history: &PartitionHistory) -> Result<bool, Error> {
         let Some(horizon) = TombstoneHorizon::of(history) else {
             if self.waiting_since.get_or_insert_with(Instant::now).elapsed() > COMPACTION_WAIT_MAX {
@@ -289,8 +301,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         history: &PartitionHistory,
         uncopied: UncopiedTombstones,
     ) -> Result<(), Error> {
-        // Records below the log start offset may have been removed by retention, so their absence does not imply a
-        // deleted key.
+        // Records below the log start offset may have been removed by retention, so their absence
+        // does not imply a deleted key.
         let start = if self.is_compacted_only { 0 } else { history.ends.log_start_offset };
         let copied = start.max(self.state.start)..self.state.end;
         self.tombstones =

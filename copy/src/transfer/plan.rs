@@ -1,5 +1,5 @@
-//! Computes the changes that make a topic a copy of a source. Planning is read-only, so a rejected topic is left
-//! unchanged.
+//! Computes the changes that make a topic a copy of a source. Planning is read-only, so a rejected
+//! topic is left unchanged.
 
 use super::identity::{self, PartitionCheckResult, PartitionPair, TopicMatchRequirement};
 use super::log::{Log, RemoteLog};
@@ -44,7 +44,8 @@ pub(crate) struct TopicPlan {
     pub(crate) source: SourceTopic,
     /// The id and the partition count of the target topic, if it exists.
     pub(crate) existing: Option<(Uuid, u32)>,
-    /// The source's partition count, replication factor and settings, adjusted to the size of the target cluster.
+    /// The source's partition count, replication factor and settings, adjusted to the size of the
+    /// target cluster.
     pub(crate) shape: CopyShape,
     pub(crate) settings: SettingChanges,
     pub(crate) partitions: Vec<PartitionPlan>,
@@ -77,7 +78,8 @@ impl PartitionPlan {
 }
 
 impl Planner<'_> {
-    /// Checks a topic against its source and returns what has to change. `logs` are the partitions of the source.
+    /// Checks a topic against its source and returns what has to change. `logs` are the partitions
+    /// of the source.
     pub(crate) async fn plan(
         &self,
         source: SourceTopic,
@@ -102,7 +104,8 @@ impl Planner<'_> {
         };
         if let Some(existing) = existing {
             let current = visible_config(existing)?;
-            // When restoring into the original topic, keep any settings that were changed after the backup.
+            // When restoring into the original topic, keep any settings that were changed after the
+            // backup.
             if existing.id != plan.source.id {
                 plan.settings = setting_changes(current, &plan.shape.config);
             }
@@ -123,8 +126,8 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// Adjusts the replication factor and `min.insync.replicas` to what the target supports, with a warning for each
-    /// change.
+    /// Adjusts the replication factor and `min.insync.replicas` to what the target supports, with a
+    /// warning for each change.
     fn fit_to_target(
         &self,
         source: &SourceTopic,
@@ -133,7 +136,8 @@ impl Planner<'_> {
         let name = &source.name;
         let source_factor = source.replication_factor;
         let factor_max = [5, 3].into_iter().find(|factor| *factor <= self.brokers).unwrap_or(1);
-        // Kafka allows even factors. The next odd one tolerates a failure where the one below would not.
+        // Kafka allows even factors. The next odd one tolerates a failure where the one below would
+        // not.
         let odd_factor =
             if source_factor.is_multiple_of(2) { source_factor + 1 } else { source_factor };
         let factor = existing.map_or(odd_factor.min(factor_max), |topic| topic.replication_factor);
@@ -211,7 +215,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns the offsets of each target partition, waiting for a leader where the inventory reported none.
+    /// Returns the offsets of each target partition, waiting for a leader where the inventory
+    /// reported none.
     async fn target_ends(
         &self,
         source: &SourceTopic,
@@ -280,7 +285,8 @@ impl Planner<'_> {
             && plan.start < source_start
             && !source.settings().is_compacted_only()
         {
-            // A killed command may have left empty offsets at the start of the copy. Trimming them loses no records.
+            // A killed command may have left empty offsets at the start of the copy. Trimming them
+            // loses no records.
             let first = compare::first_offset(&copy, plan.start..plan.end).await?;
             // The records of an unfinished transaction cannot be read yet.
             let first = first.or(plan.unfinished.stable_offset());
@@ -294,8 +300,8 @@ impl Planner<'_> {
 }
 
 impl TopicPlan {
-    /// Returns the plan lines about records: how many will be copied, which are no longer available, and which will be
-    /// trimmed.
+    /// Returns the plan lines about records: how many will be copied, which are no longer
+    /// available, and which will be trimmed.
     pub(crate) fn record_lines(&self) -> Vec<String> {
         let name = &self.source.name;
         let mut lines = Vec::new();
@@ -327,7 +333,8 @@ impl TopicPlan {
         lines
     }
 
-    /// Returns the ACL operations on the topic that the plan requires, apart from `create` and `alter`.
+    /// Returns the ACL operations on the topic that the plan requires, apart from `create` and
+    /// `alter`.
     pub(super) fn required_operations(&self) -> Vec<String> {
         let can_trim = !self.source.settings().is_compacted_only();
         let trims = self.partitions.iter().zip(&self.source.partitions).any(|(plan, ends)| {

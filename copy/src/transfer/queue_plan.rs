@@ -1,5 +1,5 @@
-//! Plans and applies the changes that bring a target's queues up to those of a source. Each queue takes at most one
-//! metadata change.
+//! Plans and applies the changes that bring a target's queues up to those of a source. Each queue
+//! takes at most one metadata change.
 //!
 //! A partition gets the source's whole progress, unless that would undo work in the target:
 //!
@@ -9,8 +9,8 @@
 //! | was not used by workers | yes | unless it is ahead | yes |
 //! | was used by workers | if the source has finished as many records, as in a failback | no | yes |
 //!
-//! Otherwise, and below feature level 4, only its start offset can follow. A reset discards the state of a partition, so the
-//! first row that applies decides:
+//! Otherwise, and below feature level 4, only its start offset can follow. A reset discards the
+//! state of a partition, so the first row that applies decides:
 //!
 //! | the queue in the target | the partition |
 //! |---|---|
@@ -45,7 +45,8 @@ pub(crate) enum QueueCopyMode {
     Rewind,
     /// Its settings and its start offsets follow a share group of Kafka.
     ShareGroup,
-    /// The same, for the last time: a start offset also moves back, unless workers have used the partition.
+    /// The same, for the last time: a start offset also moves back, unless workers have used the
+    /// partition.
     Cutover,
 }
 
@@ -86,7 +87,8 @@ pub struct QueueStep {
     pub is_new: bool,
     /// The topics, settings and start offsets to set.
     pub spec: QueueSpec,
-    /// The topics of `spec` that the queue lacks, if the step must keep those that are added or removed concurrently.
+    /// The topics of `spec` that the queue lacks, if the step must keep those that are added or
+    /// removed concurrently.
     pub added_topics: Option<Vec<String>>,
 }
 
@@ -224,7 +226,8 @@ impl QueuePlanner {
         Ok(())
     }
 
-    /// Plans the copy of a partition's whole progress. Returns whether the partition will then have it.
+    /// Plans the copy of a partition's whole progress. Returns whether the partition will then have
+    /// it.
     fn plan_progress(
         &self,
         key: ProgressKey,
@@ -312,7 +315,8 @@ impl QueueCopyMode {
         matches!(self, Self::ShareGroup | Self::Cutover)
     }
 
-    /// Decides about a partition that starts at `start` in the source, and whose copy ends at `end`.
+    /// Decides about a partition that starts at `start` in the source, and whose copy ends at
+    /// `end`.
     fn action(self, start: u64, end: u64, current: &QueuePartitionView) -> PartitionAction {
         let offset = start.min(end);
         let counts = current.counts;
@@ -384,8 +388,8 @@ impl QueuePlan {
             .collect()
     }
 
-    /// Applies all changes, and returns the conflicts and failures. A rejected queue does not stop the others. `source` is
-    /// the cluster that has the progress, unless a backup has it.
+    /// Applies all changes, and returns the conflicts and failures. A rejected queue does not stop
+    /// the others. `source` is the cluster that has the progress, unless a backup has it.
     pub(crate) async fn apply(
         self,
         source: Option<&RemoteCluster>,

@@ -1,5 +1,5 @@
-//! Copies the whole progress of a queue in a partition: its finished, delayed, scheduled and dead records, and their delivery
-//! counts. Both clusters need feature level 4.
+//! Copies the whole progress of a queue in a partition: its finished, delayed, scheduled and dead
+//! records, and their delivery counts. Both clusters need feature level 4.
 
 use super::remote::RemoteCluster;
 use bytes::Bytes;
@@ -44,7 +44,8 @@ pub(crate) struct ProgressCopy {
 
 pub(crate) type Statuses = BTreeMap<ProgressKey, ProgressStatus>;
 
-/// Returns the status of a queue in each available partition. It is empty if the cluster cannot tell, or has no such queue.
+/// Returns the status of a queue in each available partition. It is empty if the cluster cannot
+/// tell, or has no such queue.
 pub(crate) async fn statuses(
     remote: &RemoteCluster,
     queue: &str,

@@ -1,4 +1,5 @@
-//! Reads what a copy keeps of a queue: its settings, its topics, its start offsets and the versions of its progress.
+//! Reads what a copy keeps of a queue: its settings, its topics, its start offsets and the versions
+//! of its progress.
 //!
 //! The start offsets serve where the whole progress cannot be copied. All records below one are
 //! finished, so a queue that resumes there skips no unfinished record.
@@ -39,7 +40,8 @@ pub(crate) struct ClusterQueues {
 }
 
 impl ClusterQueues {
-    /// Reads the queues that the user may describe. A cluster below the feature level of queues has none.
+    /// Reads the queues that the user may describe. A cluster below the feature level of queues has
+    /// none.
     pub(crate) async fn read(remote: &RemoteCluster) -> Result<Self, Error> {
         if !remote.supports_queues() {
             return Ok(Self::default());
@@ -48,7 +50,8 @@ impl ClusterQueues {
         if listed.is_empty() {
             return Ok(Self::default());
         }
-        // A view names its topics, so the ids tell whether its offsets belong to a topic that was recreated.
+        // A view names its topics, so the ids tell whether its offsets belong to a topic that was
+        // recreated.
         let earlier_ids = topic_ids(remote).await?;
         let views =
             describe_all(remote, listed.into_iter().map(|queue| queue.name).collect()).await?;
@@ -97,7 +100,8 @@ impl ClusterQueues {
         self.views.retain(|_, view| !view.summary.topics.iter().any(|topic| is_excluded(topic)));
     }
 
-    /// Returns the queues that read one of `topics`, without their other topics, and the queues that have no topics.
+    /// Returns the queues that read one of `topics`, without their other topics, and the queues
+    /// that have no topics.
     pub(crate) fn on_topics(
         &self,
         topics: &BTreeMap<String, Uuid>,

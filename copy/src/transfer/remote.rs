@@ -1,7 +1,8 @@
 //! A client for the source or target cluster of a copy.
 //!
-//! A cluster below feature level 2 does not serve partition histories, and may not serve the inventory. This module
-//! derives both from older endpoints, so that a mirror can also migrate a cluster that runs an earlier release.
+//! A cluster below feature level 2 does not serve partition histories, and may not serve the
+//! inventory. This module derives both from older endpoints, so that a mirror can also migrate a
+//! cluster that runs an earlier release.
 
 use super::batch::{span, total_bytes};
 use crate::error::{Error, ErrorKind};
@@ -32,14 +33,17 @@ pub const CONCURRENT_REQUESTS_MAX: usize = 16;
 pub(crate) const UNKNOWN_COMPACTION: CompactionMark =
     CompactionMark { compacted_below: u64::MAX, tombstones_removed_below: u64::MAX };
 
-/// The minimum and maximum page size, which limits the batches in one request. A single batch may be larger.
+/// The minimum and maximum page size, which limits the batches in one request. A single batch may
+/// be larger.
 const PAGE_BYTES_RANGE: (u64, u64) = (64 << 10, 4 << 20);
-/// The target duration of one request. The page size adapts to it, so that requests do not time out on a slow link.
+/// The target duration of one request. The page size adapts to it, so that requests do not time out
+/// on a slow link.
 const TARGET_REQUEST_TIME: Duration = Duration::from_secs(2);
-/// The lowest supported transfer rate. A request's timeout is extended by the time that its data takes at this rate.
+/// The lowest supported transfer rate. A request's timeout is extended by the time that its data
+/// takes at this rate.
 const BYTES_PER_SECOND_MIN: u64 = 32 << 10;
-/// How long one request may wait for a partition's leader. It is short because the request holds a concurrency permit
-/// that other partitions may need.
+/// How long one request may wait for a partition's leader. It is short because the request holds a
+/// concurrency permit that other partitions may need.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a liveness probe, long enough for a saturated link.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -87,8 +91,8 @@ pub struct RemoteCluster {
 }
 
 impl RemoteCluster {
-    /// Connects to a cluster and discovers all its brokers, so that the command survives the failure of the bootstrap
-    /// broker.
+    /// Connects to a cluster and discovers all its brokers, so that the command survives the
+    /// failure of the bootstrap broker.
     pub async fn connect(client: &Client) -> Result<Self, Error> {
         let cluster = client.cluster().await?;
         client.add_brokers(cluster.brokers.into_iter().map(|broker| broker.http));
@@ -116,8 +120,8 @@ impl RemoteCluster {
         self.cluster_id
     }
 
-    /// Returns whether the cluster is at feature level 2 or higher, which adds topic origins, partition histories and
-    /// bulk offset requests.
+    /// Returns whether the cluster is at feature level 2 or higher, which adds topic origins,
+    /// partition histories and bulk offset requests.
     pub(crate) fn supports_copies(&self) -> bool {
         self.feature_level.load(Ordering::Relaxed) >= COPIES_LEVEL
     }
@@ -132,7 +136,8 @@ impl RemoteCluster {
         self.feature_level.load(Ordering::Relaxed) >= QUEUE_EXTENSIONS_LEVEL
     }
 
-    /// Returns whether the cluster reports where transactions end, and hides copied ones until they are complete.
+    /// Returns whether the cluster reports where transactions end, and hides copied ones until they
+    /// are complete.
     pub(crate) fn supports_copied_transactions(&self) -> bool {
         self.feature_level.load(Ordering::Relaxed) >= COPIED_TRANSACTIONS_LEVEL
     }
@@ -202,8 +207,8 @@ impl RemoteCluster {
             }
         });
         let topics: Vec<_> = described.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
-        // Assume that the cluster is secured if the client has credentials. With a client certificate, the user name is
-        // unknown and left empty.
+        // Assume that the cluster is secured if the client has credentials. With a client
+        // certificate, the user name is unknown and left empty.
         let security = self.client.security();
         let user_name = security.user.as_ref().map(|(name, _)| name.clone());
         Ok(Inventory {
@@ -218,8 +223,8 @@ impl RemoteCluster {
         })
     }
 
-    /// Returns the history of a partition. Below feature level 2 it has no epochs and no transactions. With
-    /// `with_decisions`, commits count even if their marker is not written yet.
+    /// Returns the history of a partition. Below feature level 2 it has no epochs and no
+    /// transactions. With `with_decisions`, commits count even if their marker is not written yet.
     pub(crate) async fn history(
         &self,
         topic: &TopicName,
@@ -253,8 +258,8 @@ impl RemoteCluster {
         Ok(History { partition, transactions: None })
     }
 
-    /// Fetches up to `bytes_max` bytes of committed records from an offset. `batch_bytes_max` is the topic's maximum
-    /// batch size, which the timeout allows for.
+    /// Fetches up to `bytes_max` bytes of committed records from an offset. `batch_bytes_max` is
+    /// the topic's maximum batch size, which the timeout allows for.
     pub(super) async fn fetch(
         &self,
         topic: &TopicName,
@@ -332,7 +337,8 @@ impl RemoteCluster {
         Ok(())
     }
 
-    /// Ends the transactions that a copy has only in part: commits those that began below `commit_below`, or aborts all.
+    /// Ends the transactions that a copy has only in part: commits those that began below
+    /// `commit_below`, or aborts all.
     pub(super) async fn end_transactions(
         &self,
         topic: &TopicName,

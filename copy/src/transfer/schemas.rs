@@ -1,7 +1,8 @@
 //! What copies must know about the schema registry.
 //!
-//! A copy must never have a record without its schema. Its registry would give that id to another schema, and the record
-//! would then be decoded wrongly. So a backup reads `_schemas` last, and a restore and a mirror write it first.
+//! A copy must never have a record without its schema. Its registry would give that id to another
+//! schema, and the record would then be decoded wrongly. So a backup reads `_schemas` last, and a
+//! restore and a mirror write it first.
 
 use super::remote::{RemoteCluster, is_deleted};
 use crate::error::Error;
@@ -19,7 +20,8 @@ pub(crate) fn is_registry(topic: &InventoryTopic) -> bool {
     topic.name == TOPIC && topic.config.clone().is_some_and(|it| Settings::of(it).is_registry())
 }
 
-/// Returns the current state of `_schemas`, or `None` if the cluster has no such topic for this user.
+/// Returns the current state of `_schemas`, or `None` if the cluster has no such topic for this
+/// user.
 pub(crate) async fn history(cluster: &RemoteCluster) -> Result<Option<PartitionHistory>, Error> {
     if !cluster.supports_registry() {
         return Ok(None);
@@ -32,7 +34,8 @@ pub(crate) async fn history(cluster: &RemoteCluster) -> Result<Option<PartitionH
     }
 }
 
-/// Returns false if no record of a batch can name a schema. A compressed batch is not opened to find out.
+/// Returns false if no record of a batch can name a schema. A compressed batch is not opened to
+/// find out.
 pub(crate) fn may_name_schemas(batch: &RecordBatch) -> bool {
     batch.compression() != Compression::None || names_schemas(batch)
 }
@@ -47,7 +50,8 @@ pub(crate) fn names_schemas(batch: &RecordBatch) -> bool {
     records.is_some_and(|records| records.iter().map_while(Result::ok).any(names_schema))
 }
 
-/// Returns whether a topic of the target is the registry with the topic id `source`, or a copy of it up to `end`.
+/// Returns whether a topic of the target is the registry with the topic id `source`, or a copy of
+/// it up to `end`.
 pub(crate) fn has_schemas(topic: &InventoryTopic, source: Uuid, end: u64) -> bool {
     // A copy that has other writers may have reached `end` with schemas of its own.
     let is_copy = topic.origin.as_ref().is_some_and(|origin| {

@@ -1,5 +1,5 @@
-//! Claims topics in the target cluster for exclusive writing, applies their plans, and renews the claims with
-//! heartbeats.
+//! Claims topics in the target cluster for exclusive writing, applies their plans, and renews the
+//! claims with heartbeats.
 
 use super::log::{Log, RemoteLog};
 use super::plan::{TopicPlan, setting_changes};
@@ -16,7 +16,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-/// The maximum interval between heartbeats. A broker waits for two heartbeats before it rejects another writer.
+/// The maximum interval between heartbeats. A broker waits for two heartbeats before it rejects
+/// another writer.
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// The timeout for ending a session on exit. A session that is not ended expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,7 +76,8 @@ impl<'a> Session<'a> {
         self.id.is_none().then(|| line.to_owned())
     }
 
-    /// Runs `work` while sending heartbeats, until it ends or `stop` resolves. Then releases the claims.
+    /// Runs `work` while sending heartbeats, until it ends or `stop` resolves. Then releases the
+    /// claims.
     pub(crate) async fn run<T>(
         &self,
         work: impl Future<Output = Result<T, Error>>,
@@ -103,7 +105,8 @@ impl<'a> Session<'a> {
         result
     }
 
-    /// Sends one heartbeat. A failure needs no handling, because an append fails if the claim was lost.
+    /// Sends one heartbeat. A failure needs no handling, because an append fails if the claim was
+    /// lost.
     async fn heartbeat(&self, report: Option<MirrorReport>) {
         let Some(id) = self.id else { return };
         // Use short timeouts, so that one unresponsive broker cannot make the session expire.
@@ -132,8 +135,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Claims a topic, creating it if necessary, and applies the planned settings and partition count. Returns the
-    /// topic id.
+    /// Claims a topic, creating it if necessary, and applies the planned settings and partition
+    /// count. Returns the topic id.
     pub(crate) async fn apply(&self, plan: &TopicPlan) -> Result<Uuid, Error> {
         let client = self.target.client();
         let name = &plan.source.name;
@@ -146,7 +149,8 @@ impl<'a> Session<'a> {
             (None, Some((id, _))) => id,
             (None, None) => {
                 let id = client.create(name, &new_topic(plan)).await?.1.id;
-                // The target may have applied its `new-topic-settings`, which the copy must not keep.
+                // The target may have applied its `new-topic-settings`, which the copy must not
+                // keep.
                 let overridden =
                     client.describe(name).await?.config.into_iter().filter(|it| !it.is_default);
                 let current = overridden.map(|setting| (setting.name, setting.value)).collect();

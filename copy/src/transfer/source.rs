@@ -24,8 +24,8 @@ pub(crate) struct SourceTopic {
 }
 
 impl SourceTopic {
-    /// Converts a topic from an inventory. Fails if the user may not read its settings, which would otherwise be
-    /// mistaken for the defaults.
+    /// Converts a topic from an inventory. Fails if the user may not read its settings, which would
+    /// otherwise be mistaken for the defaults.
     pub(crate) fn from_inventory(cluster_id: Uuid, topic: InventoryTopic) -> Result<Self, Error> {
         let config = visible_config(&topic)?.clone();
         let InventoryTopic { name, id, replication_factor, origin, partitions, .. } = topic;

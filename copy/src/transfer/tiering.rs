@@ -6,8 +6,8 @@
 //! | any        | has no tier location      | no tier settings          |
 //! | any        | otherwise                 | the source's              |
 //!
-//! A copy never disables tiering, because that would delete the records that only the location has. Applying the result
-//! and choosing again gives the same result, so a running mirror settles.
+//! A copy never disables tiering, because that would delete the records that only the location has.
+//! Applying the result and choosing again gives the same result, so a running mirror settles.
 
 use super::remote::RemoteCluster;
 use super::source::SourceTopic;
@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 
 type Config = BTreeMap<String, String>;
 
-/// Adjusts `config`, which has the source's tier settings, to the target. Returns the warnings for the plan.
+/// Adjusts `config`, which has the source's tier settings, to the target. Returns the warnings for
+/// the plan.
 pub(super) async fn fit_to_target(
     target: &RemoteCluster,
     source: &SourceTopic,
@@ -50,7 +51,8 @@ fn is_tier_setting(name: &str) -> bool {
     TIER_SETTINGS.contains(&name)
 }
 
-/// Keeps the copy's tier settings, except local limits that the target would reject together with the source's retention.
+/// Keeps the copy's tier settings, except local limits that the target would reject together with
+/// the source's retention.
 fn keep_own(source: &SourceTopic, own: &Config, config: &mut Config) -> Result<Vec<String>, Error> {
     let name = &source.name;
     let settings = source.settings();

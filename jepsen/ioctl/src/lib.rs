@@ -1,5 +1,6 @@
-//! Safe wrappers for two ioctls that no crate offers safely: shutting down a file system to simulate a power cut, and
-//! creating a TUN device. All `unsafe` code in this workspace is in this file and in `sim/entropy`.
+//! Safe wrappers for two ioctls that no crate offers safely: shutting down a file system to
+//! simulate a power cut, and creating a TUN device. All `unsafe` code in this workspace is in this
+//! file and in `sim/entropy`.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -34,7 +35,8 @@ struct InterfaceRequest {
 /// Every operation on the file system fails with `EIO` until it is unmounted.
 pub fn cut_power(mount: &Path) -> io::Result<()> {
     let root = File::open(mount)?;
-    // SAFETY: this opcode reads a `__u32` through its argument, and that is what the setter points at.
+    // SAFETY: this opcode reads a `__u32` through its argument, and that is what the setter points
+    // at.
     #[expect(unsafe_code, reason = "an ioctl is never checked by the compiler")]
     unsafe {
         ioctl(&root, Setter::<FS_IOC_SHUTDOWN, u32>::new(SHUTDOWN_NOLOGFLUSH))?;
@@ -44,8 +46,8 @@ pub fn cut_power(mount: &Path) -> io::Result<()> {
 
 /// Creates a TUN device called `name` in the calling thread's network namespace.
 ///
-/// Each read from the returned file yields one IP packet that was sent to the device, and each write delivers one.
-/// Closing the file removes the device.
+/// Each read from the returned file yields one IP packet that was sent to the device, and each
+/// write delivers one. Closing the file removes the device.
 pub fn open_tun(name: &str) -> io::Result<File> {
     let mut request = InterfaceRequest {
         name: [0; DEVICE_NAME_BYTES],
@@ -60,8 +62,8 @@ pub fn open_tun(name: &str) -> io::Result<File> {
         *slot = byte;
     }
     let device = OpenOptions::new().read(true).write(true).open("/dev/net/tun")?;
-    // SAFETY: this opcode reads and writes a `struct ifreq` through its argument, and `InterfaceRequest` has
-    // its size and layout.
+    // SAFETY: this opcode reads and writes a `struct ifreq` through its argument, and
+    // `InterfaceRequest` has its size and layout.
     #[expect(unsafe_code, reason = "an ioctl is never checked by the compiler")]
     unsafe {
         ioctl(&device, Updater::<TUNSETIFF, InterfaceRequest>::new(&mut request))?;

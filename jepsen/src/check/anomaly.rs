@@ -8,13 +8,16 @@ use serde::{Serialize, Serializer};
 use crate::history::{Header, Key, SubscribedBy};
 use crate::index::{Index, OpId};
 
-/// The maximum number of anomalies of one kind that are kept with their details. The rest are only counted.
+/// The maximum number of anomalies of one kind that are kept with their details. The rest are only
+/// counted.
 const EXAMPLES_MAX: u64 = 32;
 
-/// Defines `Name` from a list of variants, each with its name in reports and a one-line description.
+/// Defines `Name` from a list of variants, each with its name in reports and a one-line
+/// description.
 macro_rules! names {
     ($($variant:ident $word:literal $meaning:literal,)*) => {
-        /// The kind of an anomaly. Kinds that `jepsen.tests.kafka` also reports have the same names as there.
+        /// The kind of an anomaly. Kinds that `jepsen.tests.kafka` also reports have the same names
+        /// as there.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Name {
             $(#[doc = $meaning] $variant,)*
@@ -114,7 +117,8 @@ names! {
 }
 
 impl Name {
-    /// Returns whether a correct system may exhibit this anomaly in the kind of run that `header` describes.
+    /// Returns whether a correct system may exhibit this anomaly in the kind of run that `header`
+    /// describes.
     pub fn is_allowed(self, header: &Header) -> bool {
         match self {
             Name::IntSendSkip
@@ -192,7 +196,8 @@ impl Name {
         }
     }
 
-    /// Returns the name of this anomaly in `jepsen.tests.kafka`, or `None` if that checker does not detect it.
+    /// Returns the name of this anomaly in `jepsen.tests.kafka`, or `None` if that checker does not
+    /// detect it.
     pub fn jepsen_name(self) -> Option<&'static str> {
         match self {
             Name::InconsistentOffsets
@@ -314,7 +319,8 @@ pub struct Findings {
     pub shown: Vec<Anomaly>,
 }
 
-/// The evidence for an anomaly: operations, whose invocation and completion are both shown, and individual events.
+/// The evidence for an anomaly: operations, whose invocation and completion are both shown, and
+/// individual events.
 pub(super) struct Evidence<'a> {
     /// The operations that demonstrate the anomaly.
     pub ops: &'a [OpId],
@@ -335,7 +341,8 @@ impl<'a> Evidence<'a> {
 }
 
 impl Findings {
-    /// Counts an anomaly, and keeps its details if it is among the first `EXAMPLES_MAX` of its kind.
+    /// Counts an anomaly, and keeps its details if it is among the first `EXAMPLES_MAX` of its
+    /// kind.
     pub(super) fn add(
         &mut self,
         index: &Index,

@@ -1,8 +1,9 @@
-//! `assignment-mismatch` (L11): the partitions that a member holds in a generation must be a subset of its target
-//! assignment in that generation. It may hold fewer, because other members may not have released theirs yet.
+//! `assignment-mismatch` (L11): the partitions that a member holds in a generation must be a subset
+//! of its target assignment in that generation. It may hold fewer, because other members may not
+//! have released theirs yet.
 //!
-//! The check skips members that the coordinator does not know or no longer knows. Their partitions are reassigned in
-//! the next generation.
+//! The check skips members that the coordinator does not know or no longer knows. Their partitions
+//! are reassigned in the next generation.
 
 use std::collections::HashMap;
 
@@ -10,7 +11,8 @@ use super::anomaly::{Evidence, Findings, Name};
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, GroupOp, Index, OpId};
 
-/// A description of a group by its coordinator: the operation, and the target assignment of each member.
+/// A description of a group by its coordinator: the operation, and the target assignment of each
+/// member.
 type GroupObservation<'a> = (OpId, &'a [(u32, Vec<Key>)]);
 
 pub(super) fn check(index: &Index) -> Findings {

@@ -1,5 +1,6 @@
-//! `commit-back` (L13): after a commit is acknowledged, no offset fetch may return a lower offset unless a reset
-//! intervened. Unlike the register check, this check is cheap, always reaches a result, and identifies the lost commit.
+//! `commit-back` (L13): after a commit is acknowledged, no offset fetch may return a lower offset
+//! unless a reset intervened. Unlike the register check, this check is cheap, always reaches a
+//! result, and identifies the lost commit.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,8 @@ struct CommittedOffsetOps {
 pub(super) fn check(index: &Index) -> Findings {
     let mut findings = Findings::default();
     for ((group, key), offset_ops) in ops_by_offset(index) {
-        // Sort the commits by completion. `running_max` holds the running maximum offset and the commit that set it.
+        // Sort the commits by completion. `running_max` holds the running maximum offset and the
+        // commit that set it.
         let mut commits = offset_ops.commits;
         commits.sort_unstable_by_key(|(op, _)| index.op(*op).completed);
         let mut running_max: Vec<(OpId, u64)> = Vec::with_capacity(commits.len());

@@ -1,5 +1,6 @@
-//! `commit-too-far` (L13): an offset fetch must not return more than one past the last record delivered to any member
-//! of the group before the fetch completed. The check applies only where the history contains the members' polls.
+//! `commit-too-far` (L13): an offset fetch must not return more than one past the last record
+//! delivered to any member of the group before the fetch completed. The check applies only where
+//! the history contains the members' polls.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::running_maxima::RunningMaxima;
@@ -12,7 +13,8 @@ pub(super) fn check(index: &Index) -> Findings {
     for (id, group, _) in index.group_polls() {
         let op = index.op(*id);
         for reading in index.readings(op) {
-            // The server may have delivered records even if the response was lost, so count from the poll's invocation.
+            // The server may have delivered records even if the response was lost, so count from
+            // the poll's invocation.
             polled.record((*group, reading.key()), op.invoked, reading.last() + 1, *id);
         }
     }

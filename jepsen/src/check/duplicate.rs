@@ -1,5 +1,6 @@
-//! `duplicate`: one value appears at two or more offsets of a partition. This is allowed, and reported as
-//! `duplicate-after-info`, if the producer is not idempotent and the send ended with `info` or took several attempts.
+//! `duplicate`: one value appears at two or more offsets of a partition. This is allowed, and
+//! reported as `duplicate-after-info`, if the producer is not idempotent and the send ended with
+//! `info` or took several attempts.
 
 use super::anomaly::{Evidence, Findings, Name};
 use crate::index::{Index, ValueInfo};

@@ -1,5 +1,5 @@
-//! Violations of the guarantees that a cluster makes during a fault. The code that injects a fault checks these
-//! guarantees and records any violation in the fault's event.
+//! Violations of the guarantees that a cluster makes during a fault. The code that injects a fault
+//! checks these guarantees and records any violation in the fault's event.
 
 use super::anomaly::{Evidence, Findings, Name};
 use crate::history::Guarantee;

@@ -1,5 +1,6 @@
-//! `generation-back` (L11): a group's generation must not decrease. The coordinator must not report a lower generation
-//! than it reported before the request began, and a member must not receive a lower one than it received earlier.
+//! `generation-back` (L11): a group's generation must not decrease. The coordinator must not report
+//! a lower generation than it reported before the request began, and a member must not receive a
+//! lower one than it received earlier.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::running_maxima::RunningMaxima;

@@ -1,5 +1,6 @@
-//! `high-watermark-back` (L3): a linearizable read must not return a lower high watermark than any node returned before
-//! the read began. A local read is compared only with earlier local reads on the same node.
+//! `high-watermark-back` (L3): a linearizable read must not return a lower high watermark than any
+//! node returned before the read began. A local read is compared only with earlier local reads on
+//! the same node.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::running_maxima::RunningMaxima;
@@ -17,7 +18,8 @@ pub(super) fn check(index: &Index) -> Findings {
     for mark in marks() {
         if let Some(event) = index.op(mark.op).completed {
             floors.record((mark.key, None), event, mark.offset, mark.op);
-            // A node does not update its own high watermark from a response that it forwards from the leader.
+            // A node does not update its own high watermark from a response that it forwards from
+            // the leader.
             if mark.node.is_some() && index.op(mark.op).local {
                 floors.record((mark.key, mark.node), event, mark.offset, mark.op);
             }

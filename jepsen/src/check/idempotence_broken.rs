@@ -1,5 +1,6 @@
-//! `idempotence-broken` (L7): each combination of partition, producer, epoch and sequence number must have exactly one
-//! offset, however often the client retried. A retry must return the offset of the original record.
+//! `idempotence-broken` (L7): each combination of partition, producer, epoch and sequence number
+//! must have exactly one offset, however often the client retried. A retry must return the offset
+//! of the original record.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,8 @@ use super::anomaly::{Evidence, Findings, Name};
 use crate::history::{Key, Kind, Outcome, ProducerStamp};
 use crate::index::{Index, OpId, SendDetail};
 
-/// A record's producer, epoch and sequence number in a partition, and an offset at which it was acknowledged or read.
+/// A record's producer, epoch and sequence number in a partition, and an offset at which it was
+/// acknowledged or read.
 struct SequenceObservation {
     key: Key,
     id: u64,

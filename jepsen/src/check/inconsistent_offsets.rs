@@ -1,5 +1,6 @@
-//! `inconsistent-offsets`: two or more values were observed at one offset of a partition, by two sends, a send and a
-//! poll, or two polls. A send counts only if it must have committed. Polls always count.
+//! `inconsistent-offsets`: two or more values were observed at one offset of a partition, by two
+//! sends, a send and a poll, or two polls. A send counts only if it must have committed. Polls
+//! always count.
 
 use super::anomaly::{Evidence, Findings, Name};
 use crate::index::Index;

@@ -1,5 +1,5 @@
-//! `int-nonmonotonic-poll`: within one operation, a polled record is at or before the previously polled record in the
-//! log.
+//! `int-nonmonotonic-poll`: within one operation, a polled record is at or before the previously
+//! polled record in the log.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::steps::within_polls;

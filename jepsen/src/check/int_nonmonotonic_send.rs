@@ -1,4 +1,5 @@
-//! `int-nonmonotonic-send`: within one send, a record is at or before the previously sent record in the log.
+//! `int-nonmonotonic-send`: within one send, a record is at or before the previously sent record in
+//! the log.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::steps::within_sends;

@@ -1,5 +1,6 @@
-//! `int-send-skip`: the log has other records between two consecutive records of one send. This is always allowed,
-//! because sends may interleave. Batches must not be interleaved, which `torn-batch` checks.
+//! `int-send-skip`: the log has other records between two consecutive records of one send. This is
+//! always allowed, because sends may interleave. Batches must not be interleaved, which
+//! `torn-batch` checks.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::steps::within_sends;

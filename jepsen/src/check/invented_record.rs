@@ -1,4 +1,5 @@
-//! `invented-record` (L5): every record in a log must have been sent to that partition with the same bytes.
+//! `invented-record` (L5): every record in a log must have been sent to that partition with the
+//! same bytes.
 
 use std::collections::BTreeSet;
 

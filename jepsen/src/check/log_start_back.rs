@@ -1,5 +1,5 @@
-//! `log-start-back` (L10): a request must not return a lower log start offset than one that was returned, or set by an
-//! acknowledged trim, before the request began.
+//! `log-start-back` (L10): a request must not return a lower log start offset than one that was
+//! returned, or set by an acknowledged trim, before the request began.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::running_maxima::RunningMaxima;

@@ -1,9 +1,10 @@
-//! `lost-write`: a value that must have committed was never read, although a record at the same or a later offset was.
+//! `lost-write`: a value that must have committed was never read, although a record at the same or
+//! a later offset was.
 //!
-//! The bound is the highest position that was definitely read, using the first position of each value that was read.
-//! Every value whose last position is at or below the bound must have been read. Duplicates and conflicting offsets
-//! therefore cause no false positives, and an unread suffix is reported as `unseen` instead. Trimmed records do not
-//! count as lost.
+//! The bound is the highest position that was definitely read, using the first position of each
+//! value that was read. Every value whose last position is at or below the bound must have been
+//! read. Duplicates and conflicting offsets therefore cause no false positives, and an unread
+//! suffix is reported as `unseen` instead. Trimmed records do not count as lost.
 
 use super::anomaly::{Evidence, Findings, Name};
 use crate::history::Key;
@@ -26,7 +27,8 @@ fn offset_range(log: &Log, value: u64, offset: u64) -> (u64, u64) {
     (first, duplicate.and_then(<[u64]>::last).copied().unwrap_or(offset))
 }
 
-/// Returns the offset up to which every record must have been read, and the value read at that offset.
+/// Returns the offset up to which every record must have been read, and the value read at that
+/// offset.
 fn read_bound(log: &Log) -> Option<(u64, u64)> {
     let mut bound = None;
     for slot in log.slots() {

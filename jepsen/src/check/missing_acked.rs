@@ -1,6 +1,6 @@
-//! `missing-acked` (L6): the final log must contain every acknowledged record at its acknowledged offset, unless the
-//! record was trimmed or compacted away. This is stricter than `lost-write`, which ignores everything above the last
-//! read.
+//! `missing-acked` (L6): the final log must contain every acknowledged record at its acknowledged
+//! offset, unless the record was trimmed or compacted away. This is stricter than `lost-write`,
+//! which ignores everything above the last read.
 
 use super::anomaly::{Evidence, Findings, Name};
 use crate::history::Outcome;
@@ -20,13 +20,15 @@ pub(super) fn check(index: &Index) -> Findings {
     findings
 }
 
-/// Returns a description of the anomaly if the acknowledged record `sent` is missing from the final log.
+/// Returns a description of the anomaly if the acknowledged record `sent` is missing from the final
+/// log.
 fn describe_missing(index: &Index, sent: &IndexedSend) -> Option<String> {
     let final_log = index.final_copy(sent.key)?;
     let log = index.log(sent.key)?;
     let value = sent.value;
     let Some(offset) = sent.offset.or_else(|| log.value_info(value)?.at) else {
-        // The record's offset was never reported or read. It can have been trimmed only if the log was trimmed at all.
+        // The record's offset was never reported or read. It can have been trimmed only if the log
+        // was trimmed at all.
         return (final_log.log_start == 0)
             .then(|| format!("value {value} was acknowledged but is not in the log"));
     };

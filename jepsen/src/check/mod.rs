@@ -1,4 +1,5 @@
-//! The history checks and the verdict. Each check is a pure function of the index, with one file per anomaly.
+//! The history checks and the verdict. Each check is a pure function of the index, with one file
+//! per anomaly.
 //!
 //! | rules | files |
 //! |---|---|
@@ -10,8 +11,8 @@
 //! | rules for the schema registry | `schemas` |
 //! | the cluster's guarantees during a fault | `broken_promise` |
 //!
-//! Offsets determine the order of records, so only the two register checks need to search for an order. All other
-//! checks take O(n) or O(n log n) time in the number of operations.
+//! Offsets determine the order of records, so only the two register checks need to search for an
+//! order. All other checks take O(n) or O(n log n) time in the number of operations.
 
 mod anomaly;
 mod assignment_mismatch;

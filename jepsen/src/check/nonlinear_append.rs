@@ -1,8 +1,9 @@
-//! `nonlinear-append` (L1): if one send completed before another began, its record must have the lower offset.
+//! `nonlinear-append` (L1): if one send completed before another began, its record must have the
+//! lower offset.
 //!
-//! An acknowledged send takes effect between its invocation and its completion. A send that ended with `info` and whose
-//! value was read takes effect between its invocation and the completion of the first such read, which may be after the
-//! send's own completion.
+//! An acknowledged send takes effect between its invocation and its completion. A send that ended
+//! with `info` and whose value was read takes effect between its invocation and the completion of
+//! the first such read, which may be after the send's own completion.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::running_maxima::RunningMaxima;
@@ -35,7 +36,8 @@ pub(super) fn check(index: &Index) -> Findings {
     findings
 }
 
-/// Returns the offset of a sent record, and the event by which the record was definitely in the log.
+/// Returns the offset of a sent record, and the event by which the record was definitely in the
+/// log.
 fn append_point(index: &Index, op: &Op, sent: &IndexedSend) -> Option<(u64, u32)> {
     let log = index.log(sent.key)?;
     let offset = || log.value_info(sent.value)?.at.filter(|_| log.duplicate(sent.value).is_none());

@@ -1,5 +1,5 @@
-//! `nonlinear-commit` (L13): the committed offset of each group and partition must behave as a linearizable register,
-//! which commits write and offset fetches read.
+//! `nonlinear-commit` (L13): the committed offset of each group and partition must behave as a
+//! linearizable register, which commits write and offset fetches read.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! `nonlinear-register`: the existence of each topic and the value of each setting must behave as linearizable
-//! registers. Creating a topic is a compare-and-set from absent to present, deleting it is the reverse, and describing
-//! it is a read.
+//! `nonlinear-register`: the existence of each topic and the value of each setting must behave as
+//! linearizable registers. Creating a topic is a compare-and-set from absent to present, deleting
+//! it is the reverse, and describing it is a read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,8 @@ pub(super) fn check(index: &Index, undecided: &mut Vec<String>) -> Findings {
         }
     }
     for (name, operations) in registers {
-        // The state before the run is unknown, so any state that an operation expects may be the initial one.
+        // The state before the run is unknown, so any state that an operation expects may be the
+        // initial one.
         let mut initial: BTreeSet<State> = operations.iter().filter_map(expected_state).collect();
         initial.insert(None);
         let initial: Vec<State> = initial.into_iter().collect();

@@ -1,5 +1,5 @@
-//! `nonmonotonic-poll`: a poll started at or before the last record of the same process's previous poll. This is
-//! allowed for consumers that subscribe, because a rebalance can move their position.
+//! `nonmonotonic-poll`: a poll started at or before the last record of the same process's previous
+//! poll. This is allowed for consumers that subscribe, because a rebalance can move their position.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::steps::between_polls;

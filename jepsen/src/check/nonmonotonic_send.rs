@@ -1,4 +1,5 @@
-//! `nonmonotonic-send`: a process's later send to a partition is at or before its earlier send in the log.
+//! `nonmonotonic-send`: a process's later send to a partition is at or before its earlier send in
+//! the log.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::steps::between_sends;

@@ -1,6 +1,6 @@
-//! `poll-skip`: a process skipped records between two consecutive polls. Its position carries over to a new assignment
-//! that still contains the partition. Skips are allowed for consumers that subscribe, because a rebalance can move
-//! their position.
+//! `poll-skip`: a process skipped records between two consecutive polls. Its position carries over
+//! to a new assignment that still contains the partition. Skips are allowed for consumers that
+//! subscribe, because a rebalance can move their position.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::steps::between_polls;

@@ -1,6 +1,6 @@
-//! `redelivered` (L14): a member may receive a record again only after an event that can move its position: a poll
-//! whose response may have been lost, a rebalance of that partition, or a reset. Delivery of one record to two
-//! different members is allowed, because it implies a rebalance.
+//! `redelivered` (L14): a member may receive a record again only after an event that can move its
+//! position: a poll whose response may have been lost, a rebalance of that partition, or a reset.
+//! Delivery of one record to two different members is allowed, because it implies a rebalance.
 
 use std::collections::HashMap;
 

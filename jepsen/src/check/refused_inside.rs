@@ -1,6 +1,6 @@
-//! `refused-inside` (L10): only offsets below the log start offset or above the high watermark may be rejected as out
-//! of range. The log start offset can advance at any time, so an offset counts as in range only if the log never
-//! started above it.
+//! `refused-inside` (L10): only offsets below the log start offset or above the high watermark may
+//! be rejected as out of range. The log start offset can advance at any time, so an offset counts
+//! as in range only if the log never started above it.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::stale_fetch::known_log_ends;

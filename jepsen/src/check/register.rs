@@ -1,13 +1,14 @@
 //! A linearizability check for the operations on one register.
 //!
-//! This is the search of Wing and Gong with Lowe's two improvements: configurations are memoized, and each operation is
-//! linearized just in time, when it returns. A configuration is the register's state and the set of operations that
-//! have been linearized but have not returned. Three reductions limit the number of configurations without changing the
-//! result:
+//! This is the search of Wing and Gong with Lowe's two improvements: configurations are memoized,
+//! and each operation is linearized just in time, when it returns. A configuration is the
+//! register's state and the set of operations that have been linearized but have not returned.
+//! Three reductions limit the number of configurations without changing the result:
 //!
-//! - A read is linearized as soon as the state equals the value that it read, because it does not affect other
-//!   operations.
-//! - A write with an unknown outcome is dropped if no read returned its value and no compare-and-set expects it.
+//! - A read is linearized as soon as the state equals the value that it read, because it does not
+//!   affect other operations.
+//! - A write with an unknown outcome is dropped if no read returned its value and no
+//!   compare-and-set expects it.
 //! - A read with an unknown outcome is dropped, because it carries no information.
 
 use std::collections::BTreeSet;
@@ -41,7 +42,8 @@ pub(super) struct RegisterOperation {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum LinearizationResult {
     Linearizable,
-    /// No linearization includes `op`. `states` are the states that the operation could have observed.
+    /// No linearization includes `op`. `states` are the states that the operation could have
+    /// observed.
     NotLinearizable {
         op: OpId,
         states: BTreeSet<State>,

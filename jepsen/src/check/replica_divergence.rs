@@ -1,6 +1,6 @@
-//! `replica-divergence` (L9): after all faults are healed, the replicas must agree on offsets, bytes and terms up to
-//! the final high watermark. The check covers the records that each replica serves and those on its disk, before and
-//! after a restart of all nodes.
+//! `replica-divergence` (L9): after all faults are healed, the replicas must agree on offsets,
+//! bytes and terms up to the final high watermark. The check covers the records that each replica
+//! serves and those on its disk, before and after a restart of all nodes.
 
 use super::anomaly::{Evidence, Findings, Name};
 use crate::history::TermStart;
@@ -93,8 +93,8 @@ fn format_terms(terms: &[TermStart]) -> String {
     entries.collect::<Vec<_>>().join(" ")
 }
 
-/// Returns the first offset below `end` at which two copies of a compacted log differ. A record may be missing from one
-/// copy if a later record with the same key supersedes it.
+/// Returns the first offset below `end` at which two copies of a compacted log differ. A record may
+/// be missing from one copy if a later record with the same key supersedes it.
 fn first_compacted_difference(
     index: &Index,
     log: &Log,
@@ -144,8 +144,8 @@ fn first_difference(ours: &[Reading], theirs: &[Reading]) -> Option<u64> {
         (Some(left), Some(right)) if left.first() != right.first() => {
             Some(left.first().min(right.first()))
         }
-        // Both readings start at the same offset. Either they are runs of different lengths, or one is a
-        // `Reading::Odd`.
+        // Both readings start at the same offset. Either they are runs of different lengths, or one
+        // is a `Reading::Odd`.
         (Some(Reading::Run { .. }), Some(Reading::Run { .. })) => {
             let end = |reading: Option<&Reading>| reading.map_or(0, Reading::last);
             Some(end(ours.get(common)).min(end(theirs.get(common))) + 1)

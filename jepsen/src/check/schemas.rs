@@ -1,4 +1,5 @@
-//! The checks of the `schemas` workload. They compare only successful responses, so an unknown outcome demands nothing.
+//! The checks of the `schemas` workload. They compare only successful responses, so an unknown
+//! outcome demands nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,7 +118,8 @@ mod tests {
         SchemaStep::Deleted("s".into(), 1)
     }
 
-    /// Returns the kinds of anomaly in a history in which schema `a` gets id 1 and version 1 of `s`, followed by `steps`.
+    /// Returns the kinds of anomaly in a history in which schema `a` gets id 1 and version 1 of
+    /// `s`, followed by `steps`.
     fn anomalies(steps: &[SchemaStep]) -> Vec<Name> {
         let index = index_of([&[registered("s", 1, "a", 1)], steps].concat());
         check(&index).counts.into_keys().collect()

@@ -1,5 +1,5 @@
-//! `stale-fetch` (L2): a linearizable read must return a high watermark above every offset that was acknowledged or
-//! read by any client before the read began.
+//! `stale-fetch` (L2): a linearizable read must return a high watermark above every offset that was
+//! acknowledged or read by any client before the read began.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::running_maxima::RunningMaxima;
@@ -27,7 +27,8 @@ pub(super) fn check(index: &Index) -> Findings {
     found
 }
 
-/// Returns the known end of each log over time: one past the highest offset that was acknowledged or read.
+/// Returns the known end of each log over time: one past the highest offset that was acknowledged
+/// or read.
 pub(super) fn known_log_ends(index: &Index) -> RunningMaxima<Key> {
     let mut ends = RunningMaxima::new();
     for (id, op) in index.numbered().filter(|(_, op)| op.outcome == Outcome::Ok) {

@@ -1,8 +1,9 @@
-//! Steps between consecutive reads, or consecutive sends, of a partition. The skip and nonmonotonic checks share this
-//! code.
+//! Steps between consecutive reads, or consecutive sends, of a partition. The skip and nonmonotonic
+//! checks share this code.
 //!
-//! A step's delta is the difference between two ranks. A delta of 1 is the next record, a larger one is a skip, and a
-//! smaller one goes backwards. If either rank is unknown, the delta is assumed to be 1.
+//! A step's delta is the difference between two ranks. A delta of 1 is the next record, a larger
+//! one is a skip, and a smaller one goes backwards. If either rank is unknown, the delta is assumed
+//! to be 1.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -115,8 +116,8 @@ fn send_edges(index: &Index, id: OpId) -> FirstAndLastValues {
     edges
 }
 
-/// Visits the steps between consecutive operations of each process. An assignment or subscription that may have taken
-/// effect clears the positions of the partitions that it omits.
+/// Visits the steps between consecutive operations of each process. An assignment or subscription
+/// that may have taken effect clears the positions of the partitions that it omits.
 fn jumps_between_ops(
     index: &Index,
     is_checked: impl Fn(Outcome) -> bool,
@@ -157,8 +158,8 @@ fn jumps_between_ops(
     }
 }
 
-/// Visits the steps between consecutive polls. Only an `ok` poll advances the position, but every poll is compared with
-/// it.
+/// Visits the steps between consecutive polls. Only an `ok` poll advances the position, but every
+/// poll is compared with it.
 pub(super) fn between_polls(index: &Index, visit: impl FnMut(OffsetJump)) {
     jumps_between_ops(index, |_| true, |outcome| outcome == Outcome::Ok, read_edges, visit);
 }
@@ -169,8 +170,8 @@ pub(super) fn between_sends(index: &Index, visit: impl FnMut(OffsetJump)) {
     jumps_between_ops(index, may_have_applied, may_have_applied, send_edges, visit);
 }
 
-/// Visits the steps between the records within each poll, whatever its outcome. Partitions that were rebalanced during
-/// the poll are exempt.
+/// Visits the steps between the records within each poll, whatever its outcome. Partitions that
+/// were rebalanced during the poll are exempt.
 pub(super) fn within_polls(index: &Index, mut visit: impl FnMut(OffsetJump)) {
     let mut positions: BTreeMap<Key, u64> = BTreeMap::new();
     for (id, op) in index.numbered() {
@@ -189,7 +190,8 @@ pub(super) fn within_polls(index: &Index, mut visit: impl FnMut(OffsetJump)) {
             };
             match *reading {
                 Reading::Odd { value, .. } => advance(value),
-                // Consecutive offsets that are all occupied and free of conflicts have consecutive ranks.
+                // Consecutive offsets that are all occupied and free of conflicts have consecutive
+                // ranks.
                 Reading::Run { .. } if !log.is_suspect(reading.first(), reading.last()) => {
                     log.primary(reading.first()).into_iter().for_each(&mut advance);
                     if let Some(latest) = log.primary(reading.last()) {

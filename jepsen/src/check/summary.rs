@@ -83,7 +83,8 @@ pub struct Summary {
     pub acknowledged: u64,
     /// The number of acknowledged records that are missing from the final log or were never read.
     pub lost: u64,
-    /// The number of writes with an old producer epoch that failed after a newer epoch had been acknowledged.
+    /// The number of writes with an old producer epoch that failed after a newer epoch had been
+    /// acknowledged.
     pub fenced: u64,
     /// The number of records that compaction removed.
     pub compacted_away: u64,
@@ -92,8 +93,8 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Builds the summary and decides the verdict from the anomalies in `found`. `undecided` describes the registers
-    /// whose linearizability search was abandoned.
+    /// Builds the summary and decides the verdict from the anomalies in `found`. `undecided`
+    /// describes the registers whose linearizability search was abandoned.
     pub(super) fn new(index: &Index, found: Findings, undecided: &[String]) -> Summary {
         let header = &index.header;
         let (allowed, anomalies): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -137,8 +138,8 @@ impl Summary {
         self.anomalies.contains_key(&name) || self.allowed.contains_key(&name)
     }
 
-    /// Returns the `jepsen.tests.kafka` names of all anomalies found, including allowed ones. Anomalies that Jepsen
-    /// does not detect are omitted.
+    /// Returns the `jepsen.tests.kafka` names of all anomalies found, including allowed ones.
+    /// Anomalies that Jepsen does not detect are omitted.
     pub fn original_names(&self) -> BTreeSet<&'static str> {
         let found = self.anomalies.keys().chain(self.allowed.keys());
         found.filter_map(|name| name.jepsen_name()).collect()
@@ -191,7 +192,8 @@ fn compacted_away(index: &Index) -> u64 {
 
 fn coverage(index: &Index) -> BTreeMap<String, FaultCoverage> {
     let mut faults: BTreeMap<String, FaultCoverage> = BTreeMap::new();
-    // An effect may be recorded when the fault is injected and when it is healed. Count each injection once.
+    // An effect may be recorded when the fault is injected and when it is healed. Count each
+    // injection once.
     let mut effective = BTreeSet::new();
     for (_, _, fault) in &index.faults {
         let coverage = faults.entry(fault.name.clone()).or_default();

@@ -1,5 +1,5 @@
-//! `torn-batch` (L8): a batch must be appended atomically at consecutive offsets, and no read may return a high
-//! watermark in the middle of a batch.
+//! `torn-batch` (L8): a batch must be appended atomically at consecutive offsets, and no read may
+//! return a high watermark in the middle of a batch.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use super::anomaly::{Evidence, Findings, Name};
 use crate::history::{Key, Outcome};
 use crate::index::{Index, IndexedSend, MarkKind, OpId};
 
-/// A batch: the offset and value of each record whose offset is known, and the total number of records.
+/// A batch: the offset and value of each record whose offset is known, and the total number of
+/// records.
 struct Batch {
     op: OpId,
     key: Key,
@@ -112,8 +113,8 @@ fn describe_tear(index: &Index, batch: &Batch) -> Option<String> {
 
 /// Counts the records of an unacknowledged batch that compaction removed before they were read.
 ///
-/// The offset of such a record is inferred from the rest of the batch. The record counts if no other value was observed
-/// at that offset and a later record has the same key.
+/// The offset of such a record is inferred from the rest of the batch. The record counts if no
+/// other value was observed at that offset and a later record has the same key.
 fn compacted_unseen(index: &Index, batch: &Batch) -> usize {
     let (Some(log), Some((offset, first_value))) = (index.log(batch.key), batch.positions.first())
     else {

@@ -1,4 +1,5 @@
-//! The checks of the `transactions` workload: isolation, atomicity, exactly-once copying and the last stable offset.
+//! The checks of the `transactions` workload: isolation, atomicity, exactly-once copying and the
+//! last stable offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +49,8 @@ pub(super) fn check(index: &Index) -> Findings {
     checker.findings
 }
 
-/// Counts the transactions by outcome, separately for producers (`transaction`) and copiers (`copy`).
+/// Counts the transactions by outcome, separately for producers (`transaction`) and copiers
+/// (`copy`).
 pub(super) fn outcomes(index: &Index) -> BTreeMap<&'static str, Outcomes> {
     let mut all: BTreeMap<&'static str, Outcomes> = BTreeMap::new();
     for transaction in transactions(index).values() {
@@ -201,7 +203,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks that the input records below the committed offsets have one copy each, and the others have none.
+    /// Checks that the input records below the committed offsets have one copy each, and the others
+    /// have none.
     fn check_copies(&mut self, state: &FinalState, visible: &BTreeSet<RecordId>) {
         let mut copies: BTreeMap<RecordId, Vec<Option<u32>>> = BTreeMap::new();
         for id in visible {
@@ -247,7 +250,8 @@ mod tests {
         })
     }
 
-    /// Returns the kinds of anomaly in a history in which transaction 1 writes `A` and `B`, followed by `steps`.
+    /// Returns the kinds of anomaly in a history in which transaction 1 writes `A` and `B`,
+    /// followed by `steps`.
     fn anomalies(steps: &[Step]) -> Vec<Name> {
         let writes = vec![Write { key: IN, source: None }; 2];
         let begin = Step::Begin { id: 1, client: "producer".to_owned(), writes };

@@ -1,6 +1,8 @@
-//! `trimmed-too-far`: if only trims remove records ([`RetentionMode::UntilTrimmed`](crate::history::RetentionMode)), the log start offset
-//! must not exceed the highest requested trim offset. The other checks treat every record below the log start offset as
-//! trimmed, so without this check they would miss records that retention deleted wrongly.
+//! `trimmed-too-far`: if only trims remove records
+//! ([`RetentionMode::UntilTrimmed`](crate::history::RetentionMode)), the log start offset must not
+//! exceed the highest requested trim offset. The other checks treat every record below the log
+//! start offset as trimmed, so without this check they would miss records that retention deleted
+//! wrongly.
 
 use super::anomaly::{Evidence, Findings, Name};
 use super::running_maxima::RunningMaxima;

@@ -1,5 +1,5 @@
-//! `two-owners` (L11): a partition must have at most one owner in each generation of a group. The check covers both the
-//! partitions that members hold and the coordinator's target assignments.
+//! `two-owners` (L11): a partition must have at most one owner in each generation of a group. The
+//! check covers both the partitions that members hold and the coordinator's target assignments.
 
 use std::collections::HashMap;
 

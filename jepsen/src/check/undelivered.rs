@@ -1,5 +1,6 @@
-//! `undelivered` (L14): every record of the final log below a group's last committed offset must have been delivered to
-//! a member of the group by an `ok` poll. The check skips offsets that were reset.
+//! `undelivered` (L14): every record of the final log below a group's last committed offset must
+//! have been delivered to a member of the group by an `ok` poll. The check skips offsets that were
+//! reset.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! `unowned-partition` (L11): if the coordinator reports a non-empty group as stable, every subscribed partition must
-//! be assigned to a member.
+//! `unowned-partition` (L11): if the coordinator reports a non-empty group as stable, every
+//! subscribed partition must be assigned to a member.
 
 use std::collections::BTreeSet;
 

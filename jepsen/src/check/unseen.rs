@@ -1,6 +1,6 @@
-//! `unseen`: an acknowledged value was not trimmed, but no `ok` poll in the history returned it. The check skips a
-//! partition whose planned final read is missing, because the run ended too early to read everything. The verdict is
-//! then at best unknown.
+//! `unseen`: an acknowledged value was not trimmed, but no `ok` poll in the history returned it.
+//! The check skips a partition whose planned final read is missing, because the run ended too early
+//! to read everything. The verdict is then at best unknown.
 
 use super::anomaly::{Evidence, Findings, Name};
 use crate::history::Outcome;

@@ -1,5 +1,5 @@
-//! `unstable-read` (L4): every record that a read returned, whatever the read's outcome, must be in the final log at
-//! the same offset with the same bytes, unless it was trimmed or compacted away.
+//! `unstable-read` (L4): every record that a read returned, whatever the read's outcome, must be in
+//! the final log at the same offset with the same bytes, unless it was trimmed or compacted away.
 
 use super::anomaly::{Evidence, Findings, Name};
 use crate::history::Key;

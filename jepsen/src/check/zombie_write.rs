@@ -1,9 +1,10 @@
-//! `zombie-write`: once a log contains a record with a given producer epoch, no later record may have an older epoch of
-//! that producer.
+//! `zombie-write`: once a log contains a record with a given producer epoch, no later record may
+//! have an older epoch of that producer.
 //!
-//! The check uses log order, not the order that clients observe. A batch with an older epoch may be in flight for a
-//! long time, and is legal if it is appended before the first batch of the newer epoch. The check covers acknowledged
-//! sends, and sends with an unknown outcome whose records were read.
+//! The check uses log order, not the order that clients observe. A batch with an older epoch may be
+//! in flight for a long time, and is legal if it is appended before the first batch of the newer
+//! epoch. The check covers acknowledged sends, and sends with an unknown outcome whose records were
+//! read.
 
 use std::collections::HashMap;
 
@@ -59,7 +60,8 @@ pub(super) fn check(index: &Index) -> Findings {
     found
 }
 
-/// Counts the fenced writes: failed writes with an older epoch that began after a newer epoch had been acknowledged.
+/// Counts the fenced writes: failed writes with an older epoch that began after a newer epoch had
+/// been acknowledged.
 pub(super) fn count_fenced(index: &Index) -> u64 {
     let mut acknowledged: RunningMaxima<(Key, u64)> = RunningMaxima::new();
     let mut failed = Vec::new();

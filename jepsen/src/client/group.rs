@@ -1,4 +1,5 @@
-//! Consumer group requests. Like all requests of this client, each has one outcome and is not retried.
+//! Consumer group requests. Like all requests of this client, each has one outcome and is not
+//! retried.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,15 +74,17 @@ impl Client {
         format!("{path}?timeout_ms={}", self.timeout.as_millis())
     }
 
-    /// Returns the group's coordinator, if this client uses the Kafka protocol and has discovered it.
+    /// Returns the group's coordinator, if this client uses the Kafka protocol and has discovered
+    /// it.
     pub fn coordinator(&self) -> Option<u8> {
         self.kafka.as_ref().and_then(|kafka| kafka.cached_coordinator())
     }
 
-    /// Joins a group as a member that fetches its own records. Returns the member ID and the assignment.
+    /// Joins a group as a member that fetches its own records. Returns the member ID and the
+    /// assignment.
     ///
-    /// Over HTTP the member chooses its ID. With the Kafka protocol the coordinator assigns the ID, and `member` is
-    /// empty until then.
+    /// Over HTTP the member chooses its ID. With the Kafka protocol the coordinator assigns the ID,
+    /// and `member` is empty until then.
     pub async fn join(
         &self,
         node: u8,
@@ -108,8 +111,8 @@ impl Client {
         Ok((member.to_owned(), self.assignment(body)))
     }
 
-    /// Sends a heartbeat that acknowledges `generation`, and returns the current assignment. With the Kafka protocol,
-    /// success means that the assignment is unchanged, so the result is `None`.
+    /// Sends a heartbeat that acknowledges `generation`, and returns the current assignment. With
+    /// the Kafka protocol, success means that the assignment is unchanged, so the result is `None`.
     pub async fn heartbeat(
         &self,
         node: u8,
@@ -182,7 +185,8 @@ impl Client {
         Ok(ours.map(|row| (Key(row.partition), row.offset)).collect())
     }
 
-    /// Returns the coordinator's view of a group. All members are assumed to subscribe to all of `keys`.
+    /// Returns the coordinator's view of a group. All members are assumed to subscribe to all of
+    /// `keys`.
     pub async fn describe_group(
         &self,
         node: u8,
@@ -197,8 +201,9 @@ impl Client {
         let body: GroupBody = parse_json(response).await.map_err(into_definite)?;
         let members = body.members.into_iter();
         let stable = body.state == "stable";
-        // In a classic group, a generation exists only in the coordinator's memory until the members have completed the
-        // assignment. The same generation may be reused if the coordinator fails before then.
+        // In a classic group, a generation exists only in the coordinator's memory until the
+        // members have completed the assignment. The same generation may be reused if the
+        // coordinator fails before then.
         let is_settled = stable || self.kafka.is_none();
         Ok(GroupView {
             group: group.to_owned(),

@@ -1,7 +1,8 @@
-//! The Kafka protocol client. It produces to and fetches from partition leaders over persistent connections.
+//! The Kafka protocol client. It produces to and fetches from partition leaders over persistent
+//! connections.
 //!
-//! A node that does not lead a partition rejects the request without effect and names the leader, so the client can
-//! safely resend the request there.
+//! A node that does not lead a partition rejects the request without effect and names the leader,
+//! so the client can safely resend the request there.
 
 mod connection;
 mod group;
@@ -56,7 +57,8 @@ pub(super) struct KafkaClient {
 enum ProduceAttemptResult {
     /// The batch was appended at this base offset.
     Appended(u64),
-    /// The node is not the leader and appended nothing. The value is the leader that it named, if any.
+    /// The node is not the leader and appended nothing. The value is the leader that it named, if
+    /// any.
     NotLeader(Option<u8>),
     /// The attempt ended with this failure.
     Failed(Failure),
@@ -115,8 +117,8 @@ impl KafkaClient {
         Ok(Appended { offsets, told: state_with_leader(node) })
     }
 
-    /// Sends batches to node `first`, following leader hints. Returns the node that accepted them and their base
-    /// offsets.
+    /// Sends batches to node `first`, following leader hints. Returns the node that accepted them
+    /// and their base offsets.
     async fn produce(
         &self,
         first: u8,
@@ -165,7 +167,8 @@ impl KafkaClient {
         }
     }
 
-    /// Returns the end offset of a partition by querying the end of its current leader epoch (KIP-320).
+    /// Returns the end offset of a partition by querying the end of its current leader epoch
+    /// (KIP-320).
     pub(super) async fn end_offset(&self, first: u8, key: Key) -> Result<ReportedState, Failure> {
         for node in self.connections.nodes_from(first) {
             let Some(epoch) = self.leader_epoch(node, key).await? else { continue };
@@ -217,7 +220,8 @@ impl KafkaClient {
         }
     }
 
-    /// Returns the cluster's ID for a producer, requesting one on first use. All epochs of the producer share the ID.
+    /// Returns the cluster's ID for a producer, requesting one on first use. All epochs of the
+    /// producer share the ID.
     async fn producer_id(&self, node: u8, id: u64) -> Result<i64, Failure> {
         let producers = || self.producers.lock();
         if let Some(cached) = producers().get(&id) {
@@ -320,7 +324,8 @@ impl ProduceAttemptResult {
     }
 }
 
-/// Returns the base offsets of several batches. If only some were appended, the combined outcome is unknown.
+/// Returns the base offsets of several batches. If only some were appended, the combined outcome is
+/// unknown.
 fn base_offsets(results: Vec<ProduceAttemptResult>) -> Result<Vec<u64>, Failure> {
     let mut bases = Vec::with_capacity(results.len());
     let mut failures = Vec::new();

@@ -1,5 +1,5 @@
-//! A test client that reports exactly what it knows about each request. It never retries, not even in the HTTP library,
-//! so each request has one outcome.
+//! A test client that reports exactly what it knows about each request. It never retries, not even
+//! in the HTTP library, so each request has one outcome.
 //!
 //! | event | outcome of a write | outcome of a read |
 //! |---|---|---|
@@ -53,7 +53,8 @@ pub use crate::compat::client::*;
 const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 /// The connection timeout. A network partition drops connection attempts without a response.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The error codes for an unknown member, a stale generation, and a member that another has replaced.
+/// The error codes for an unknown member, a stale generation, and a member that another has
+/// replaced.
 const FENCED_CODES: [u64; 3] = [40403, 40905, 40906];
 
 /// The outcome of an unsuccessful request, as far as the client knows.
@@ -61,9 +62,11 @@ const FENCED_CODES: [u64; 3] = [40403, 40905, 40906];
 pub enum Failure {
     /// The request had no effect and never will.
     Fail(String),
-    /// The request had no effect, because the caller is not a member of the group or its generation is stale.
+    /// The request had no effect, because the caller is not a member of the group or its generation
+    /// is stale.
     Gone(String),
-    /// The request had no effect, and the caller must rejoin because the group is rebalancing or has rebalanced.
+    /// The request had no effect, and the caller must rejoin because the group is rebalancing or
+    /// has rebalanced.
     JoinAnew(String),
     /// The request may or may not have taken effect.
     Info(String),
@@ -187,7 +190,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client whose broker-side request timeout is `base_timeout`, extended if the machine is busy.
+    /// Creates a client whose broker-side request timeout is `base_timeout`, extended if the
+    /// machine is busy.
     pub fn new(
         addresses: Vec<(u8, SocketAddr)>,
         topic: &str,
@@ -223,7 +227,8 @@ impl Client {
         Ok(Self { http, addresses, topic, base_timeout, timeout, keys, kafka, security })
     }
 
-    /// Creates a client in a simulated network, with `base_timeout` as the broker-side request timeout.
+    /// Creates a client in a simulated network, with `base_timeout` as the broker-side request
+    /// timeout.
     pub fn simulated(
         addresses: Vec<(u8, SocketAddr)>,
         topic: &str,
@@ -246,7 +251,8 @@ impl Client {
         Self { keys, ..self }
     }
 
-    /// Makes the client use the Kafka protocol at `addresses` for appends, reads and group membership.
+    /// Makes the client use the Kafka protocol at `addresses` for appends, reads and group
+    /// membership.
     pub fn with_kafka(self, addresses: Vec<(u8, SocketAddr)>) -> Self {
         let network = self.http.network();
         let connections =
@@ -302,8 +308,8 @@ impl Client {
         self.request_to(method, node, &format!("topics/{topic}/partitions/{partition}{suffix}"))
     }
 
-    /// Appends one batch through `node`. With a `stamp` the append is idempotent, so resending it creates no
-    /// duplicates.
+    /// Appends one batch through `node`. With a `stamp` the append is idempotent, so resending it
+    /// creates no duplicates.
     pub async fn append(
         &self,
         node: u8,
@@ -346,8 +352,8 @@ impl Client {
         }
     }
 
-    /// Appends each record in its own pipelined request, which must preserve their order. Over HTTP the records are
-    /// sent as one batch instead.
+    /// Appends each record in its own pipelined request, which must preserve their order. Over HTTP
+    /// the records are sent as one batch instead.
     pub async fn append_pipelined(
         &self,
         node: u8,
@@ -360,8 +366,8 @@ impl Client {
         }
     }
 
-    /// Returns whether the client uses the Kafka protocol, and so can have several requests in flight on one
-    /// connection.
+    /// Returns whether the client uses the Kafka protocol, and so can have several requests in
+    /// flight on one connection.
     pub fn uses_kafka(&self) -> bool {
         self.kafka.is_some()
     }
@@ -403,7 +409,8 @@ impl Client {
             response.json().await.map_err(|error| Failure::Fail(error_chain(&error)))?;
         let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let records = page.records.into_iter().map(|record| (record.offset, text(record.value)));
-        // The checker would attribute a follower's older offsets to the leader, so only its records are checked.
+        // The checker would attribute a follower's older offsets to the leader, so only its records
+        // are checked.
         let state = if allows_follower { ReportedState::default() } else { state };
         Ok(FetchedPage { records: records.collect(), next: page.next_offset, told: state })
     }
@@ -493,8 +500,8 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// Returns the result of an append to a server that responds with the given status and body. With `None`, the
-    /// server closes the connection without responding.
+    /// Returns the result of an append to a server that responds with the given status and body.
+    /// With `None`, the server closes the connection without responding.
     async fn append_with_response(response: Option<(&str, &str)>) -> Result<Appended, Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

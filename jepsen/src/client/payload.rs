@@ -1,5 +1,5 @@
-//! The payload of a test record. It contains the partition, the value and a checksum, so a misplaced or corrupted
-//! record can be detected from the record alone.
+//! The payload of a test record. It contains the partition, the value and a checksum, so a
+//! misplaced or corrupted record can be detected from the record alone.
 //!
 //! ```text
 //!   KEY/VALUE/CRC/FILL      CRC-32C of "KEY/VALUE/FILL" in eight hexadecimal digits

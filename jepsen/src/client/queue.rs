@@ -16,14 +16,16 @@ use crate::history::queue::{
     Action, DELIVERIES_MAX, DeadLetter, Delivery, LONG_LOCK_MS, PARTITIONS, Position, key_of,
 };
 
-/// The size of a record's value. Values are padded, so that segments fill and are checkpointed within a short run.
+/// The size of a record's value. Values are padded, so that segments fill and are checkpointed
+/// within a short run.
 const VALUE_BYTES: usize = 2000;
 /// The duration of a lock that is not extended.
 const LOCK_MS: u64 = 1500;
 const BACKOFF_MS: u64 = 20;
 /// How long a receive waits for a record.
 pub(super) const WAIT_MS: u16 = 200;
-/// A `min.insync.replicas` that no partition reaches. A size limit would not stop dead letters, which may exceed it.
+/// A `min.insync.replicas` that no partition reaches. A size limit would not stop dead letters,
+/// which may exceed it.
 const IN_SYNC_UNREACHABLE: &str = "6";
 
 #[derive(Deserialize)]
@@ -79,7 +81,8 @@ impl DeadRecord {
 }
 
 impl Client {
-    /// Returns the names of the queue's topic and of its dead-letter topic. The queue is named like the former.
+    /// Returns the names of the queue's topic and of its dead-letter topic. The queue is named like
+    /// the former.
     pub fn queue_topics(&self) -> [String; 2] {
         ["jobs", "dead"].map(|suffix| format!("{}-{suffix}", self.topic))
     }
@@ -115,7 +118,8 @@ impl Client {
         Ok(view.feature_level >= QUEUE_EXTENSIONS_LEVEL)
     }
 
-    /// Appends jobs as one batch, and returns their places. `due_ms` has the delivery times of the scheduled ones.
+    /// Appends jobs as one batch, and returns their places. `due_ms` has the delivery times of the
+    /// scheduled ones.
     pub(crate) async fn append_jobs(
         &self,
         node: u8,

@@ -43,7 +43,8 @@ impl Client {
         send::<IgnoredAny>(self.root_request(Method::DELETE, node, &path)).await.map(drop)
     }
 
-    /// Returns the text of a schema, or `None` after any 404, which is what a deserializer takes for a missing schema.
+    /// Returns the text of a schema, or `None` after any 404, which is what a deserializer takes
+    /// for a missing schema.
     pub(crate) async fn schema_by_id(&self, node: u8, id: u32) -> Result<Option<String>, Failure> {
         let request = self.root_request(Method::GET, node, &format!("schemas/ids/{id}"));
         let response = request.send().await.map_err(|error| classify_no_response(&error))?;

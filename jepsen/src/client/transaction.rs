@@ -26,7 +26,8 @@ impl Client {
         locate(&self.topic, key)
     }
 
-    /// Returns a transactional client with its own connections, if this client uses the Kafka protocol.
+    /// Returns a transactional client with its own connections, if this client uses the Kafka
+    /// protocol.
     pub fn transaction_client(&self, source: Option<IpAddr>) -> Option<TransactionClient> {
         Some(self.kafka.as_ref()?.transaction_client(source, self.nodes()))
     }
@@ -45,7 +46,8 @@ impl Client {
         Ok(())
     }
 
-    /// Writes records, and optionally a copier's offset, in one transaction. Requests with the same `id` commit once.
+    /// Writes records, and optionally a copier's offset, in one transaction. Requests with the same
+    /// `id` commit once.
     pub(crate) async fn write_atomically(
         &self,
         node: u8,

@@ -3,7 +3,8 @@
 use crate::history::Key;
 use crate::history::transaction::RecordId;
 
-/// The size of a record's value. Values are padded, so that segments fill and are compacted within a short run.
+/// The size of a record's value. Values are padded, so that segments fill and are compacted within
+/// a short run.
 const VALUE_BYTES: usize = 1000;
 
 /// A record of a transaction.

@@ -1,13 +1,15 @@
 //! Checks the events of the client programs as they arrive.
 //!
-//! A run is valid if no client reports a fatal error or a failed send, every consumer keeps reading, every group reads every
-//! acknowledged record at its acknowledged offset, and the records of an idempotent producer are in the log once and in order.
+//! A run is valid if no client reports a fatal error or a failed send, every consumer keeps
+//! reading, every group reads every acknowledged record at its acknowledged offset, and the records
+//! of an idempotent producer are in the log once and in order.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::event::Event;
 
-/// The maximum number of violations that are kept. One fatal error usually causes hundreds of failed sends.
+/// The maximum number of violations that are kept. One fatal error usually causes hundreds of
+/// failed sends.
 const VIOLATIONS_MAX: usize = 20;
 
 /// A producer's name and a sequence number, which together are a record's value.
@@ -182,8 +184,8 @@ impl Tally {
         )
     }
 
-    /// Checks that all records before `mark` and a later one of each producer are acknowledged, and that every consumer has
-    /// read a record from after `mark`.
+    /// Checks that all records before `mark` and a later one of each producer are acknowledged, and
+    /// that every consumer has read a record from after `mark`.
     pub(super) fn check_caught_up(&self, mark: &SentCountsSnapshot) -> Result<(), String> {
         if self.starting > 0 {
             return Err(format!("{} programs have not started their clients", self.starting));
@@ -202,7 +204,8 @@ impl Tally {
         Ok(())
     }
 
-    /// Checks that all producers have stopped, and that each of their records is acknowledged and was read by every group.
+    /// Checks that all producers have stopped, and that each of their records is acknowledged and
+    /// was read by every group.
     pub(super) fn check_drained(&self) -> Result<(), String> {
         for (name, producer) in &self.producers {
             if !producer.has_stopped {
@@ -243,7 +246,8 @@ impl Tally {
 mod tests {
     use super::*;
 
-    /// Returns the tally of an idempotent producer `p` that has sent three records, and of a consumer `c`.
+    /// Returns the tally of an idempotent producer `p` that has sent three records, and of a
+    /// consumer `c`.
     fn started_tally() -> Tally {
         let mut tally = Tally::new(1);
         tally.record(Event::Producer { producer: "p".into(), idempotent: true });

@@ -2,9 +2,11 @@
 
 use serde::Deserialize;
 
-/// An event of a client program. The names of producers, groups and consumers are unique across programs.
+/// An event of a client program. The names of producers, groups and consumers are unique across
+/// programs.
 ///
-/// A record's value is `PRODUCER:SEQUENCE`. Each producer numbers its records from 0 and sends them to the partitions in turn.
+/// A record's value is `PRODUCER:SEQUENCE`. Each producer numbers its records from 0 and sends them
+/// to the partitions in turn.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub(super) enum Event {
@@ -16,7 +18,8 @@ pub(super) enum Event {
     Ready,
     /// A producer is about to send a record.
     Sent { producer: String, sequence: u64 },
-    /// The cluster has acknowledged a record. librdkafka does not always know the offset of a retried record.
+    /// The cluster has acknowledged a record. librdkafka does not always know the offset of a
+    /// retried record.
     Acknowledged { producer: String, sequence: u64, partition: u32, offset: Option<u64> },
     /// The client has given up on a record.
     SendFailed { producer: String, sequence: u64, error: String },

@@ -1,10 +1,11 @@
 //! Runs real Kafka clients with their default settings against a cluster under faults.
 //!
-//! The other workloads use the harness's own client, which treats every error as an outcome to record. Real clients decide by
-//! the error code whether to retry or to give up, so only they show whether a stall is fatal to an application.
+//! The other workloads use the harness's own client, which treats every error as an outcome to
+//! record. Real clients decide by the error code whether to retry or to give up, so only they show
+//! whether a stall is fatal to an application.
 //!
-//! Faults come one at a time, and the clients catch up after each. No outage therefore lasts as long as a delivery timeout,
-//! and a run is valid only if no send fails at all.
+//! Faults come one at a time, and the clients catch up after each. No outage therefore lasts as
+//! long as a delivery timeout, and a run is valid only if no send fails at all.
 
 mod checker;
 mod event;
@@ -33,7 +34,8 @@ use program::RunningClient;
 
 /// The time limit for the cluster to form.
 const STARTUP_TIMEOUT: Duration = Duration::from_mins(1);
-/// The time limit for the clients to catch up after a fault. It covers a request timeout and a session timeout.
+/// The time limit for the clients to catch up after a fault. It covers a request timeout and a
+/// session timeout.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(100);
 /// How often a fault is injected before the run reports that it had no effect.
 const ATTEMPTS_MAX: u64 = 5;
@@ -41,7 +43,8 @@ const ATTEMPTS_MAX: u64 = 5;
 /// The result of a run.
 #[derive(Debug)]
 pub struct Report {
-    /// A line for each producer and consumer group, and for each kind of recoverable error that a client reported.
+    /// A line for each producer and consumer group, and for each kind of recoverable error that a
+    /// client reported.
     pub summary: Vec<String>,
     /// The violations. The run is valid if there are none.
     pub violations: Vec<String>,
@@ -49,7 +52,8 @@ pub struct Report {
     pub ineffective: Vec<String>,
 }
 
-/// Runs `programs` under the faults of `settings.schedule`, and returns after everything has been cleaned up.
+/// Runs `programs` under the faults of `settings.schedule`, and returns after everything has been
+/// cleaned up.
 pub fn run(settings: &Settings, programs: &[ClientProgram]) -> io::Result<Report> {
     in_environment(settings, async |environment| {
         tokio::select! {
@@ -125,14 +129,15 @@ async fn run_in(
     Ok(Report { summary: tally.summary(), violations: tally.violations(), ineffective })
 }
 
-/// Waits until every record sent so far is acknowledged and every consumer has read a later one. Returns whether the run is
-/// still valid.
+/// Waits until every record sent so far is acknowledged and every consumer has read a later one.
+/// Returns whether the run is still valid.
 async fn catch_up(tally: &Mutex<Tally>, after: &str) -> bool {
     let mark = tally.lock().snapshot();
     wait_until(tally, after, |tally| tally.check_caught_up(&mark)).await
 }
 
-/// Waits until `check` passes or a client fails, and records a timeout as a violation. Returns whether the run is still valid.
+/// Waits until `check` passes or a client fails, and records a timeout as a violation. Returns
+/// whether the run is still valid.
 async fn wait_until(
     tally: &Mutex<Tally>,
     after: &str,

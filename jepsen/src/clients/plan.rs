@@ -8,8 +8,8 @@ use crate::run::schedule::PlannedFault;
 use crate::run::{Profile, Schedule};
 use crate::workload::seeded_rng;
 
-/// The faults of the short run, with their durations in milliseconds. A pause of about 2.5 s outlasts a leader's lease, and
-/// one of 7 s also outlasts the timeout of the coordinator's writes.
+/// The faults of the short run, with their durations in milliseconds. A pause of about 2.5 s
+/// outlasts a leader's lease, and one of 7 s also outlasts the timeout of the coordinator's writes.
 const SHORT_RUN_FAULTS: &[(Kind, u64)] = &[
     (Kind::PauseMajority, 2_600),
     (Kind::PauseMajority, 7_000),

@@ -1,7 +1,8 @@
 //! Starts a client program and feeds its events to the tally.
 //!
-//! The program is called as `COMMAND BOOTSTRAP_SERVERS TOPIC PARTITIONS`. It stops its producers when it reads a line from
-//! standard input, and closes its clients and exits when standard input ends.
+//! The program is called as `COMMAND BOOTSTRAP_SERVERS TOPIC PARTITIONS`. It stops its producers
+//! when it reads a line from standard input, and closes its clients and exits when standard input
+//! ends.
 
 use std::fs::File;
 use std::io;
@@ -66,7 +67,8 @@ pub(super) struct RunningClient {
 }
 
 impl RunningClient {
-    /// Starts `program` in the network namespace of the calling thread. Its standard error goes to `NAME.log` in `dir`.
+    /// Starts `program` in the network namespace of the calling thread. Its standard error goes to
+    /// `NAME.log` in `dir`.
     pub(super) fn start(
         program: &ClientProgram,
         cluster: &Cluster,
@@ -109,7 +111,8 @@ impl RunningClient {
         }
     }
 
-    /// Closes standard input and waits for the program to exit. Once the run has failed, the program is killed instead.
+    /// Closes standard input and waits for the program to exit. Once the run has failed, the
+    /// program is killed instead.
     pub(super) async fn close(mut self) -> io::Result<()> {
         self.is_closing.store(true, Ordering::Relaxed);
         drop(self.stdin);

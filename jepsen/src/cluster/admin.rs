@@ -1,4 +1,5 @@
-//! The harness's HTTP admin client, which queries and changes the cluster over links that faults never affect.
+//! The harness's HTTP admin client, which queries and changes the cluster over links that faults
+//! never affect.
 
 use protocol::api::ClusterView;
 use std::collections::BTreeMap;
@@ -19,7 +20,8 @@ use ::client::Security;
 
 /// The timeout for connecting and for read requests.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// The timeout for requests that change the cluster. It is long because topics may have hundreds of partitions.
+/// The timeout for requests that change the cluster. It is long because topics may have hundreds of
+/// partitions.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one broker tries to append a record before the caller can try another broker.
 const APPEND_TIMEOUT_MS: u64 = 3000;
@@ -196,7 +198,8 @@ impl Admin {
         if health.healthy { Ok(()) } else { Err(health.reasons.join("; ")) }
     }
 
-    /// Returns the stopped replicas that node `id` reports, each as `topic-partition on node id: why`.
+    /// Returns the stopped replicas that node `id` reports, each as
+    /// `topic-partition on node id: why`.
     pub async fn stopped_replicas(&self, id: u8) -> Vec<String> {
         let health: Result<HealthView, String> = self.get(id, "/v1/cluster/health").await;
         health.map_or_else(|_| Vec::new(), |health| health.broken)
@@ -241,7 +244,8 @@ impl Admin {
         Ok(view.await?.nodes)
     }
 
-    /// Returns the values of counters without labels from a node's metrics. A counter that it lacks is 0.
+    /// Returns the values of counters without labels from a node's metrics. A counter that it lacks
+    /// is 0.
     pub(crate) async fn counters<const N: usize>(
         &self,
         id: u8,
@@ -342,7 +346,8 @@ impl Admin {
         .await
     }
 
-    /// Checks whether `node` can be stopped without loss of availability. The error lists the blockers.
+    /// Checks whether `node` can be stopped without loss of availability. The error lists the
+    /// blockers.
     pub async fn safe_to_stop(&self, node: u8) -> Result<(), String> {
         let path = format!("/v1/brokers/{node}/safe-to-stop");
         self.try_each_node(async |id| {
@@ -352,7 +357,8 @@ impl Admin {
         .await
     }
 
-    /// Deletes a topic through the first node that accepts the request. Succeeds if the topic does not exist.
+    /// Deletes a topic through the first node that accepts the request. Succeeds if the topic does
+    /// not exist.
     pub async fn delete_topic(&self, topic: &str) -> Result<(), String> {
         let path = format!("/v1/topics/{topic}");
         let success =
@@ -363,13 +369,15 @@ impl Admin {
         .await
     }
 
-    /// Appends a record to partition 0 of a topic through the first node. The error holds the error code and message.
+    /// Appends a record to partition 0 of a topic through the first node. The error holds the error
+    /// code and message.
     pub async fn append(&self, topic: &str) -> Result<(), (Option<u64>, String)> {
         let first = self.addresses.first().ok_or_else(|| (None, "no node".to_owned()))?;
         self.append_through(first.0, topic).await
     }
 
-    /// Appends a record to partition 0 of a topic through node `id`. The error holds the error code and message.
+    /// Appends a record to partition 0 of a topic through node `id`. The error holds the error code
+    /// and message.
     pub async fn append_through(&self, id: u8, topic: &str) -> Result<(), (Option<u64>, String)> {
         let path =
             format!("/v1/topics/{topic}/partitions/0/records?timeout_ms={APPEND_TIMEOUT_MS}");
@@ -400,7 +408,8 @@ impl Admin {
 
     /// Returns the state of every partition of a topic.
     ///
-    /// Queries all nodes concurrently. If they disagree about a leader, the report with the higher term wins.
+    /// Queries all nodes concurrently. If they disagree about a leader, the report with the higher
+    /// term wins.
     pub async fn partitions(&self, topic: &str, timeout: Duration) -> BTreeMap<Key, PartitionView> {
         let mut queries = JoinSet::new();
         for (id, _) in &self.addresses {

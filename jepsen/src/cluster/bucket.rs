@@ -14,12 +14,14 @@ use uuid::Uuid;
 use crate::environment::janitor::Resource;
 use crate::environment::{Environment, Kind};
 
-/// The server's environment variable for the location. A run that sets it tiers the topics of its workload.
+/// The server's environment variable for the location. A run that sets it tiers the topics of its
+/// workload.
 pub const TIER_LOCATION: &str = "OTTLA_TIER_LOCATION";
 const ENDPOINT: &str = "AWS_ENDPOINT_URL";
 /// Without these, the nodes would look for the credentials of the user or the machine.
 const KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
-/// The directory that holds the objects, and the regular file that takes its place during an outage.
+/// The directory that holds the objects, and the regular file that takes its place during an
+/// outage.
 const OBJECTS: &str = "objects";
 const PLACEHOLDER: &str = "placeholder";
 
@@ -90,7 +92,8 @@ impl Bucket {
         Ok(())
     }
 
-    /// Returns the size of every object that holds records, or `None` for S3, which the harness cannot list.
+    /// Returns the size of every object that holds records, or `None` for S3, which the harness
+    /// cannot list.
     pub(crate) fn object_sizes(&self) -> io::Result<Option<Vec<u64>>> {
         match &self.backend {
             Backend::Directory(dir) => sizes_below(dir).map(Some),
@@ -112,7 +115,8 @@ fn sizes_below(dir: &Path) -> io::Result<Vec<u64>> {
     Ok(sizes)
 }
 
-/// Forwards connections to `server`. An outage closes them, also between a request and its response.
+/// Forwards connections to `server`. An outage closes them, also between a request and its
+/// response.
 async fn forward(listener: TcpListener, server: SocketAddr, is_down: watch::Receiver<bool>) {
     let mut connections = JoinSet::new();
     while let Ok((mut inbound, _)) = listener.accept().await {

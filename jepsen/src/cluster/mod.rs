@@ -1,4 +1,5 @@
-//! The cluster under test: the node processes that run in an [`Environment`], and an admin client to observe them.
+//! The cluster under test: the node processes that run in an [`Environment`], and an admin client
+//! to observe them.
 
 mod admin;
 mod bucket;
@@ -30,10 +31,12 @@ use crate::history::{Header, Key, Leadership, Partition};
 use crate::timeouts::ScaledDeadline;
 use ::client::Security;
 
-/// The rack of every node. With a single rack, any replica may serve a read that names it, and placement is unaffected.
+/// The rack of every node. With a single rack, any replica may serve a read that names it, and
+/// placement is unaffected.
 pub const RACK: &str = "test";
 
-/// The shared secret for peer authentication. The `stranger` fault uses it too, to connect as a non-member.
+/// The shared secret for peer authentication. The `stranger` fault uses it too, to connect as a
+/// non-member.
 pub(crate) const CLUSTER_SECRET: &str = "the secret of a cluster under test";
 /// The name of the file that holds the cluster secret, next to a node's data directory.
 const SECRET_FILE: &str = "secret";
@@ -41,7 +44,8 @@ const SECRET_FILE: &str = "secret";
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 /// The number of final log lines to report for a node that has exited.
 const LOG_TAIL_LINES: usize = 10;
-/// The timeout for querying partition state. It allows for a broker waiting two seconds for unresponsive peers.
+/// The timeout for querying partition state. It allows for a broker waiting two seconds for
+/// unresponsive peers.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The server under test and its configuration.
@@ -321,7 +325,8 @@ impl Cluster {
 
     /// Waits until every node reports the cluster as healthy.
     ///
-    /// Fails immediately if a node has exited, because nothing would restart it. The error includes the end of its log.
+    /// Fails immediately if a node has exited, because nothing would restart it. The error includes
+    /// the end of its log.
     pub async fn wait_healthy(&self, deadline: &mut ScaledDeadline) -> io::Result<()> {
         for id in self.ids() {
             let healthy = deadline.until(async || match self.first_exited().await {
@@ -372,7 +377,8 @@ impl Cluster {
         in_sync.await.map_err(|reason| io::Error::other(format!("not in sync: {reason}")))
     }
 
-    /// Returns the state of every partition of the workload's topic, preferring reports with the highest term.
+    /// Returns the state of every partition of the workload's topic, preferring reports with the
+    /// highest term.
     pub async fn view(&self) -> BTreeMap<Key, PartitionView> {
         self.view_of(&self.product.topic).await
     }
@@ -414,7 +420,8 @@ fn name_of_u64(id: u64) -> String {
     format!("n{id}")
 }
 
-/// Returns the cluster's certificate directory. It is next to the node logs, under a name that no real cluster uses.
+/// Returns the cluster's certificate directory. It is next to the node logs, under a name that no
+/// real cluster uses.
 pub(crate) fn security_dir(site: &Site) -> PathBuf {
     site.log.with_file_name("jepsen-certificates")
 }
@@ -422,7 +429,8 @@ pub(crate) fn security_dir(site: &Site) -> PathBuf {
 /// Runs `ottla security init` to create the node certificates and the first administrator.
 fn init_security(product: &ServerUnderTest, nodes: &[Node]) -> io::Result<Security> {
     let dir = nodes.first().map(|node| security_dir(&node.site)).unwrap_or_default();
-    // Remove the certificates of an earlier run in this directory; its other files are overwritten too.
+    // Remove the certificates of an earlier run in this directory; its other files are overwritten
+    // too.
     if dir.exists() {
         fs::remove_dir_all(&dir)?;
     }

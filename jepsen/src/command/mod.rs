@@ -45,8 +45,8 @@ fn profile() -> &'static str {
 fn cargo(subcommand: &str) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args([subcommand, "--profile", profile()]);
-    // `cargo run` sets variables that describe this package. Remove them, or build scripts that read them would rerun,
-    // both now and in the next ordinary build.
+    // `cargo run` sets variables that describe this package. Remove them, or build scripts that
+    // read them would rerun, both now and in the next ordinary build.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

@@ -25,7 +25,8 @@ pub(crate) struct CommonArguments {
     /// The seed for all random choices; random by default
     #[arg(long)]
     seed: Option<u64>,
-    /// The minimum load duration in seconds (`150` or `150s`); the run continues until it has enough coverage
+    /// The minimum load duration in seconds (`150` or `150s`); the run continues until it has
+    /// enough coverage
     #[arg(long, value_parser = parse_seconds)]
     time: Option<Duration>,
     /// The number of nodes
@@ -37,7 +38,8 @@ pub(crate) struct CommonArguments {
     /// The storage engine
     #[arg(long, default_value = "segment", value_parser = ["segment", "sled"])]
     engine: String,
-    /// Where the cluster runs: `namespaces` or `loopback`; by default namespaces, if this machine supports them
+    /// Where the cluster runs: `namespaces` or `loopback`; by default namespaces, if this machine
+    /// supports them
     #[arg(long, value_parser = parse_environment)]
     environment: Option<Ground>,
     /// The server binary; by default it is built with cargo
@@ -52,7 +54,8 @@ pub(crate) struct CommonArguments {
     /// Run a secured cluster, with TLS on all connections and client authentication
     #[arg(long)]
     secure: bool,
-    /// Tier the workload's topics to a directory, or to `s3://BUCKET/PREFIX` on the loopback server in `AWS_ENDPOINT_URL`
+    /// Tier the workload's topics to a directory, or to `s3://BUCKET/PREFIX` on the loopback server
+    /// in `AWS_ENDPOINT_URL`
     #[arg(long, value_name = "LOCATION")]
     tier_location: Option<String>,
     /// The number of clients
@@ -71,8 +74,8 @@ pub(crate) struct RunArguments {
     /// A predefined set of faults and a run time
     #[arg(long, value_enum, conflicts_with = "faults")]
     profile: Option<Profile>,
-    /// Require only the profile's faults that this machine supports; otherwise a missing fault makes the run
-    /// inconclusive
+    /// Require only the profile's faults that this machine supports; otherwise a missing fault
+    /// makes the run inconclusive
     #[arg(long, requires = "profile")]
     possible: bool,
     /// Comma-separated faults or fault classes, or `none`; by default all supported faults
@@ -230,7 +233,8 @@ impl CommonArguments {
             partitions: self.partitions,
             clients: self.clients,
             rate: self.rate,
-            // In a sequential schedule, such as a scenario, every kind of fault must have an effect.
+            // In a sequential schedule, such as a scenario, every kind of fault must have an
+            // effect.
             required: if schedule.one_by_one { schedule.kinds() } else { Vec::new() },
             schedule,
         })
@@ -279,13 +283,14 @@ pub(crate) fn run_command(arguments: RunArguments) -> ExitCode {
     execute(settings)
 }
 
-/// Returns whether a fault depends only on the machine's capabilities, not on the workload, node count or engine.
+/// Returns whether a fault depends only on the machine's capabilities, not on the workload, node
+/// count or engine.
 fn needs_only_machine(kind: Kind) -> bool {
     kind.needs().iter().all(|need| need.is_machine_capability())
 }
 
-/// Returns the faults that were requested individually. The run continues until each of them has had an effect, whereas
-/// faults requested by class are only picked at random.
+/// Returns the faults that were requested individually. The run continues until each of them has
+/// had an effect, whereas faults requested by class are only picked at random.
 fn explicit_faults(faults: &[String], supported: &[Kind]) -> io::Result<Vec<Kind>> {
     let mut kinds = Vec::new();
     for name in faults.iter().filter(|name| *name != "none") {
@@ -363,8 +368,8 @@ fn execute(settings: io::Result<Settings>) -> ExitCode {
     }
 }
 
-/// Checks the history and returns the exit code. A cluster that did not recover fails the run regardless of the
-/// verdict.
+/// Checks the history and returns the exit code. A cluster that did not recover fails the run
+/// regardless of the verdict.
 fn check_run(outcome: &RunOutcome) -> ExitCode {
     let verdict = check::check_history(&check::Arguments::for_run(&outcome.history));
     print_line(format_args!(

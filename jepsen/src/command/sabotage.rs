@@ -16,7 +16,8 @@ use super::check::Format;
 use super::run::parse_seconds;
 use super::{build_server, print_line, profile, report_failure};
 
-/// The target directory for the server with planted bugs, so that it never overwrites the regular build.
+/// The target directory for the server with planted bugs, so that it never overwrites the regular
+/// build.
 const TARGET_DIR: &str = "target/sabotage";
 
 /// The name that selects the control runs in `--only`.
@@ -25,7 +26,8 @@ const CONTROL: &str = "control";
 /// The arguments of `jepsen sabotage`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Comma-separated bugs to test, with `control` for the control runs; by default all bugs and the control runs
+    /// Comma-separated bugs to test, with `control` for the control runs; by default all bugs and
+    /// the control runs
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
     /// The time limit for each bug, in seconds; a run in progress is completed
@@ -110,13 +112,15 @@ fn run_trials(arguments: &Arguments) -> io::Result<Table> {
     Ok(table)
 }
 
-/// Prints a result as soon as it is available. Uses standard error, because the final table goes to standard output.
+/// Prints a result as soon as it is available. Uses standard error, because the final table goes to
+/// standard output.
 fn print_result(result: &SearchResult) {
     use io::Write;
     drop(writeln!(io::stderr(), "{result}\n    seed {}: {}", result.seed, result.words));
 }
 
-/// Returns the most capable environment available, and the faults that it supports with three nodes.
+/// Returns the most capable environment available, and the faults that it supports with three
+/// nodes.
 fn supported_faults() -> io::Result<(environment::Kind, Vec<Kind>)> {
     let dir = std::env::temp_dir().join(format!("jepsen-doctor-{}", std::process::id()));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -155,8 +159,9 @@ fn selected_trials(names: &[String]) -> io::Result<Vec<&'static Trial>> {
     names.iter().filter(|name| *name != CONTROL).map(trial).collect()
 }
 
-/// Builds the server with all planted bugs compiled in but disabled, in a separate target directory, so that it never
-/// replaces the ordinary binary. Intermediate artifacts are shared, so the dependencies are not compiled again.
+/// Builds the server with all planted bugs compiled in but disabled, in a separate target
+/// directory, so that it never replaces the ordinary binary. Intermediate artifacts are shared, so
+/// the dependencies are not compiled again.
 fn build() -> io::Result<PathBuf> {
     let shared = std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned());
     let build_dir = format!("build.build-dir={shared:?}");

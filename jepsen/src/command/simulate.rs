@@ -1,5 +1,5 @@
-//! `jepsen simulate`: builds and runs a simulation. Simulations are separate programs, because they link the server and
-//! replace the C library's clock and random number functions.
+//! `jepsen simulate`: builds and runs a simulation. Simulations are separate programs, because they
+//! link the server and replace the C library's clock and random number functions.
 
 use std::process::ExitCode;
 
@@ -36,7 +36,8 @@ pub(crate) struct Arguments {
     /// The storage engine [default: sled for one seed in four]
     #[arg(long, value_parser = ["segment", "sled"])]
     engine: Option<String>,
-    /// Enable each of these comma-separated planted bugs, and fail unless it is detected; see `sabotage --list`
+    /// Enable each of these comma-separated planted bugs, and fail unless it is detected; see
+    /// `sabotage --list`
     #[arg(long, value_name = "NAME")]
     plant: Option<String>,
     /// The output format
@@ -61,7 +62,8 @@ impl Arguments {
             Scope::Raft => "raft",
         };
         let args = [
-            // Selecting every package gives the dependencies the features that `cargo test --workspace` builds.
+            // Selecting every package gives the dependencies the features that
+            // `cargo test --workspace` builds.
             Some("--workspace".to_owned()),
             Some(format!("--test={target}")),
             plant.as_ref().map(|_| "--features=sabotage".to_owned()),

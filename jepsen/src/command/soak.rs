@@ -25,8 +25,8 @@ const UNKNOWN_MAX: usize = 3;
 /// The arguments of `jepsen soak`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// The time limit for this invocation, in seconds; no run starts that is expected to exceed it; 0 only prints the
-    /// totals
+    /// The time limit for this invocation, in seconds; no run starts that is expected to exceed it;
+    /// 0 only prints the totals
     #[arg(long, default_value = "3000", value_parser = parse_seconds)]
     time: Duration,
     /// The target number of faults of each kind, over all invocations
@@ -38,7 +38,8 @@ pub(crate) struct Arguments {
     /// The server binary; by default it is built with cargo
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
-    /// Where the clusters run: `namespaces` or `loopback`; by default namespaces, if this machine supports them
+    /// Where the clusters run: `namespaces` or `loopback`; by default namespaces, if this machine
+    /// supports them
     #[arg(long, value_parser = parse_environment)]
     environment: Option<Ground>,
     /// Export each history as EDN, for an independent check by Jepsen's own checker
@@ -106,8 +107,8 @@ impl<'a> SoakSession<'a> {
         })
     }
 
-    /// Executes runs until the time is up, all goals are met, a run is invalid, or too many in a row are inconclusive.
-    /// Returns the overall verdict.
+    /// Executes runs until the time is up, all goals are met, a run is invalid, or too many in a
+    /// row are inconclusive. Returns the overall verdict.
     fn run(&self, results: &mut SoakResults) -> io::Result<Verdict> {
         let mut longest = Duration::ZERO;
         let mut unknown = 0;
@@ -186,7 +187,8 @@ impl<'a> SoakSession<'a> {
     }
 }
 
-/// Returns the server's version and a checksum of its binary, which distinguishes builds of the same version.
+/// Returns the server's version and a checksum of its binary, which distinguishes builds of the
+/// same version.
 fn identity(binary: &Path) -> io::Result<String> {
     let output = Command::new(binary).arg("--version").output()?;
     let version = String::from_utf8_lossy(&output.stdout).trim().to_owned();

@@ -1,7 +1,8 @@
-//! Attaches `strace` to a running process to make its system calls fail, falsely succeed, or take longer.
+//! Attaches `strace` to a running process to make its system calls fail, falsely succeed, or take
+//! longer.
 //!
-//! Attaching stops the process's threads for a few milliseconds, and all its system calls are slower while `strace` is
-//! attached. That is a fault in itself, and is recorded as one.
+//! Attaching stops the process's threads for a few milliseconds, and all its system calls are
+//! slower while `strace` is attached. That is a fault in itself, and is recorded as one.
 
 use std::fs;
 use std::io;
@@ -23,8 +24,8 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The calls that make data durable.
 const SYNC_CALLS: &str = "fsync,fdatasync,syncfs,sync_file_range";
-/// The calls that allocate disk space. Only positional writes are included, because plain writes also go to sockets and
-/// to the node's log output.
+/// The calls that allocate disk space. Only positional writes are included, because plain writes
+/// also go to sockets and to the node's log output.
 const WRITE_CALLS: &str = "pwrite64,pwritev,pwritev2,fallocate,ftruncate";
 /// The marker that strace appends to a call whose result it replaced.
 const INJECTED_MARK: &str = "(INJECTED)";
@@ -75,7 +76,8 @@ pub struct Injector {
 }
 
 impl Injector {
-    /// Attaches to a process and waits until tracing has started. A non-empty `paths` limits injection to those files.
+    /// Attaches to a process and waits until tracing has started. A non-empty `paths` limits
+    /// injection to those files.
     pub async fn attach(
         pid: u32,
         fault: SyscallFault,

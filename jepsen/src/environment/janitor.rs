@@ -1,10 +1,11 @@
 //! Cleans up every resource that a run created, regardless of how the run ends.
 //!
-//! The janitor is a separate process in its own process group. The run registers each resource with it *before* using
-//! the resource. When the janitor's standard input closes (the run finished, panicked, or was interrupted or killed),
-//! it releases the resources in reverse order: it kills processes, unmounts file systems, detaches loop devices,
-//! deletes namespaces and removes directories. This is the only cleanup path, so every run exercises it. The janitor
-//! touches only registered resources, and kills a process only if its start time still matches.
+//! The janitor is a separate process in its own process group. The run registers each resource with
+//! it *before* using the resource. When the janitor's standard input closes (the run finished,
+//! panicked, or was interrupted or killed), it releases the resources in reverse order: it kills
+//! processes, unmounts file systems, detaches loop devices, deletes namespaces and removes
+//! directories. This is the only cleanup path, so every run exercises it. The janitor touches only
+//! registered resources, and kills a process only if its start time still matches.
 
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -33,7 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Resource {
-    /// A process id and its start time in ticks since boot. An id can be reused, but the pair is unique.
+    /// A process id and its start time in ticks since boot. An id can be reused, but the pair is
+    /// unique.
     Process(u32, u64),
     /// A mounted directory.
     Mount(PathBuf),
@@ -91,7 +93,8 @@ impl Janitor {
         input.write_all(&text)
     }
 
-    /// Triggers the cleanup and waits for it to complete. Fails if any resource could not be released.
+    /// Triggers the cleanup and waits for it to complete. Fails if any resource could not be
+    /// released.
     pub fn finish(&self) -> io::Result<()> {
         let inner = self.inner.lock().take();
         let Some((child, input)) = inner else { return Ok(()) };
@@ -117,17 +120,20 @@ fn report_leak(error: &io::Error) {
     drop(writeln!(io::stderr(), "cleanup failed: {error}"));
 }
 
-/// Returns a process's start time in ticks since boot, or `None` if it does not exist or is a zombie.
+/// Returns a process's start time in ticks since boot, or `None` if it does not exist or is a
+/// zombie.
 pub fn process_start_time(pid: u32) -> Option<u64> {
     let line = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // Field 2, the name, may contain spaces and parentheses. Field 3 is the state, and field 22 the start time.
+    // Field 2, the name, may contain spaces and parentheses. Field 3 is the state, and field 22 the
+    // start time.
     let mut rest = line.rsplit_once(')')?.1.split_whitespace();
     let state = rest.next()?;
     let start = rest.nth(18)?.parse().ok()?;
     (state != "Z" && state != "X").then_some(start)
 }
 
-/// Runs the janitor: reads registrations until `input` ends, then cleans up. Returns one line per failure.
+/// Runs the janitor: reads registrations until `input` ends, then cleans up. Returns one line per
+/// failure.
 pub fn run_janitor(input: impl BufRead) -> Vec<String> {
     let mut resources: Vec<Resource> = Vec::new();
     for line in input.lines() {
@@ -191,8 +197,8 @@ fn release(resource: &Resource) -> io::Result<()> {
     }
 }
 
-/// Unmounts `path`, retrying while it is busy. It can be busy briefly while another thread spawns a program, because
-/// the child holds this process's open files until it calls `exec`.
+/// Unmounts `path`, retrying while it is busy. It can be busy briefly while another thread spawns a
+/// program, because the child holds this process's open files until it calls `exec`.
 pub(super) fn unmount(path: &Path) -> io::Result<()> {
     let text = tool::argument(path)?;
     let mut last_result = Ok(());

@@ -1,7 +1,7 @@
 //! The table of directed network links, which both the packet switch and the proxies enforce.
 //!
-//! Several faults can affect one link. Each adds a layer, keyed by its fault id, and removing one layer leaves the
-//! others in place. A link without layers passes traffic unchanged.
+//! Several faults can affect one link. Each adds a layer, keyed by its fault id, and removing one
+//! layer leaves the others in place. A link without layers passes traffic unchanged.
 //!
 //! | layers            | combined effect                         |
 //! |-------------------|-----------------------------------------|
@@ -24,7 +24,8 @@ pub use crate::compat::environment_links::*;
 
 /// The maximum number of nodes in a cluster under test.
 pub const NODES_MAX: u8 = 7;
-/// The maximum queueing delay on a bandwidth-limited link. Packets that would wait longer are dropped.
+/// The maximum queueing delay on a bandwidth-limited link. Packets that would wait longer are
+/// dropped.
 const QUEUE_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// A host on the test network.

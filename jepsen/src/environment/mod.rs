@@ -1,4 +1,5 @@
-//! The environment of the cluster under test: node processes, the network between them, and their disks.
+//! The environment of the cluster under test: node processes, the network between them, and their
+//! disks.
 //!
 //! | | [`Kind::Namespaces`] (root) | [`Kind::Loopback`] (any user) |
 //! |---|---|---|
@@ -8,7 +9,8 @@
 //! | disk | a separate ext4 `volume` per node | a directory |
 //! | power cut, full disk | yes | no |
 //!
-//! Both kinds enforce the same table of directed `links`. Every resource is first registered with the [`janitor`].
+//! Both kinds enforce the same table of directed `links`. Every resource is first registered with
+//! the [`janitor`].
 
 mod injector;
 pub mod janitor;
@@ -260,7 +262,8 @@ impl Environment {
         Ok(())
     }
 
-    /// Builds a runtime whose threads are in the clients' network namespace, if any. The calling thread enters it too.
+    /// Builds a runtime whose threads are in the clients' network namespace, if any. The calling
+    /// thread enters it too.
     pub fn runtime(&self) -> io::Result<Runtime> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         builder.enable_all();
@@ -273,7 +276,8 @@ impl Environment {
         builder.build()
     }
 
-    /// Starts the proxies of the loopback environment. They stop when the returned tasks are dropped.
+    /// Starts the proxies of the loopback environment. They stop when the returned tasks are
+    /// dropped.
     pub fn open_listeners(&self) -> io::Result<JoinSet<()>> {
         let mut tasks = JoinSet::new();
         let mut listeners = self.listeners.lock();
@@ -292,7 +296,8 @@ impl Environment {
         Server::new(host, Arc::clone(&self.janitor), Arc::clone(&self.node_pids))
     }
 
-    /// Returns the source address that `host` must bind to, if the environment identifies hosts by address.
+    /// Returns the source address that `host` must bind to, if the environment identifies hosts by
+    /// address.
     pub fn source(&self, host: Host) -> Option<IpAddr> {
         match self.kind {
             Kind::Namespaces => Some(address_of(host).into()),
@@ -333,8 +338,9 @@ fn socket_addr(address: Ipv4Addr, port: u16) -> SocketAddr {
     SocketAddr::from((address, port))
 }
 
-/// Binds `count` free ports for the nodes. They are below the ephemeral range, so that an outgoing connection cannot
-/// take a port while its node is down. Proxies keep their ports bound and need no such protection.
+/// Binds `count` free ports for the nodes. They are below the ephemeral range, so that an outgoing
+/// connection cannot take a port while its node is down. Proxies keep their ports bound and need no
+/// such protection.
 fn free_ports(count: usize) -> io::Result<Vec<TcpListener>> {
     let first_port = rand::random_range(10_240..20_000_u16);
     let bound =

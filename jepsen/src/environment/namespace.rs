@@ -22,7 +22,8 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// Creates a namespace with `addresses`, all in one /24 network. Also returns the file for its TUN device.
+    /// Creates a namespace with `addresses`, all in one /24 network. Also returns the file for its
+    /// TUN device.
     pub fn create(
         name: &str,
         addresses: &[Ipv4Addr],
@@ -54,7 +55,8 @@ impl Namespace {
         linux::enter_network_namespace(&link)
     }
 
-    /// Runs `work` on a temporary thread inside the namespace. Child processes that it starts stay in the namespace.
+    /// Runs `work` on a temporary thread inside the namespace. Child processes that it starts stay
+    /// in the namespace.
     pub fn run_inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         thread::scope(|scope| {
             let thread = thread::Builder::new().name("inside".to_owned());

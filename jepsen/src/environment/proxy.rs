@@ -1,8 +1,9 @@
-//! TCP proxies for the loopback environment. Client and peer connections to a node pass through a proxy, which enforces
-//! the [`Links`] table in each direction.
+//! TCP proxies for the loopback environment. Client and peer connections to a node pass through a
+//! proxy, which enforces the [`Links`] table in each direction.
 //!
-//! A cut link holds data back and keeps the sockets open, like a real network partition. The data is delivered when the
-//! link heals, as TCP retransmission would do. Packet loss and duplication do not apply to streams.
+//! A cut link holds data back and keeps the sockets open, like a real network partition. The data
+//! is delivered when the link heals, as TCP retransmission would do. Packet loss and duplication do
+//! not apply to streams.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -24,7 +25,8 @@ use super::socket_owner;
 
 /// The maximum size of one read.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// The maximum number of chunks in flight per direction. At the limit, reading stops and the sender sees backpressure.
+/// The maximum number of chunks in flight per direction. At the limit, reading stops and the sender
+/// sees backpressure.
 const CHUNKS_MAX: usize = 64;
 
 /// The process id of each node, used to identify the node that opened a connection.

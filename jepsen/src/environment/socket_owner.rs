@@ -1,5 +1,5 @@
-//! Finds the process that owns a socket. All nodes in the loopback environment share one IP address, so a proxy uses
-//! this to identify the connecting node.
+//! Finds the process that owns a socket. All nodes in the loopback environment share one IP
+//! address, so a proxy uses this to identify the connecting node.
 
 use std::fs;
 use std::net::SocketAddr;

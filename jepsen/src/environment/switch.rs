@@ -1,13 +1,14 @@
-//! A user-space network switch. It reads packets from each namespace's TUN device and forwards them to the
-//! destination's device. The [`Links`] table decides whether a packet is delivered, delayed, duplicated or dropped.
+//! A user-space network switch. It reads packets from each namespace's TUN device and forwards them
+//! to the destination's device. The [`Links`] table decides whether a packet is delivered, delayed,
+//! duplicated or dropped.
 //!
 //! ```text
 //!   n1 ─ tun ─▶ reader ─┬─ no delay ──────────────────▶ tun of the destination
 //!                       └─ delayed ─▶ heap ─ carrier ─▶ tun of the destination
 //! ```
 //!
-//! Each device has a reader thread, and one more thread delivers delayed packets. As in a real switch, a packet is
-//! dropped if the destination's queue is full.
+//! Each device has a reader thread, and one more thread delivers delayed packets. As in a real
+//! switch, a packet is dropped if the destination's queue is full.
 
 use parking_lot::{Condvar, Mutex};
 use std::cmp::Reverse;
@@ -33,7 +34,8 @@ const PACKET_BYTES_MAX: usize = 16 * 1024;
 const POLL_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 /// The maximum number of delayed packets held at once. Further packets are dropped.
 const DELAYED_MAX: usize = 100_000;
-/// The first three octets of every host's address. RFC 2544 reserves 198.18.0.0/15 for tests, so it is never routed.
+/// The first three octets of every host's address. RFC 2544 reserves 198.18.0.0/15 for tests, so it
+/// is never routed.
 const NETWORK: [u8; 3] = [198, 18, 0];
 const CLIENTS_OCTET: u8 = 101;
 const ADMIN_OCTET: u8 = 102;

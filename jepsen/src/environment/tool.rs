@@ -1,10 +1,12 @@
-//! Runs the system tools that the harness depends on, such as `ip`, `mount`, `losetup` and `strace`.
+//! Runs the system tools that the harness depends on, such as `ip`, `mount`, `losetup` and
+//! `strace`.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Runs a program to completion and returns its standard output. On failure, the error includes its standard error.
+/// Runs a program to completion and returns its standard output. On failure, the error includes its
+/// standard error.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
     let failure =
         |reason: &str| io::Error::other(format!("{program} {}: {reason}", arguments.join(" ")));

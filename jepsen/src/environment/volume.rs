@@ -1,6 +1,7 @@
 //! A node's disk: a separate ext4 file system in an image on a loop device.
 //!
-//! A simulated power cut really discards unflushed data, with ext4's actual journaling and rename semantics.
+//! A simulated power cut really discards unflushed data, with ext4's actual journaling and rename
+//! semantics.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -59,15 +60,16 @@ impl Volume {
         tool::run("mount", &["-t", "ext4", device, mount]).map(drop)
     }
 
-    /// Simulates a power cut, after which all I/O on the volume fails. Kill the processes that have files open on it
-    /// before calling [`Volume::recover`].
+    /// Simulates a power cut, after which all I/O on the volume fails. Kill the processes that have
+    /// files open on it before calling [`Volume::recover`].
     pub fn cut_power(&self) -> io::Result<()> {
         let mut canary = File::create(self.mount.join(CANARY))?;
         canary.write_all(&[b'c'; CANARY_BYTES])?;
         ioctl::cut_power(&self.mount)
     }
 
-    /// Remounts the volume after a power cut, and returns the number of bytes lost from the canary file.
+    /// Remounts the volume after a power cut, and returns the number of bytes lost from the canary
+    /// file.
     pub fn recover(&self) -> io::Result<u64> {
         unmount(&self.mount)?;
         self.wait_until_released()?;
@@ -80,8 +82,9 @@ impl Volume {
         Ok(u64::try_from(CANARY_BYTES).unwrap_or(0).saturating_sub(surviving))
     }
 
-    /// Waits until no file system uses the device. Every new mount namespace on the machine copies the mount, and
-    /// `ip -n` creates one. While a copy exists, mounting the device would return the file system that was shut down.
+    /// Waits until no file system uses the device. Every new mount namespace on the machine copies
+    /// the mount, and `ip -n` creates one. While a copy exists, mounting the device would return
+    /// the file system that was shut down.
     fn wait_until_released(&self) -> io::Result<()> {
         let message = format!("{} is mounted in another mount namespace", self.device.display());
         poll_until(&message, || {
@@ -101,7 +104,8 @@ impl Volume {
         Ok(stats.f_bavail * stats.f_frsize)
     }
 
-    /// Creates or grows the filler file until only `left` bytes are free. Returns the number of bytes added.
+    /// Creates or grows the filler file until only `left` bytes are free. Returns the number of
+    /// bytes added.
     pub fn fill(&self, left: u64) -> io::Result<u64> {
         let bytes = self.free_bytes()?.saturating_sub(left);
         let filler = OpenOptions::new().create(true).append(true).open(self.mount.join(FILLER))?;
@@ -115,8 +119,8 @@ impl Volume {
     /// Releases the space held by the filler file.
     pub fn drain(&self) -> io::Result<()> {
         let path = self.mount.join(FILLER);
-        // Unlinking is not enough. A program that another thread spawned during `fill` may still have the file open,
-        // and ext4 reuses freed blocks only after its journal is committed.
+        // Unlinking is not enough. A program that another thread spawned during `fill` may still
+        // have the file open, and ext4 reuses freed blocks only after its journal is committed.
         let filler = OpenOptions::new().write(true).open(&path)?;
         filler.set_len(0)?;
         filler.sync_all()?;
@@ -142,7 +146,8 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Returns the number of bytes in this snapshot whose blocks are missing or different in `later`.
+    /// Returns the number of bytes in this snapshot whose blocks are missing or different in
+    /// `later`.
     pub fn lost_in(&self, later: &Self) -> u64 {
         let mut lost = 0;
         for (path, blocks) in &self.0 {

@@ -1,7 +1,7 @@
 //! Flips a bit on the disk of a stopped node, well before the end of a log.
 //!
-//! The node must detect the corruption and not serve the data. The bit is restored once the node has logged an error.
-//! Measured effect: bits flipped and errors logged.
+//! The node must detect the corruption and not serve the data. The bit is restored once the node
+//! has logged an error. Measured effect: bits flipped and errors logged.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -16,7 +16,8 @@ use super::torn::last_segments;
 use super::{Effect, FaultInjection, InjectionError};
 use crate::timeouts::ScaledDeadline;
 
-/// The minimum log size. A shorter log may consist entirely of frames that are not yet known to be durable.
+/// The minimum log size. A shorter log may consist entirely of frames that are not yet known to be
+/// durable.
 const CONTENT_BYTES_MIN: usize = 16 << 10;
 
 pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
@@ -45,7 +46,8 @@ pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, Injecti
     let errors = wait_error_or_ready(fault, node, log_len).await;
     let effect = Effect::default().with("bits_flipped", 1).with("errors_told", errors);
     if errors == 0 {
-        // The node reported no error, so leave the bit flipped: if it matters, the final checks detect it.
+        // The node reported no error, so leave the bit flipped: if it matters, the final checks
+        // detect it.
         fault.wait_in_sync().await?;
         return Ok(effect);
     }
@@ -55,7 +57,8 @@ pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, Injecti
     Ok(effect)
 }
 
-/// Waits until a node logs an error or becomes ready. Returns the number of error lines after byte `since` of its log.
+/// Waits until a node logs an error or becomes ready. Returns the number of error lines after byte
+/// `since` of its log.
 async fn wait_error_or_ready(fault: &FaultInjection, node: u8, since: usize) -> u64 {
     let errors = || {
         let text = fault.cluster().log_text(node);

@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::{Effect, FaultInjection, InjectionError};
 use crate::timeouts::ScaledDeadline;
 
-/// How long an outage may be extended until a request fails, since the S3 client hides a short one by retrying.
+/// How long an outage may be extended until a request fails, since the S3 client hides a short one
+/// by retrying.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) async fn outage(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {

@@ -1,5 +1,5 @@
-//! Tracks which nodes are faulty. At most a minority is faulty at a time, except during an exclusive fault, which may
-//! affect more nodes and runs alone.
+//! Tracks which nodes are faulty. At most a minority is faulty at a time, except during an
+//! exclusive fault, which may affect more nodes and runs alone.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
@@ -47,8 +47,8 @@ impl Budget {
         !self.lock().nodes.contains(&node)
     }
 
-    /// Claims `nodes` if they are unclaimed and fit the budget. An `exclusive` claim may have any number of nodes,
-    /// provided that no node is claimed.
+    /// Claims `nodes` if they are unclaimed and fit the budget. An `exclusive` claim may have any
+    /// number of nodes, provided that no node is claimed.
     pub fn try_claim(self: &Arc<Self>, nodes: &[u8], exclusive: bool) -> Option<Claim> {
         let nodes: BTreeSet<u8> = nodes.iter().copied().collect();
         let mut faulty = self.lock();

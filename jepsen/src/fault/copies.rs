@@ -1,7 +1,8 @@
-//! Copies a partition to another topic, as restores and mirrors do, and kills the destination's leader midway.
+//! Copies a partition to another topic, as restores and mirrors do, and kills the destination's
+//! leader midway.
 //!
-//! Each chunk is sent twice concurrently, as happens when a response is lost. The destination is then claimed, and must
-//! reject other writers. Measured effect: records copied.
+//! Each chunk is sent twice concurrently, as happens when a response is lost. The destination is
+//! then claimed, and must reject other writers. Measured effect: records copied.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -103,7 +104,8 @@ pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, Injecti
     Ok(effect)
 }
 
-/// Claims a topic as a mirror does, and returns whether a write succeeds while the session sends heartbeats.
+/// Claims a topic as a mirror does, and returns whether a write succeeds while the session sends
+/// heartbeats.
 async fn accepts_other_writer(client: &Client, target: &TopicName) -> Result<bool, Error> {
     // The topic id is unique, so it also serves as the session id and the source ids.
     let id = client.describe(target).await?.id;
@@ -175,7 +177,8 @@ fn decode_records(bytes: &bytes::Bytes) -> Result<RecordsByOffset, BatchError> {
     Ok(records)
 }
 
-/// Returns the first offset at which two logs differ, including an offset that only one of them has.
+/// Returns the first offset at which two logs differ, including an offset that only one of them
+/// has.
 fn first_difference(left: &RecordsByOffset, right: &RecordsByOffset) -> Option<u64> {
     let mut offsets: Vec<u64> = left.keys().chain(right.keys()).copied().collect();
     offsets.sort_unstable();

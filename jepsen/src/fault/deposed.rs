@@ -1,5 +1,5 @@
-//! Reconnects a deposed leader, which still believes it leads, to voters that have just restarted. The voters must have
-//! persisted their votes for its successor.
+//! Reconnects a deposed leader, which still believes it leads, to voters that have just restarted.
+//! The voters must have persisted their votes for its successor.
 //!
 //! Measured effect: terms advanced, processes killed and packets dropped.
 

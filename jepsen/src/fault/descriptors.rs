@@ -1,6 +1,7 @@
 //! Temporarily exhausts a node's file descriptors.
 //!
-//! Measured effect: descriptors withheld, replicas that stopped, and topics that could not be created.
+//! Measured effect: descriptors withheld, replicas that stopped, and topics that could not be
+//! created.
 
 use std::fs;
 use std::io;

@@ -1,7 +1,8 @@
 //! Temporarily fills disks.
 //!
-//! The server must reject writes before any replica stops. Replicas that stop on a completely full disk must recover on
-//! their own once space is available. Measured effect: bytes filled, rejected writes and stopped replicas.
+//! The server must reject writes before any replica stops. Replicas that stop on a completely full
+//! disk must recover on their own once space is available. Measured effect: bytes filled, rejected
+//! writes and stopped replicas.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use crate::environment::Volume;
 use crate::history::Guarantee;
 use crate::timeouts::ScaledDeadline;
 
-/// The free space at which writes must be rejected: below the server's threshold, but enough for it to reclaim space.
+/// The free space at which writes must be rejected: below the server's threshold, but enough for it
+/// to reclaim space.
 const REJECTING_FREE_BYTES: u64 = 15 << 20;
 /// The free space on a completely full disk, which is less than one batch.
 const FULL_FREE_BYTES: u64 = 64 << 10;
@@ -31,7 +33,8 @@ pub(super) async fn one(fault: &mut FaultInjection) -> Result<Effect, InjectionE
     fill(fault, &[node], FULL_FREE_BYTES).await
 }
 
-/// Fills the disks of a majority, which affects every partition: first until writes are rejected, then completely.
+/// Fills the disks of a majority, which affects every partition: first until writes are rejected,
+/// then completely.
 pub(super) async fn majority(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
     let mut nodes = fault.shuffled_nodes();
     nodes.truncate(fault.cluster().minority() + 1);
@@ -94,7 +97,8 @@ fn fill_all(volumes: &[&Volume], free_bytes: u64) -> io::Result<u64> {
     volumes.iter().map(|volume| volume.fill(free_bytes)).sum()
 }
 
-/// Appends until a write is rejected because the disk is full. On timeout, returns the last outcome as the error.
+/// Appends until a write is rejected because the disk is full. On timeout, returns the last outcome
+/// as the error.
 async fn append_until_rejected(cluster: &Cluster, topic: &str) -> Result<(), String> {
     let mut deadline = ScaledDeadline::after(DETECTION_TIMEOUT);
     let rejected = deadline.until(async || match cluster.admin.append(topic).await {
@@ -116,8 +120,8 @@ async fn stopped_replicas(cluster: &Cluster, nodes: &[u8]) -> Vec<String> {
     stopped
 }
 
-/// Checks that all replicas on `nodes` recover on their own after a resource shortage ends. If they do not, records the
-/// violation and restarts the nodes, so that the run can continue.
+/// Checks that all replicas on `nodes` recover on their own after a resource shortage ends. If they
+/// do not, records the violation and restarts the nodes, so that the run can continue.
 pub(super) async fn check_self_heals(
     fault: &mut FaultInjection,
     nodes: &[u8],

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// The text that reports show for a counter whose name does not explain it. The names are stored in histories.
+/// The text that reports show for a counter whose name does not explain it. The names are stored in
+/// histories.
 const LABELS: &[(&str, &str)] = &[
     ("bytes_taken", "bytes of disk space filled"),
     ("bytes_torn", "garbage bytes written after the log"),

@@ -1,4 +1,5 @@
-//! Repeatedly cuts and restores a follower's links. The follower must not disrupt the other nodes each time it returns.
+//! Repeatedly cuts and restores a follower's links. The follower must not disrupt the other nodes
+//! each time it returns.
 //!
 //! Measured effect: the number of cuts, and packets dropped.
 

@@ -1,5 +1,5 @@
-//! Kills a leader whose followers have received only the head of its replication windows. The leader must not have
-//! acknowledged the tail.
+//! Kills a leader whose followers have received only the head of its replication windows. The
+//! leader must not have acknowledged the tail.
 //!
 //! Measured effect: appends pipelined, windows filled, packets dropped and terms advanced.
 
@@ -14,14 +14,15 @@ use crate::timeouts::ScaledDeadline;
 
 /// The one-way delay, which opens the windows.
 const DELAY: Duration = Duration::from_millis(10);
-/// The random delay on top of it. A leader takes it for queueing, and keeps its windows small enough for a few clients
-/// to fill them.
+/// The random delay on top of it. A leader takes it for queueing, and keeps its windows small
+/// enough for a few clients to fill them.
 const JITTER: Duration = Duration::from_millis(60);
 /// Long enough for a leader to notice the longer round trip.
 const WARM_UP: Duration = Duration::from_secs(2);
 /// How long to wait for a full window. A light load may never fill one.
 const FILL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Long enough for the last responses to reach the leader, and for its acknowledgements to reach the clients.
+/// Long enough for the last responses to reach the leader, and for its acknowledgements to reach
+/// the clients.
 const DRAIN_TIME: Duration = Duration::from_millis(300);
 
 const PIPELINED: &str = "ottla_raft_appends_pipelined_total";
@@ -45,7 +46,8 @@ pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, Injecti
     let after = fault.cluster().admin.counters(leader, [PIPELINED, FILLED]).await;
     let [pipelined, filled] = after.unwrap_or(before);
     fault.cluster().kill(leader).await?;
-    // A proxy delivers what it has held back, so the links stay cut until the followers would reject it.
+    // A proxy delivers what it has held back, so the links stay cut until the followers would
+    // reject it.
     let terms = fault.wait_new_term(key, term).await;
     let effect = Effect::default()
         .with("appends_pipelined", pipelined.saturating_sub(pipelined_before))

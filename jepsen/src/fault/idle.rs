@@ -2,9 +2,9 @@
 //!
 //! Measured effect: the number of idle partitions, and elections among them.
 //!
-//! Preferred-leader elections and heartbeats delayed by a busy machine can cause a few elections, but both are
-//! transient. The check therefore requires one interval without elections, and reports a violation if there is none
-//! before the timeout.
+//! Preferred-leader elections and heartbeats delayed by a busy machine can cause a few elections,
+//! but both are transient. The check therefore requires one interval without elections, and reports
+//! a violation if there is none before the timeout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The context of one fault injection: the cluster, the fault budget, a random number generator, and the history.
+//! The context of one fault injection: the cluster, the fault budget, a random number generator,
+//! and the history.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -148,7 +149,8 @@ impl FaultInjection {
         self.cluster().view_of(schema::TOPIC).await.get(&Key(0))?.leader?.try_into().ok()
     }
 
-    /// Picks one of the workload's groups whose coordinator is unclaimed, and returns it with its coordinator.
+    /// Picks one of the workload's groups whose coordinator is unclaimed, and returns it with its
+    /// coordinator.
     pub(super) async fn pick_coordinator(&mut self) -> Result<(&'static str, u8), InjectionError> {
         let mut groups = GROUPS;
         groups.shuffle(&mut self.rng);
@@ -161,7 +163,8 @@ impl FaultInjection {
         Err(InjectionError::Skipped("no group coordinator is unclaimed".to_owned()))
     }
 
-    /// Waits for a node other than `previous` to become the group's coordinator. Returns 1 if one does, or 0 on timeout.
+    /// Waits for a node other than `previous` to become the group's coordinator. Returns 1 if one
+    /// does, or 0 on timeout.
     pub(super) async fn wait_new_coordinator(&self, group: &str, previous: u8) -> u64 {
         let mut deadline = ScaledDeadline::after(LEADER_TIMEOUT);
         let moved = deadline.until(async || match self.cluster().admin.coordinator(group).await {
@@ -206,7 +209,8 @@ impl FaultInjection {
         self.record(FaultStage::Inject, nodes, keys.to_vec(), &super::Effect::default(), "");
     }
 
-    /// Notes that a guarantee was violated during this fault. The violation is recorded when the fault ends.
+    /// Notes that a guarantee was violated during this fault. The violation is recorded when the
+    /// fault ends.
     pub(super) fn add_violation(&mut self, guarantee: Guarantee, detail: impl Into<String>) {
         self.violations.insert(guarantee, detail.into());
     }

@@ -1,8 +1,9 @@
 //! The table of faults. Each fault is injected and healed, and its effect is measured.
 //!
-//! A `FaultInjection` is one injection of a fault. It claims the affected nodes from the [`Budget`], records its start and end
-//! in the history, and measures its effect externally: terms advanced, bytes lost, packets dropped or system calls
-//! failed. A fault without a measured effect proves nothing.
+//! A `FaultInjection` is one injection of a fault. It claims the affected nodes from the
+//! [`Budget`], records its start and end in the history, and measures its effect externally: terms
+//! advanced, bytes lost, packets dropped or system calls failed. A fault without a measured effect
+//! proves nothing.
 
 mod bit_flip;
 mod bucket;
@@ -51,10 +52,10 @@ pub use crate::compat::fault::*;
 use crate::doctor::Prerequisite;
 
 macro_rules! kinds {
-    ($(#[doc = $about:literal] $kind:ident = $name:literal $class:literal [$($need:ident)*] $inject:expr;)*) => {
+    ($($(#[doc = $about:literal])+ $kind:ident = $name:literal $class:literal [$($need:ident)*] $inject:expr;)*) => {
         /// A kind of fault.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum Kind { $(#[doc = $about] $kind,)* }
+        pub enum Kind { $($(#[doc = $about])+ $kind,)* }
 
         impl Kind {
             /// Every kind, in the table's order.
@@ -67,7 +68,7 @@ macro_rules! kinds {
 
             /// Returns a one-line description.
             pub fn about(self) -> &'static str {
-                match self { $(Self::$kind => $about.trim(),)* }
+                match self { $(Self::$kind => concat!($($about),+).trim(),)* }
             }
 
             /// Returns the fault's class, as accepted by `--faults`.
@@ -175,19 +176,23 @@ kinds! {
     ClockJump         = "clock-jump"          "clock"     [Clock]     clock::jump;
     /// Hundreds of partitions are left idle, without any fault; none may change its leader.
     Rest              = "rest"                "rest"      []          idle::inject;
-    /// A non-member that knows the cluster secret sends vote requests, appends and malformed messages.
+    /// A non-member that knows the cluster secret sends vote requests, appends and malformed
+    /// messages.
     Stranger          = "stranger"            "stranger"  [Open]      non_member::inject;
     /// Clients of a secured cluster attempt operations that they are not authorized for.
     Trespass          = "trespass"            "trespass"  [Closed]    unauthorized::inject;
     /// A partition moves from node to node while nodes involved in the move are killed.
     Move              = "move"                "moves"     []          moves::inject;
-    /// A partition is reassigned before its previous move completes, over slow links, while its leaders are killed.
+    /// A partition is reassigned before its previous move completes, over slow links, while its
+    /// leaders are killed.
     MoveAgain         = "move-again"          "moves"     []          moves::reassign_repeatedly;
     /// A node joins, receives a replica while paused, leaves permanently, and tries to rejoin.
     Guest             = "guest"               "moves"     [Open]      temporary_node::inject;
-    /// A node's partitions and coordinators move to other nodes while it and another node are killed.
+    /// A node's partitions and coordinators move to other nodes while it and another node are
+    /// killed.
     Empty             = "empty-node"          "moves"     [FiveNodes] moves::drain_node;
-    /// A partition is copied to another topic, each chunk twice, while the destination's leader is killed.
+    /// A partition is copied to another topic, each chunk twice, while the destination's leader is
+    /// killed.
     Copy              = "copy"                "copies"    []          copies::inject;
     /// Topics are repeatedly created, expanded and deleted.
     TopicChurn        = "topic-churn"         "topics"    []          topics::churn;

@@ -1,4 +1,5 @@
-//! Moves replicas under write load while nodes are killed. Measured effect: moves completed and processes killed.
+//! Moves replicas under write load while nodes are killed. Measured effect: moves completed and
+//! processes killed.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::timeouts::ScaledDeadline;
 
 /// The number of reassignments that `move-again` requests.
 const REASSIGNMENTS: u32 = 8;
-/// A link delay that slows each step of a move enough for the next reassignment or a kill to interrupt it.
+/// A link delay that slows each step of a move enough for the next reassignment or a kill to
+/// interrupt it.
 const SLOW_LINK: Layer = Layer {
     delay: Duration::from_millis(40),
     jitter: Duration::from_millis(40),
@@ -23,8 +25,8 @@ const SLOW_LINK: Layer = Layer {
     bytes_per_second: None,
 };
 
-/// Moves a partition to one node, then to another, then back to all nodes. Each move kills one node: the source leader,
-/// a target, or the controller.
+/// Moves a partition to one node, then to another, then back to all nodes. Each move kills one
+/// node: the source leader, a target, or the controller.
 pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
     let (key, leader, _) = fault.pick_partition().await?;
     let all = fault.shuffled_nodes();
@@ -44,8 +46,9 @@ pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, Injecti
     Ok(effect)
 }
 
-/// Reduces each partition from five replicas to three, then moves all remaining replicas and coordinators off one node.
-/// That node is killed during the move, followed by another one. Finally restores five replicas per partition.
+/// Reduces each partition from five replicas to three, then moves all remaining replicas and
+/// coordinators off one node. That node is killed during the move, followed by another one. Finally
+/// restores five replicas per partition.
 pub(super) async fn drain_node(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
     let all = fault.shuffled_nodes();
     let [drained, other, ..] = *all else {
@@ -80,8 +83,9 @@ pub(super) async fn drain_node(fault: &mut FaultInjection) -> Result<Effect, Inj
     Ok(effect)
 }
 
-/// Reassigns a partition repeatedly over slow links, usually before the previous move has completed, while its leaders
-/// are killed and stay down for a while. The last reassignment restores full replication.
+/// Reassigns a partition repeatedly over slow links, usually before the previous move has
+/// completed, while its leaders are killed and stay down for a while. The last reassignment
+/// restores full replication.
 pub(super) async fn reassign_repeatedly(
     fault: &mut FaultInjection,
 ) -> Result<Effect, InjectionError> {

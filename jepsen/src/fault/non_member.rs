@@ -1,8 +1,10 @@
-//! Sends forged Raft messages from a peer that knows the cluster secret but is not a member of any group.
+//! Sends forged Raft messages from a peer that knows the cluster secret but is not a member of any
+//! group.
 //!
-//! The peer requests votes, appends an entry as leader, claims that a log starts a million entries later, and sends
-//! malformed bytes. The node must reject each message or close the connection, and the groups must be unaffected.
-//! Measured effect: messages sent, messages rejected and connections closed.
+//! The peer requests votes, appends an entry as leader, claims that a log starts a million entries
+//! later, and sends malformed bytes. The node must reject each message or close the connection, and
+//! the groups must be unaffected. Measured effect: messages sent, messages rejected and connections
+//! closed.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +23,8 @@ use crate::timeouts::scaled_by_load;
 
 /// The node id of the non-member, which no real node in a run has.
 const NON_MEMBER_ID: u64 = 99;
-/// How far the forged term is ahead of the groups' terms: enough to depose every leader, but within the allowed jump.
+/// How far the forged term is ahead of the groups' terms: enough to depose every leader, but within
+/// the allowed jump.
 const TERM_JUMP: u64 = 1000;
 /// The message type byte of a vote request.
 const VOTE: u8 = 1;
@@ -52,7 +55,8 @@ pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, Injecti
     Ok(effect)
 }
 
-/// Sends every forged request to each of `groups` on each of `nodes`. `term` is roughly the groups' current term.
+/// Sends every forged request to each of `groups` on each of `nodes`. `term` is roughly the groups'
+/// current term.
 pub async fn send_forged_requests(
     cluster: &impl AttackTarget,
     nodes: &[u8],
@@ -123,7 +127,8 @@ fn vote(term: u64) -> Bytes {
     Probe::body(&(((term, Some(NON_MEMBER_ID)), false), last, true))
 }
 
-/// Encodes an append request from the non-member as leader, with one blank entry at the start of the log.
+/// Encodes an append request from the non-member as leader, with one blank entry at the start of
+/// the log.
 fn append(term: u64) -> Bytes {
     let mut bytes = vec![1];
     bytes.extend(term.to_le_bytes());
@@ -140,7 +145,8 @@ fn append(term: u64) -> Bytes {
     bytes.into()
 }
 
-/// Encodes a marker from the non-member as leader, which claims that a million entries without records were purged.
+/// Encodes a marker from the non-member as leader, which claims that a million entries without
+/// records were purged.
 fn marker(term: u64) -> Bytes {
     let membership = (None::<(u64, u64)>, (Vec::<Vec<u64>>::new(), Vec::<u64>::new()));
     let checkpoint = (Some((term, 1_000_000_u64)), membership, 0_u64, 0_u64, Vec::<u8>::new());

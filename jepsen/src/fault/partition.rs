@@ -83,7 +83,8 @@ pub(super) async fn bridge(fault: &mut FaultInjection) -> Result<Effect, Injecti
     cut(fault, &nodes, &links_between(left, right), None).await
 }
 
-/// Arranges the nodes in a ring, where each reaches just enough neighbors on both sides to form a majority.
+/// Arranges the nodes in a ring, where each reaches just enough neighbors on both sides to form a
+/// majority.
 pub(super) async fn ring(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
     let nodes = fault.shuffled_nodes();
     let _claim = fault.claim_exclusive(&nodes).await?;

@@ -1,4 +1,5 @@
-//! Pauses nodes with SIGSTOP, leaving their connections open. Measured effect: milliseconds paused and terms advanced.
+//! Pauses nodes with SIGSTOP, leaving their connections open. Measured effect: milliseconds paused
+//! and terms advanced.
 
 use std::time::Instant;
 

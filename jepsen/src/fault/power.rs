@@ -1,8 +1,9 @@
-//! Power cuts: the process is stopped, its file system loses all unflushed data, and the node restarts from what is on
-//! the device.
+//! Power cuts: the process is stopped, its file system loses all unflushed data, and the node
+//! restarts from what is on the device.
 //!
-//! Measured effect: lost canary files (which are never flushed), and bytes lost from the node's own files. A node that
-//! flushes promptly may lose none of its own data, so the canary is the evidence that the power cut worked.
+//! Measured effect: lost canary files (which are never flushed), and bytes lost from the node's own
+//! files. A node that flushes promptly may lose none of its own data, so the canary is the evidence
+//! that the power cut worked.
 
 use std::io;
 use std::ops::Range;
@@ -21,9 +22,9 @@ use crate::environment::{Contents, Injector, Layer, ProcessState, SyscallFault, 
 
 /// How long a sync hangs.
 const HANG_DURATION: Duration = Duration::from_secs(1);
-/// The delay of each log sync while uncommitted tails are replaced. `REPLACE_CUT_MS` picks the time of the power cut, so
-/// that it falls into one of three phases: votes wait for a sync, truncations wait for a sync, or truncations are
-/// applied.
+/// The delay of each log sync while uncommitted tails are replaced. `REPLACE_CUT_MS` picks the time
+/// of the power cut, so that it falls into one of three phases: votes wait for a sync, truncations
+/// wait for a sync, or truncations are applied.
 const REPLACE_SYNC_DELAY: Duration = Duration::from_secs(1);
 const REPLACE_CUT_MS: Range<u64> = 1_000..5_000;
 
@@ -39,7 +40,8 @@ pub(super) async fn one(fault: &mut FaultInjection) -> Result<Effect, InjectionE
     Ok(effect)
 }
 
-/// Cuts the power of each node once, moving on as soon as the previous node has restarted, so that the quorum rotates.
+/// Cuts the power of each node once, moving on as soon as the previous node has restarted, so that
+/// the quorum rotates.
 pub(super) async fn rotating(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
     let nodes = fault.shuffled_nodes();
     let _claim = fault.claim_exclusive(&nodes).await?;
@@ -65,8 +67,9 @@ pub(super) async fn all(fault: &mut FaultInjection) -> Result<Effect, InjectionE
     Ok(effect)
 }
 
-/// Moves the quorum from {B, C} to {A, C} across a power cut of C. A is paused, B and C acknowledge writes, C loses its
-/// unflushed data, A resumes, and B is paused. All acknowledged writes must survive.
+/// Moves the quorum from {B, C} to {A, C} across a power cut of C. A is paused, B and C acknowledge
+/// writes, C loses its unflushed data, A resumes, and B is paused. All acknowledged writes must
+/// survive.
 pub(super) async fn rotated_quorum(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
     let nodes = fault.shuffled_nodes();
     let &[a, b, c] = nodes.as_slice() else {
@@ -87,7 +90,8 @@ pub(super) async fn rotated_quorum(fault: &mut FaultInjection) -> Result<Effect,
     Ok(effect)
 }
 
-/// Makes a leader's syncs fail, then cuts its power. It must not have acknowledged anything that it could not flush.
+/// Makes a leader's syncs fail, then cuts its power. It must not have acknowledged anything that it
+/// could not flush.
 pub(super) async fn after_sync_error(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
     let (key, leader, _) = fault.pick_partition().await?;
     let _claim = fault.claim(&[leader]).await?;
@@ -116,8 +120,9 @@ pub(super) async fn after_sync_error(fault: &mut FaultInjection) -> Result<Effec
     Ok(effect)
 }
 
-/// Reconnects an isolated leader, then cuts its power while its successor's records replace its uncommitted ones. The
-/// old records may reappear after the restart, and must then be truncated again.
+/// Reconnects an isolated leader, then cuts its power while its successor's records replace its
+/// uncommitted ones. The old records may reappear after the restart, and must then be truncated
+/// again.
 pub(super) async fn while_replaced(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
     let (key, leader, term) = fault.pick_partition().await?;
     let _claim = fault.claim(&[leader]).await?;
@@ -132,7 +137,8 @@ pub(super) async fn while_replaced(fault: &mut FaultInjection) -> Result<Effect,
     // Let the successor commit beyond the deposed leader's uncommitted records.
     fault.hold().await;
     let slow = SyscallFault::SyncSlow(REPLACE_SYNC_DELAY);
-    // Delay only the syncs of log segments, so that the state recorded about them reaches the disk before they do.
+    // Delay only the syncs of log segments, so that the state recorded about them reaches the disk
+    // before they do.
     let logs = last_segments(&fault.cluster().node(leader).site.data)?;
     let injector = Injector::attach(process, slow, logs, output, janitor).await?;
     let after = fault.cluster().links.traffic(&pairs);
@@ -145,15 +151,16 @@ pub(super) async fn while_replaced(fault: &mut FaultInjection) -> Result<Effect,
     Ok(effect)
 }
 
-/// Makes the syncs of all nodes fail, then cuts their power. No write may be acknowledged in between.
+/// Makes the syncs of all nodes fail, then cuts their power. No write may be acknowledged in
+/// between.
 pub(super) async fn all_after_sync_error(
     fault: &mut FaultInjection,
 ) -> Result<Effect, InjectionError> {
     cut_all_during(fault, SyscallFault::SyncFails).await
 }
 
-/// Cuts the power of all nodes while their syncs hang. Unacknowledged records are then certainly lost, so no client may
-/// have read them.
+/// Cuts the power of all nodes while their syncs hang. Unacknowledged records are then certainly
+/// lost, so no client may have read them.
 pub(super) async fn all_while_sync_hangs(
     fault: &mut FaultInjection,
 ) -> Result<Effect, InjectionError> {
@@ -178,8 +185,8 @@ async fn cut_all_during(
     let mut effect = Effect::default();
     for node in &nodes {
         if fault.cluster().process_state(*node).await != ProcessState::Runs {
-            // The node may have exited because of the fault. Restart it, because the power cut needs a process to
-            // pause.
+            // The node may have exited because of the fault. Restart it, because the power cut
+            // needs a process to pause.
             fault.cluster().start(*node).await?;
         }
     }
@@ -191,7 +198,8 @@ async fn cut_all_during(
     Ok(effect)
 }
 
-/// Cuts the power of `nodes` as simultaneously as possible. On return, they are down and their disks are remounted.
+/// Cuts the power of `nodes` as simultaneously as possible. On return, they are down and their
+/// disks are remounted.
 pub(crate) async fn cut(cluster: &Cluster, nodes: &[u8], effect: &mut Effect) -> io::Result<()> {
     for node in nodes {
         cluster.pause(*node).await?;

@@ -1,4 +1,5 @@
-//! Pauses a majority. The remaining nodes must report that they are not ready and that the cluster is unhealthy.
+//! Pauses a majority. The remaining nodes must report that they are not ready and that the cluster
+//! is unhealthy.
 //!
 //! Measured effect: processes paused, and nodes that reported the loss of quorum.
 
@@ -8,8 +9,8 @@ use super::{Effect, FaultInjection, InjectionError};
 use crate::history::Guarantee;
 use crate::timeouts::ScaledDeadline;
 
-/// How long a node may take to detect the loss of quorum. The server's own tests check the tighter bound of two seconds
-/// on an idle machine.
+/// How long a node may take to detect the loss of quorum. The server's own tests check the tighter
+/// bound of two seconds on an idle machine.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(super) async fn lost(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {

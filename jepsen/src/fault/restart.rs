@@ -41,7 +41,8 @@ async fn wait_safe_to_stop(fault: &FaultInjection, node: u8) -> Result<(), Injec
     })
 }
 
-/// Shuts a node down gracefully. An unclean shutdown counts as a server failure, not a harness failure.
+/// Shuts a node down gracefully. An unclean shutdown counts as a server failure, not a harness
+/// failure.
 async fn shut_down(fault: &FaultInjection, node: u8) -> Result<(), InjectionError> {
     let result = fault.cluster().terminate(node).await;
     result.map_err(|error| InjectionError::Lasting(error.to_string()))

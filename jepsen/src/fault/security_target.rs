@@ -1,4 +1,5 @@
-//! The interface through which the `stranger` and `trespass` faults reach a real or simulated cluster.
+//! The interface through which the `stranger` and `trespass` faults reach a real or simulated
+//! cluster.
 
 use std::io;
 use std::path::PathBuf;
@@ -24,8 +25,8 @@ pub trait AttackTarget {
     /// Sends a request as the administrator.
     async fn order(&self, method: Method, path: &str, body: &Value) -> Result<(), String>;
 
-    /// Sends a request to a node and returns the response status. The inner error means that the node did not respond;
-    /// the outer error means that the request could not be attempted.
+    /// Sends a request to a node and returns the response status. The inner error means that the
+    /// node did not respond; the outer error means that the request could not be attempted.
     async fn status(
         &self,
         login: Option<Login<'_>>,
@@ -37,8 +38,8 @@ pub trait AttackTarget {
     /// Opens a server-sent event stream.
     async fn follow(&self, login: Login<'_>, node: u8, path: &str) -> Result<Response, String>;
 
-    /// Performs the handshake on a node's peer port, using `tls` if given and the cluster secret otherwise. The inner
-    /// error means that the node rejected the handshake.
+    /// Performs the handshake on a node's peer port, using `tls` if given and the cluster secret
+    /// otherwise. The inner error means that the node rejected the handshake.
     async fn greet(
         &self,
         node: u8,

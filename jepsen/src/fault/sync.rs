@@ -2,8 +2,8 @@
 //!
 //! Measured effect: system calls affected and, for failures, errors that the node logged.
 //!
-//! Faked syncs are followed by a real sync before any other fault reaches the node. Otherwise a power cut would lose
-//! data that the node had acknowledged, which no protocol can tolerate.
+//! Faked syncs are followed by a real sync before any other fault reaches the node. Otherwise a
+//! power cut would lose data that the node had acknowledged, which no protocol can tolerate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +94,8 @@ async fn inject_syscall_fault(
     Ok(Effect::default().with("syscalls_tampered", injected))
 }
 
-/// Restarts a node, because a node does not use its disk again after a failure until it is restarted.
+/// Restarts a node, because a node does not use its disk again after a failure until it is
+/// restarted.
 async fn kill_and_restart(fault: &FaultInjection, node: u8) -> Result<(), InjectionError> {
     fault.cluster().kill(node).await?;
     fault.restart(&[node]).await

@@ -1,8 +1,8 @@
 //! A temporary node (the guest) joins, receives a replica, leaves permanently, and tries to rejoin.
 //!
-//! During the move, the guest and one other node are paused. The partition must stay available, because the outgoing
-//! replica is still a member. After the guest has left, the cluster must reject it. Measured effect: nodes joined and
-//! rejections.
+//! During the move, the guest and one other node are paused. The partition must stay available,
+//! because the outgoing replica is still a member. After the guest has left, the cluster must
+//! reject it. Measured effect: nodes joined and rejections.
 
 use std::fs;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use crate::cluster::{Cluster, PartitionView, name_of};
 use crate::history::{Guarantee, Key};
 use crate::timeouts::ScaledDeadline;
 
-/// How long a partition may take to accept a record while two nodes that it does not need are paused.
+/// How long a partition may take to accept a record while two nodes that it does not need are
+/// paused.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a removed node may take to detect its removal and exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,4 +1,5 @@
-//! Simulates a torn write by adding bytes that are not a valid frame past the end of a killed node's logs.
+//! Simulates a torn write by adding bytes that are not a valid frame past the end of a killed
+//! node's logs.
 //!
 //! The node must truncate them and lose no data. Measured effect: bytes written.
 

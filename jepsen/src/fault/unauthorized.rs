@@ -1,8 +1,9 @@
 //! Attempts unauthorized operations on a secured cluster.
 //!
-//! The attempts cover missing credentials, a deny ACL that overrides an allow ACL, a prefix ACL that almost matches, a
-//! peer that claims another node's id, and a stream whose reader loses its permission. One user also exhausts its
-//! quota, which must not throttle other users. Measured effect: attempts made and attempts rejected.
+//! The attempts cover missing credentials, a deny ACL that overrides an allow ACL, a prefix ACL
+//! that almost matches, a peer that claims another node's id, and a stream whose reader loses its
+//! permission. One user also exhausts its quota, which must not throttle other users. Measured
+//! effect: attempts made and attempts rejected.
 
 use std::fs;
 use std::io;
@@ -28,7 +29,8 @@ use crate::timeouts::scaled_by_load;
 
 /// The password of the test users.
 const PASSWORD: &str = "a password of the harness";
-/// A user that replaces a deleted one. Its own password keeps it out of nodes that have not applied the deletion yet.
+/// A user that replaces a deleted one. Its own password keeps it out of nodes that have not applied
+/// the deletion yet.
 const SUCCESSOR: (&str, &str) = ("replaced", "the password of the successor");
 /// How long a stream may continue after its reader's permission is revoked.
 const REVOCATION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,7 +38,8 @@ const REVOCATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// A user, its ACLs, and the request that it attempts.
 struct AccessAttempt {
     user: &'static str,
-    /// For each ACL: whether it allows, the operation, a suffix for the topic name, and whether it is a prefix ACL.
+    /// For each ACL: whether it allows, the operation, a suffix for the topic name, and whether it
+    /// is a prefix ACL.
     acls: &'static [(bool, &'static str, &'static str, bool)],
     method: Method,
     description: &'static str,
@@ -150,8 +153,8 @@ pub async fn attempt_unauthorized(
     Ok(effect)
 }
 
-/// Deletes a user that may read the topic, and creates [`SUCCESSOR`] under its name. Returns whether both steps are known to
-/// have succeeded.
+/// Deletes a user that may read the topic, and creates [`SUCCESSOR`] under its name. Returns
+/// whether both steps are known to have succeeded.
 async fn replace_user(cluster: &impl AttackTarget, topic: &str) -> Result<bool, InjectionError> {
     let (user, password) = SUCCESSOR;
     create_user(cluster, user, &[acl_json(user, true, "read", topic, false)]).await?;
@@ -176,7 +179,8 @@ fn record_attempt(
     }
 }
 
-/// Checks that two users with the same client id have separate quotas: exhausting one must not throttle the other user.
+/// Checks that two users with the same client id have separate quotas: exhausting one must not
+/// throttle the other user.
 async fn check_quota_isolation(
     cluster: &impl AttackTarget,
     nodes: &[u8],
@@ -233,7 +237,8 @@ async fn create_user(
     cluster.order(Method::POST, "/v1/acls", &json!({ "add": acls })).await.map_err(failed)
 }
 
-/// Opens a stream with read permission, revokes the permission, and returns whether the stream ends.
+/// Opens a stream with read permission, revokes the permission, and returns whether the stream
+/// ends.
 async fn stream_ends_on_revocation(
     cluster: &impl AttackTarget,
     node: u8,
@@ -250,7 +255,8 @@ async fn stream_ends_on_revocation(
     Ok(timeout(scaled_by_load(REVOCATION_TIMEOUT), ended).await.is_ok())
 }
 
-/// Returns whether `node` accepts a handshake that uses the certificate of node `cert_owner` but claims another node id.
+/// Returns whether `node` accepts a handshake that uses the certificate of node `cert_owner` but
+/// claims another node id.
 async fn accepts_impersonation(
     cluster: &impl AttackTarget,
     node: u8,
@@ -263,7 +269,8 @@ async fn accepts_impersonation(
     Ok(matches!(handshake, Ok(Ok(_))))
 }
 
-/// A TLS client that presents one node's certificate and does not check the node id in the peer's certificate.
+/// A TLS client that presents one node's certificate and does not check the node id in the peer's
+/// certificate.
 #[derive(Debug)]
 struct ImpersonatingClient {
     config: Arc<ClientConfig>,

@@ -1,7 +1,7 @@
 //! Restarts a node with an empty disk under its old id.
 //!
-//! The node may have acknowledged data that it no longer has, so the cluster must reject it. Its data is restored
-//! afterwards. Measured effect: rejections.
+//! The node may have acknowledged data that it no longer has, so the cluster must reject it. Its
+//! data is restored afterwards. Measured effect: rejections.
 
 use std::fs;
 use std::time::Duration;
@@ -25,7 +25,8 @@ pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, Injecti
     cluster.kill(node).await?;
     fs::remove_dir_all(data)?;
     fs::rename(&backup, data)?;
-    // Make the renames durable, or a later power cut would lose the node's data because of the harness.
+    // Make the renames durable, or a later power cut would lose the node's data because of the
+    // harness.
     crate::linux::sync_filesystem(&fs::File::open(data)?)?;
     if !rejected {
         cluster.start(node).await?;

@@ -1,5 +1,5 @@
-//! Exports a history as EDN, one operation per line, so that Jepsen's own checker, `jepsen.tests.kafka`, can give a
-//! second verdict.
+//! Exports a history as EDN, one operation per line, so that Jepsen's own checker,
+//! `jepsen.tests.kafka`, can give a second verdict.
 //!
 //! | in the history | in the export |
 //! |---|---|
@@ -9,9 +9,9 @@
 //! | a fault | an `:info` operation of `:nemesis` |
 //! | CRCs, groups, registers, dumps | omitted, because Jepsen's checker does not use them |
 //!
-//! Events are renumbered consecutively from 0, as Jepsen requires. The first line is a comment with the test options
-//! that Jepsen needs and the anomalies `found` by this crate, under Jepsen's names. `second-verdict/run` compares the
-//! two results.
+//! Events are renumbered consecutively from 0, as Jepsen requires. The first line is a comment with
+//! the test options that Jepsen needs and the anomalies `found` by this crate, under Jepsen's
+//! names. `second-verdict/run` compares the two results.
 //!
 //! Jepsen's checker does not model trims or retention, so it reports deleted records as lost.
 
@@ -38,7 +38,8 @@ pub enum ExportError {
     Write(#[from] io::Error),
 }
 
-/// Exports the remaining events of `reader` and the anomaly names in `found`. Returns the number of operations written.
+/// Exports the remaining events of `reader` and the anomaly names in `found`. Returns the number of
+/// operations written.
 pub fn export<R: BufRead, W: Write>(
     reader: Reader<R>,
     found: &BTreeSet<&str>,
@@ -128,7 +129,8 @@ impl<W: Write> Exporter<W> {
         Ok(())
     }
 
-    /// Exports a final read as a dedicated process that seeks to the beginning of the partition and polls.
+    /// Exports a final read as a dedicated process that seeks to the beginning of the partition and
+    /// polls.
     fn write_final_read(&mut self, event: &Event, replica: &Replica) -> io::Result<()> {
         if event.kind != Kind::Ok {
             return Ok(());

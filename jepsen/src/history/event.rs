@@ -1,4 +1,5 @@
-//! The events of a history. Each is one line, and records the invocation or the completion of an operation.
+//! The events of a history. Each is one line, and records the invocation or the completion of an
+//! operation.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +8,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{InvalidRecord, Key, Operation};
 
-/// The originator of an event. A client process has at most one operation in flight, and is never reused after `info`.
+/// The originator of an event. A client process has at most one operation in flight, and is never
+/// reused after `info`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Process {
     /// A client, with its process number.
@@ -50,12 +52,13 @@ pub enum ReadMode {
     /// The read confirms leadership, and sees every record that was acknowledged before it began.
     #[default]
     Linearizable,
-    /// The read uses the contacted node's local state. It is only guaranteed to be monotonic on that node.
+    /// The read uses the contacted node's local state. It is only guaranteed to be monotonic on
+    /// that node.
     Local,
 }
 
-/// The producer ID, epoch and sequence number of an idempotent send. In each partition, the operation's records are
-/// numbered consecutively from `seq`.
+/// The producer ID, epoch and sequence number of an idempotent send. In each partition, the
+/// operation's records are numbered consecutively from `seq`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProducerStamp {
     /// The id of the producer.

@@ -18,8 +18,8 @@ pub struct Partition {
     pub partition: u32,
 }
 
-/// How consumers obtained their partitions. Skips and repeats between polls are errors only with `assign`, because a
-/// rebalance moves a subscriber's position.
+/// How consumers obtained their partitions. Skips and repeats between polls are errors only with
+/// `assign`, because a rebalance moves a subscriber's position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SubscribedBy {
@@ -36,8 +36,8 @@ pub enum SubscribedBy {
 pub enum GroupProtocol {
     /// An old generation is fenced as soon as any member receives a newer one.
     Eager,
-    /// An old generation is fenced for a member once it has acknowledged a newer one, and for a partition once it has a
-    /// new owner.
+    /// An old generation is fenced for a member once it has acknowledged a newer one, and for a
+    /// partition once it has a new owner.
     #[default]
     Cooperative,
 }
@@ -91,8 +91,8 @@ pub struct Header {
     /// The faults that must have had an effect for the run to be conclusive.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub required_faults: Vec<String>,
-    /// The number of distinct record keys per partition, if only compaction deletes records. A record's key is its
-    /// value modulo this number.
+    /// The number of distinct record keys per partition, if only compaction deletes records. A
+    /// record's key is its value modulo this number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compacted: Option<u64>,
     /// The mechanisms that may delete records.

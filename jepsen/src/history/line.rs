@@ -1,6 +1,7 @@
 //! Serialization of an event as one line of JSON.
 //!
-//! The field `v` stays raw until `f` is known, so fields may appear in any order without building a JSON tree.
+//! The field `v` stays raw until `f` is known, so fields may appear in any order without building a
+//! JSON tree.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -14,7 +14,8 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::{SerializeSeq, SerializeTuple};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// An integer that identifies a topic partition. The header maps it to the topic and partition number.
+/// An integer that identifies a topic partition. The header maps it to the topic and partition
+/// number.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -52,7 +53,8 @@ pub struct ReadRecord {
 /// The result of a poll: the records of each partition, in the order received.
 pub type Polled = BTreeMap<Key, Vec<ReadRecord>>;
 
-/// A record that was read but failed validation, because it is corrupted or was written for another partition.
+/// A record that was read but failed validation, because it is corrupted or was written for another
+/// partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InvalidRecord {
     /// The partition it was read from.

@@ -5,12 +5,13 @@
 //!   event         one line each, in real-time order: invoke … ok | fail | info
 //! ```
 //!
-//! - A history is one append-only file of newline-delimited JSON. [`Writer`] writes it, [`Reader`] streams it one line
-//!   at a time, and [`edn`] exports it for Jepsen's own checker.
-//! - `index` increases strictly and `time` never decreases, so line order is real-time order. An operation that
-//!   completes on an earlier line completed before one that is invoked on a later line.
-//! - `ok` means that the operation took effect, `fail` that it did not and never will, and `info` that it may have or
-//!   may still.
+//! - A history is one append-only file of newline-delimited JSON. [`Writer`] writes it, [`Reader`]
+//!   streams it one line at a time, and [`edn`] exports it for Jepsen's own checker.
+//! - `index` increases strictly and `time` never decreases, so line order is real-time order. An
+//!   operation that completes on an earlier line completed before one that is invoked on a later
+//!   line.
+//! - `ok` means that the operation took effect, `fail` that it did not and never will, and `info`
+//!   that it may have or may still.
 
 pub mod edn;
 mod event;

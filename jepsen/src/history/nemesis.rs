@@ -1,7 +1,7 @@
 //! The events for injected faults and for externally observed cluster state.
 //!
-//! Each fault measures its own effect. A kill that advances no term, a power cut that discards no bytes or a cut link
-//! that drops no packets tests nothing, and makes the verdict `unknown`.
+//! Each fault measures its own effect. A kill that advances no term, a power cut that discards no
+//! bytes or a cut link that drops no packets tests nothing, and makes the verdict `unknown`.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ pub enum FaultStage {
     /// The fault was instantaneous and needs no healing.
     #[default]
     Once,
-    /// The fault was skipped, because the environment does not support it or there was no suitable target.
+    /// The fault was skipped, because the environment does not support it or there was no suitable
+    /// target.
     Skip,
 }
 
@@ -41,8 +42,9 @@ pub struct Fault {
     /// The partitions whose leader or coordinator the fault targets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<Key>,
-    /// The measured effects, with the unit in the name: `terms_advanced`, `bytes_discarded`, `packets_dropped`,
-    /// `syscalls_tampered`. They are recorded in the `heal` event, or in the `once` event of an instantaneous fault.
+    /// The measured effects, with the unit in the name: `terms_advanced`, `bytes_discarded`,
+    /// `packets_dropped`, `syscalls_tampered`. They are recorded in the `heal` event, or in the
+    /// `once` event of an instantaneous fault.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub effect: BTreeMap<String, u64>,
     /// The reason why the fault was skipped.
@@ -53,8 +55,8 @@ pub struct Fault {
     pub broken: BTreeMap<Guarantee, String>,
 }
 
-/// A guarantee that a cluster makes during a fault. Clients cannot observe it, so the code that injects the fault
-/// checks it.
+/// A guarantee that a cluster makes during a fault. Clients cannot observe it, so the code that
+/// injects the fault checks it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Guarantee {
@@ -64,7 +66,8 @@ pub enum Guarantee {
     QuorumLossTold,
     /// A node whose disk is filling up rejects writes before any replica stops.
     RoomKept,
-    /// Work that stopped because of a resource shortage resumes automatically when the shortage ends.
+    /// Work that stopped because of a resource shortage resumes automatically when the shortage
+    /// ends.
     ShortagePasses,
     /// A peer that is not a member of a Raft group cannot change the group's state.
     StrangersRefused,

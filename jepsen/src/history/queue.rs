@@ -1,4 +1,5 @@
-//! The steps of the `queues` workload. It has its own topics, so the checks of the main topic ignore them.
+//! The steps of the `queues` workload. It has its own topics, so the checks of the main topic
+//! ignore them.
 //!
 //! Each step is one event. A request without a recorded response has an unknown outcome.
 
@@ -16,7 +17,8 @@ pub const DELIVERIES_MAX: u16 = 4;
 pub const LONG_LOCK_MS: u64 = 12 * 3_600_000;
 /// The number of record keys.
 const KEYS: u64 = 5;
-/// The start of the receipts that the harness makes up for share consumers. No HTTP receipt has a colon.
+/// The start of the receipts that the harness makes up for share consumers. No HTTP receipt has a
+/// colon.
 pub(crate) const SHARE_RECEIPT_PREFIX: &str = "share:";
 
 /// Returns the record key of a job. Jobs with even numbers have none, so they are not ordered.
@@ -121,18 +123,21 @@ pub enum QueueStep {
     Settled(Action, Delivery, ReceiptStatus),
     /// A client is about to trim a partition up to this place.
     Trimming(Position),
-    /// At some time in the history, a simulated wall clock was shifted by up to this many milliseconds.
+    /// At some time in the history, a simulated wall clock was shifted by up to this many
+    /// milliseconds.
     ClockShifted(u64),
     /// The harness drained the queue.
     Final(FinalState),
 }
 
 /// A fact about schedules, uncounted releases or redrives. Programs match [`QueueStep`] and
-/// [`Operation`](super::Operation) exhaustively, so a note is a line of its own kind, which only the index reads.
+/// [`Operation`](super::Operation) exhaustively, so a note is a line of its own kind, which only
+/// the index reads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum QueueNote {
-    /// A producer is about to append a job with a delivery time, in milliseconds since the Unix epoch.
+    /// A producer is about to append a job with a delivery time, in milliseconds since the Unix
+    /// epoch.
     Scheduling { job: u64, due_ms: i64 },
     /// A worker had received these records when the harness's wall clock showed this time.
     Arrived { records: Vec<Position>, wall_ms: i64 },

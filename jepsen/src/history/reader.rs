@@ -5,7 +5,8 @@
 //! | ends with a newline and is an event | [`Tail::Whole`] |
 //! | has no newline, or its JSON is incomplete | [`Tail::Torn`]: reported and skipped |
 //!
-//! A malformed earlier line is an error that names the line number, because a [`Writer`] cannot have produced it.
+//! A malformed earlier line is an error that names the line number, because a [`Writer`] cannot
+//! have produced it.
 //!
 //! [`Writer`]: super::Writer
 
@@ -156,7 +157,8 @@ impl<R: BufRead> Reader<R> {
                 return Some(Err(error));
             }
         }
-        // A line without its newline may be a truncated prefix that still parses, as `1` is of `12`.
+        // A line without its newline may be a truncated prefix that still parses, as `1` is of
+        // `12`.
         if self.buffer.last() != Some(&b'\n') {
             return self.mark_torn();
         }

@@ -13,8 +13,8 @@ pub struct TermStart {
     pub offset: u64,
 }
 
-/// A part of one replica's copy of a partition. A long copy spans several events with ascending offsets, and the last
-/// one sets `complete`.
+/// A part of one replica's copy of a partition. A long copy spans several events with ascending
+/// offsets, and the last one sets `complete`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
     /// The node that has this copy.

@@ -1,4 +1,5 @@
-//! The steps of the `schemas` workload. Each is one event, which is recorded when its request has ended.
+//! The steps of the `schemas` workload. Each is one event, which is recorded when its request has
+//! ended.
 
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +41,8 @@ pub enum SchemaStep {
     Registered(Registration),
     /// This version of this subject was soft-deleted.
     Deleted(String, u32),
-    /// A node returned the text of an id, or reported it as missing. The lookup began after the id was acknowledged.
+    /// A node returned the text of an id, or reported it as missing. The lookup began after the id
+    /// was acknowledged.
     LookedUp(u32, Option<String>),
     /// A request got an error or no response. A change may still take effect.
     Failed(SchemaRequest, String),

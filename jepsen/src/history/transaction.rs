@@ -1,6 +1,8 @@
-//! The steps of the `transactions` workload. They have their own topics, so the checks of the main topic ignore them.
+//! The steps of the `transactions` workload. They have their own topics, so the checks of the main
+//! topic ignore them.
 //!
-//! Each step is one event. A [`Key`] here is a partition of those topics: see [`INPUTS`] and [`OUTPUTS`].
+//! Each step is one event. A [`Key`] here is a partition of those topics: see [`INPUTS`] and
+//! [`OUTPUTS`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +21,8 @@ pub const OUTPUTS: [Key; 2] = [Key(2), Key(3)];
 pub struct RecordId(pub u64, pub usize);
 
 impl RecordId {
-    /// Parses the value of a record. Any other text yields an id of transaction 0, which no client begins.
+    /// Parses the value of a record. Any other text yields an id of transaction 0, which no client
+    /// begins.
     pub fn parse(value: &str) -> Self {
         let parts = value.trim_end().split_once('.');
         let id = parts.and_then(|(id, index)| Some(Self(id.parse().ok()?, index.parse().ok()?)));
@@ -86,7 +89,8 @@ pub enum Step {
     Committing(u64),
     /// The commit of this transaction was acknowledged.
     Committed(u64),
-    /// This transaction must never commit: it was aborted, abandoned or fenced, or its commit was rejected.
+    /// This transaction must never commit: it was aborted, abandoned or fenced, or its commit was
+    /// rejected.
     Aborted(u64),
     /// A client read committed records. Each client has one read in flight at a time.
     Read {

@@ -6,8 +6,8 @@ use super::line::{note_to_line, to_line};
 use super::queue::QueueNote;
 use super::{Event, Header};
 
-/// Writes a history to `out`, which should be buffered. The data is not durable until the caller flushes and syncs
-/// `out`, which [`Writer::finish`] returns for that purpose.
+/// Writes a history to `out`, which should be buffered. The data is not durable until the caller
+/// flushes and syncs `out`, which [`Writer::finish`] returns for that purpose.
 pub struct Writer<W> {
     out: W,
     next: u64,

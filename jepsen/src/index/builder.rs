@@ -214,8 +214,8 @@ impl Builder {
         }
     }
 
-    /// Records the details of a send or poll. For an `info` send, the producer stamp and batch flag may be only in the
-    /// invocation.
+    /// Records the details of a send or poll. For an `info` send, the producer stamp and batch flag
+    /// may be only in the invocation.
     fn add_details(&mut self, id: OpId, events: &OperationEvents<'_>) {
         let detail = events.detail;
         let invoked = events.invocation.map(|pending| &pending.detail);
@@ -246,7 +246,8 @@ impl Builder {
         self.index.marks.extend(marks);
     }
 
-    /// Adds one part of a copy. Returns the synthetic process number under which the copy counts as read.
+    /// Adds one part of a copy. Returns the synthetic process number under which the copy counts as
+    /// read.
     fn add_copy_part(&mut self, replica: &Replica, source: Source, event: u32) -> u32 {
         let node = self.index.names.number(&replica.node);
         let copy_key = (node, replica.key, replica.round, source);
@@ -404,7 +405,8 @@ impl Builder {
         self.index.metadata.extend(bodies.into_iter().map(|body| MetadataOp { op, body }));
     }
 
-    /// Completes the index: records unfinished operations as `info` and computes the order of every log.
+    /// Completes the index: records unfinished operations as `info` and computes the order of every
+    /// log.
     pub fn finish(mut self, tail: Tail) -> Index {
         let mut pending: Vec<(u32, PendingOperation)> = self.pending.drain().collect();
         pending.sort_by_key(|(_, pending)| pending.event);
@@ -443,5 +445,6 @@ fn committed_info_sends(index: &Index) -> Vec<IndexedSend> {
         .collect()
 }
 
-// Readings dominate memory use, because a history has at least one for each of its millions of non-empty polls.
+// Readings dominate memory use, because a history has at least one for each of its millions of
+// non-empty polls.
 const _: () = assert!(size_of::<Reading>() <= 24, "`Reading` is larger than 24 bytes");

@@ -1,12 +1,12 @@
-//! The log of one partition, merged from the observations of all clients. It is the version order of all records that
-//! must exist.
+//! The log of one partition, merged from the observations of all clients. It is the version order
+//! of all records that must exist.
 //!
-//! Each offset has a slot. The first value observed in a slot is stored in a page of 64 slots. Conflicting values are
-//! rare and are stored separately.
+//! Each offset has a slot. The first value observed in a slot is stored in a page of 64 slots.
+//! Conflicting values are rare and are stored separately.
 //!
-//! A value is *present* at an offset if a poll with any outcome returned it there, or if a send that must have
-//! committed reported that offset. A slot with such a value is *occupied*. Gaps between offsets are
-//! legal, so the occupied slots are also numbered consecutively by *rank*.
+//! A value is *present* at an offset if a poll with any outcome returned it there, or if a send
+//! that must have committed reported that offset. A slot with such a value is *occupied*. Gaps
+//! between offsets are legal, so the occupied slots are also numbered consecutively by *rank*.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -174,7 +174,8 @@ fn bit_of(outcome: Outcome) -> u8 {
 }
 
 impl ValueInfo {
-    /// Returns whether every attempt to write the value ended with `fail`, so that it must never be read.
+    /// Returns whether every attempt to write the value ended with `fail`, so that it must never be
+    /// read.
     pub fn aborted(&self) -> bool {
         self.outcomes == bit_of(Outcome::Fail)
     }
@@ -263,7 +264,8 @@ impl Log {
         info.outcomes |= bit_of(outcome);
     }
 
-    /// Sets `read_ok` for every value that was read. All observations by polls must have been recorded first.
+    /// Sets `read_ok` for every value that was read. All observations by polls must have been
+    /// recorded first.
     pub(super) fn finalize_reads(&mut self) {
         for page in &self.pages {
             let mut remaining = page.read;
@@ -280,8 +282,8 @@ impl Log {
         }
     }
 
-    /// Computes the rank of every occupied slot and the offset of every value. All observations must have been recorded
-    /// first.
+    /// Computes the rank of every occupied slot and the offset of every value. All observations
+    /// must have been recorded first.
     pub(super) fn finalize(&mut self) {
         self.pages.sort_by_key(|page| page.number);
         self.page_index.clear();
@@ -343,7 +345,8 @@ impl Log {
 
     fn page(&self, offset: u64) -> Option<&Page> {
         let number = offset / PAGE_SLOTS;
-        // Fast path: in a log without large gaps, a page's index is its number minus the first page's number.
+        // Fast path: in a log without large gaps, a page's index is its number minus the first
+        // page's number.
         let first = self.pages.first()?.number;
         let guess = usize::try_from(number.checked_sub(first)?).ok()?;
         if let Some(page) = self.pages.get(guess).filter(|page| page.number == number) {
@@ -422,8 +425,8 @@ impl Log {
         self.pages.get(after).map_or(self.occupied, |page| page.rank)
     }
 
-    /// Returns the rank of the slot whose first present value is `value`, or of the last such slot if there are
-    /// several.
+    /// Returns the rank of the slot whose first present value is `value`, or of the last such slot
+    /// if there are several.
     pub fn position(&self, value: u64) -> Option<u64> {
         let first = |offset: &u64| self.value(*offset) == Some(value);
         let offset = match self.duplicates.get(&value) {
@@ -491,8 +494,8 @@ impl Log {
         self.duplicates.get(&value)
     }
 
-    /// Returns whether any slot in `first..=last` has a conflict or a duplicate. A run over such a range must be
-    /// checked record by record.
+    /// Returns whether any slot in `first..=last` has a conflict or a duplicate. A run over such a
+    /// range must be checked record by record.
     pub fn is_suspect(&self, first: u64, last: u64) -> bool {
         let after = self.suspects.partition_point(|offset| *offset < first);
         self.suspects.get(after).is_some_and(|offset| *offset <= last)

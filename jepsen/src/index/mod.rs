@@ -1,15 +1,19 @@
 //! A compact in-memory form of a history, built in one pass and shared by all checks.
 //!
 //! ```text
-//!   operations   the invocation and completion of each, in completion order; unfinished ones come last
+//!   operations   the invocation and completion of each, in completion order; unfinished ones come
+//!                last
 //!   logs         per key: offset → the first value observed there, and any conflicting values
-//!   readings     the records that an operation read: runs of offsets that match the log, and single records that do not
+//!   readings     the records that an operation read: runs of offsets that match the log, and
+//!                single records that do not
 //!   copies       the contents of each replica at the end, as readings
 //! ```
 //!
-//! - Memory grows with the number of operations and distinct records, not with how often a record is read. A poll of a
-//!   thousand records is one run of 24 bytes unless it contradicts other observations.
-//! - Points in time are event indices. `a.completed < b.invoked` means that `a` completed before `b` began.
+//! - Memory grows with the number of operations and distinct records, not with how often a record
+//!   is read. A poll of a thousand records is one run of 24 bytes unless it contradicts other
+//!   observations.
+//! - Points in time are event indices. `a.completed < b.invoked` means that `a` completed before
+//!   `b` began.
 
 mod builder;
 mod copies;
@@ -75,7 +79,8 @@ pub struct Index {
     pub clashes: Vec<(OpId, Key, u64)>,
     logs: BTreeMap<Key, Log>,
     trimmed: BTreeMap<Key, u64>,
-    /// The offset of the latest record for each partition and record key. It is filled only for a compacted topic.
+    /// The offset of the latest record for each partition and record key. It is filled only for a
+    /// compacted topic.
     latest: BTreeMap<(Key, u64), u64>,
     sends: Vec<IndexedSend>,
     readings: Vec<Reading>,
@@ -131,7 +136,8 @@ impl Index {
         self.logs.iter().map(|(key, log)| (*key, log))
     }
 
-    /// Returns the keys of an assignment or subscription, or the keys that were rebalanced during a poll.
+    /// Returns the keys of an assignment or subscription, or the keys that were rebalanced during a
+    /// poll.
     pub fn keys_of(&self, id: OpId) -> &[Key] {
         match self.op_keys.binary_search_by_key(&id, |(op, _)| *op) {
             Ok(index) => self.op_keys.get(index).map_or(&[], |(_, keys)| keys.as_slice()),
@@ -180,7 +186,8 @@ impl Index {
         self.log(key)?.primary(offset)
     }
 
-    /// Returns whether a send must have committed, because it was acknowledged or one of its records was read.
+    /// Returns whether a send must have committed, because it was acknowledged or one of its
+    /// records was read.
     pub fn must_have_committed(&self, op: &Op) -> bool {
         match op.outcome {
             Outcome::Ok => true,
@@ -193,8 +200,9 @@ impl Index {
         }
     }
 
-    /// Returns the reference copy of a partition, against which all other copies and all reads are compared. Among the
-    /// complete served copies of the last round, it is the one with the highest high watermark.
+    /// Returns the reference copy of a partition, against which all other copies and all reads are
+    /// compared. Among the complete served copies of the last round, it is the one with the highest
+    /// high watermark.
     pub fn final_copy(&self, key: Key) -> Option<&ReplicaCopy> {
         self.copies
             .iter()
@@ -202,14 +210,15 @@ impl Index {
             .max_by_key(|copy| (copy.round, copy.high_watermark))
     }
 
-    /// Returns the highest log start offset that was ever reported or requested for a partition. Records below it may
-    /// have been deleted legitimately at any time.
+    /// Returns the highest log start offset that was ever reported or requested for a partition.
+    /// Records below it may have been deleted legitimately at any time.
     pub fn trimmed_below(&self, key: Key) -> u64 {
         self.trimmed.get(&key).copied().unwrap_or_default()
     }
 
-    /// Returns whether a record may legitimately be missing from a log that begins at `start`. In a compacted topic the
-    /// record must be superseded, whatever `start` is. In any other topic its offset must be below `start`.
+    /// Returns whether a record may legitimately be missing from a log that begins at `start`. In a
+    /// compacted topic the record must be superseded, whatever `start` is. In any other topic its
+    /// offset must be below `start`.
     pub fn may_be_removed(&self, key: Key, (offset, value): (u64, u64), start: u64) -> bool {
         match self.header.compacted {
             Some(_) => self.is_superseded(key, offset, value),

@@ -98,7 +98,8 @@ pub struct Op {
     pub completed: Option<u32>,
     /// The time of the invocation, in nanoseconds.
     pub began: u64,
-    /// The time of the completion in nanoseconds, or of the invocation if the operation never completed.
+    /// The time of the completion in nanoseconds, or of the invocation if the operation never
+    /// completed.
     pub ended: u64,
     /// Whether this is a local read, which reflects only the contacted node's state.
     pub local: bool,

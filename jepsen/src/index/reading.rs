@@ -50,7 +50,8 @@ impl Reading {
     }
 }
 
-/// Appends one record, extending the last run in `readings[floor..]` if the record directly follows it.
+/// Appends one record, extending the last run in `readings[floor..]` if the record directly follows
+/// it.
 pub(super) fn push(
     readings: &mut Vec<Reading>,
     start: usize,

@@ -1,5 +1,5 @@
-//! A builder for explicit test histories. Most methods add an invocation that is immediately followed by its
-//! completion.
+//! A builder for explicit test histories. Most methods add an invocation that is immediately
+//! followed by its completion.
 
 use std::collections::BTreeMap;
 
@@ -161,7 +161,8 @@ impl HistoryBuilder {
         self.op(process, Kind::Ok, Operation::Subscribe(keys.to_vec()))
     }
 
-    /// Adds a heartbeat in the group `g` that specifies `generation` and is assigned these partitions.
+    /// Adds a heartbeat in the group `g` that specifies `generation` and is assigned these
+    /// partitions.
     pub fn hold(
         self,
         process: u32,
@@ -275,7 +276,8 @@ impl HistoryBuilder {
     }
 }
 
-/// Returns a complete copy of a log with these offsets and values. The log ends after the last record.
+/// Returns a complete copy of a log with these offsets and values. The log ends after the last
+/// record.
 pub fn final_read(node: &str, key: Key, rows: &[(u64, u64)]) -> crate::history::Replica {
     let records: Vec<ReadRecord> = rows
         .iter()

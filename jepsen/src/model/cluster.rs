@@ -1,4 +1,5 @@
-//! A model of a correct cluster, with atomically updated logs, topics, settings and one consumer group.
+//! A model of a correct cluster, with atomically updated logs, topics, settings and one consumer
+//! group.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -57,9 +58,9 @@ impl Cluster {
         self.logs.entry(key).or_default()
     }
 
-    /// Appends records at consecutive offsets, sometimes after a gap, and returns the first offset. A retry by an
-    /// idempotent producer returns the original offset. Returns `None` if a newer epoch of the producer has written to
-    /// the partition.
+    /// Appends records at consecutive offsets, sometimes after a gap, and returns the first offset.
+    /// A retry by an idempotent producer returns the original offset. Returns `None` if a newer
+    /// epoch of the producer has written to the partition.
     pub(super) fn append(
         &mut self,
         key: Key,
@@ -95,7 +96,8 @@ impl Cluster {
         Some(base)
     }
 
-    /// Compacts the log below `upto`, keeping only the latest record of each record key in that range.
+    /// Compacts the log below `upto`, keeping only the latest record of each record key in that
+    /// range.
     pub(super) fn compact(&mut self, key: Key, keys: u64, upto: u64) {
         let log = self.log(key);
         let below = log.records.iter().filter(|record| record.offset < upto);

@@ -1,5 +1,5 @@
-//! A model of a correct consumer group. A partition gets a new owner only after the old owner has released it or been
-//! removed.
+//! A model of a correct consumer group. A partition gets a new owner only after the old owner has
+//! released it or been removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,8 +44,8 @@ impl Group {
         }
     }
 
-    /// Handles a heartbeat, which acknowledges the current generation if `generation` equals it. Returns the partitions that
-    /// the member may now read, or `None` for an unknown member.
+    /// Handles a heartbeat, which acknowledges the current generation if `generation` equals it.
+    /// Returns the partitions that the member may now read, or `None` for an unknown member.
     pub(super) fn heartbeat(
         &mut self,
         member: &str,
@@ -89,7 +89,8 @@ impl Group {
         self.positions.insert(key, position);
     }
 
-    /// Commits offsets if the member owns all their partitions. Returns whether the commit was accepted.
+    /// Commits offsets if the member owns all their partitions. Returns whether the commit was
+    /// accepted.
     pub(super) fn commit(&mut self, member: &str, offsets: &BTreeMap<Key, u64>) -> bool {
         let allowed =
             self.members.contains_key(member) && offsets.keys().all(|key| self.owns(member, *key));

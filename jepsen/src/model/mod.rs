@@ -1,5 +1,5 @@
-//! Synthetic histories for testing the checks: clean histories from a correct model, mutations that add one defect, and
-//! a builder for explicit histories.
+//! Synthetic histories for testing the checks: clean histories from a correct model, mutations that
+//! add one defect, and a builder for explicit histories.
 
 pub mod builder;
 mod client;

@@ -1,4 +1,5 @@
-//! Mutations, each of which adds one defect to a clean history and names the anomaly that the checks must report.
+//! Mutations, each of which adds one defect to a clean history and names the anomaly that the
+//! checks must report.
 #![expect(
     clippy::wildcard_enum_match_arm,
     reason = "each mutation matches only the operation that it corrupts"

@@ -1,7 +1,8 @@
 //! Runs the model with concurrent clients, faults that delay them, and final reads of all replicas.
 //!
-//! Each operation is invoked, takes effect atomically and completes. Other operations can interleave between these
-//! steps. An operation whose response is lost may have taken effect, may do so later, or may never do so.
+//! Each operation is invoked, takes effect atomically and completes. Other operations can
+//! interleave between these steps. An operation whose response is lost may have taken effect, may
+//! do so later, or may never do so.
 #![expect(clippy::wildcard_enum_match_arm, reason = "each match handles only a few operations")]
 
 use std::collections::BTreeMap;
@@ -151,7 +152,8 @@ impl Run<'_> {
             Some(InFlightOperation { intent, detail, outcome, node, effect: Effect::Pending });
     }
 
-    /// Advances a client's operation by one step: applies its effect or completes it. Returns whether it completed.
+    /// Advances a client's operation by one step: applies its effect or completes it. Returns
+    /// whether it completed.
     fn advance(&mut self, client: &mut Client) -> bool {
         let Some(mut op) = client.in_flight.take() else { return false };
         let is_blocked = op.intent.micros().into_iter().flatten().any(|micro| match micro {
@@ -183,7 +185,8 @@ impl Run<'_> {
                 if matches!(self.shape.workload, Workload::Group)
                     && op.outcome == PlannedOutcome::Ok
                 {
-                    // The coordinator rejected the request, so the client stops acting as this member.
+                    // The coordinator rejected the request, so the client stops acting as this
+                    // member.
                     self.retire(client);
                 }
             }
@@ -200,8 +203,8 @@ impl Run<'_> {
         true
     }
 
-    /// Replaces a client with a new one and returns the old one. The new client may be the same producer with the next
-    /// epoch.
+    /// Replaces a client with a new one and returns the old one. The new client may be the same
+    /// producer with the next epoch.
     fn retire(&mut self, client: &mut Client) -> Client {
         self.processes += 1;
         let mut next = Client::new(self.processes);
@@ -279,7 +282,8 @@ impl Run<'_> {
         }
     }
 
-    /// Applies an operation to the cluster atomically. Returns the response, or `None` if the operation is rejected.
+    /// Applies an operation to the cluster atomically. Returns the response, or `None` if the
+    /// operation is rejected.
     fn apply(
         &mut self,
         client: &mut Client,
@@ -499,7 +503,8 @@ impl Run<'_> {
         self.emit(Process::Observer, Kind::Info, Operation::State(state), Detail::default());
     }
 
-    /// Emits the copy that each replica serves before and after a restart, and the copy on its disk.
+    /// Emits the copy that each replica serves before and after a restart, and the copy on its
+    /// disk.
     fn emit_copies(&mut self) {
         let logs = std::mem::take(&mut self.cluster.logs);
         for (key, log) in &logs {

@@ -8,7 +8,8 @@ use crate::index::Index;
 
 /// The minimum length of a gap, in nanoseconds.
 const GAP_MIN: u64 = 100_000_000;
-/// The minimum length of a gap, as a multiple of the partition's median time between acknowledgements.
+/// The minimum length of a gap, as a multiple of the partition's median time between
+/// acknowledgements.
 const GAP_MEDIANS: u64 = 20;
 
 /// Converts nanoseconds to seconds.
@@ -38,7 +39,8 @@ pub(super) struct FaultInterval<'a> {
     pub(super) keys: &'a [Key],
 }
 
-/// Returns the time span of every fault. A fault that was never healed lasts until the end of the run.
+/// Returns the time span of every fault. A fault that was never healed lasts until the end of the
+/// run.
 pub(super) fn spans(index: &Index) -> Vec<FaultInterval<'_>> {
     let mut spans: Vec<FaultInterval<'_>> = Vec::new();
     let mut open: BTreeMap<(&str, u64), usize> = BTreeMap::new();
@@ -65,7 +67,8 @@ pub(super) fn spans(index: &Index) -> Vec<FaultInterval<'_>> {
     spans
 }
 
-/// Returns the send time and acknowledgement time of each acknowledged send, by partition, in completion order.
+/// Returns the send time and acknowledgement time of each acknowledged send, by partition, in
+/// completion order.
 pub(super) fn acks(index: &Index) -> BTreeMap<Key, Vec<(u64, u64)>> {
     let mut acks: BTreeMap<Key, Vec<(u64, u64)>> = BTreeMap::new();
     for op in index.ops.iter().filter(|op| op.outcome == Outcome::Ok) {
@@ -102,7 +105,8 @@ pub fn gaps(index: &Index) -> Vec<Gap> {
     let sent_at = send_times(index);
     for (key, acks) in acks(index) {
         let sent_at = sent_at.get(&key).map(Vec::as_slice).unwrap_or_default();
-        // A gap starts at a send, so the idle time between the load phase and the final phase does not count.
+        // A gap starts at a send, so the idle time between the load phase and the final phase does
+        // not count.
         let first_send = |after: u64| {
             sent_at.get(sent_at.partition_point(|time| *time < after)).copied().unwrap_or(after)
         };
@@ -115,8 +119,8 @@ pub fn gaps(index: &Index) -> Vec<Gap> {
         let waits = pairs()
             .map(|(previous, next)| (previous.1, first_send(previous.1).min(next.1), next.1));
         for (since, from, to) in waits.filter(|(_, from, to)| to - from >= threshold) {
-            // Recovery from a fault may take as long again as the fault lasted, so attribute that period to the fault
-            // too.
+            // Recovery from a fault may take as long again as the fault lasted, so attribute that
+            // period to the fault too.
             let overlapping = spans.iter().filter(|span| {
                 span.from <= to && span.to.saturating_add(span.to - span.from).max(span.to) >= since
             });

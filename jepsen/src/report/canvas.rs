@@ -1,7 +1,8 @@
-//! The parts that all charts share: the SVG element, the axes, fault bands and cumulative distributions.
+//! The parts that all charts share: the SVG element, the axes, fault bands and cumulative
+//! distributions.
 //!
-//! `plotters` draws the charts and escapes their text. It cannot write accessible names or tooltips, so [`svg`] nests
-//! its output in an element that adds them.
+//! `plotters` draws the charts and escapes their text. It cannot write accessible names or
+//! tooltips, so [`svg`] nests its output in an element that adds them.
 
 use std::io;
 use std::ops::Range;
@@ -39,8 +40,8 @@ pub(super) struct Tooltip {
     text: String,
 }
 
-/// Renders a chart as an SVG element with the accessible name `label`. Where the tooltips that `draw` returns overlap,
-/// the last one is shown.
+/// Renders a chart as an SVG element with the accessible name `label`. Where the tooltips that
+/// `draw` returns overlap, the last one is shown.
 pub(super) fn svg(
     label: &str,
     width: u32,
@@ -97,8 +98,8 @@ where
         .draw()
 }
 
-/// Draws the axes of a chart whose x axis runs from zero to `end` nanoseconds. All such charts have the same margins,
-/// so that their time axes line up on the page.
+/// Draws the axes of a chart whose x axis runs from zero to `end` nanoseconds. All such charts have
+/// the same margins, so that their time axes line up on the page.
 pub(super) fn time_chart<'a, Y>(
     area: &Area<'a>,
     end: u64,
@@ -118,7 +119,8 @@ where
     Ok(chart)
 }
 
-/// Draws a rectangle that covers the nanoseconds in `time` and the values in `y`, and returns its tooltip.
+/// Draws a rectangle that covers the nanoseconds in `time` and the values in `y`, and returns its
+/// tooltip.
 pub(super) fn draw_interval<Y: Ranged>(
     chart: &TimeChart<'_, Y>,
     time: Range<u64>,
@@ -153,7 +155,8 @@ pub(super) fn draw_faults<Y: Ranged>(
     faults.iter().map(draw).collect()
 }
 
-/// Draws the cumulative distribution of `sorted` as a step line. The y axis must run from zero to [`BASIS_POINTS`].
+/// Draws the cumulative distribution of `sorted` as a step line. The y axis must run from zero to
+/// [`BASIS_POINTS`].
 pub(super) fn draw_distribution<X: Ranged, Y: Ranged<ValueType = usize>>(
     chart: &Chart<'_, X, Y>,
     sorted: Vec<X::ValueType>,

@@ -24,7 +24,8 @@ fn client_operations(index: &Index) -> impl Iterator<Item = &Op> {
     index.ops.iter().filter(|op| op.process < FINAL_PROCESS_FIRST && op.act.is_micro())
 }
 
-/// Returns the start of each bucket in seconds, and the operations per second that ended in it with `outcome`.
+/// Returns the start of each bucket in seconds, and the operations per second that ended in it with
+/// `outcome`.
 fn rates(index: &Index, outcome: Outcome) -> Vec<(f64, f64)> {
     let width = (index.ended / u64::from(BUCKETS)).max(1);
     let mut counts = vec![0_u32; usize::from(BUCKETS)];

@@ -1,5 +1,5 @@
-//! The history lines that demonstrate the anomalies. They are read in a second pass, because the index does not keep
-//! lines.
+//! The history lines that demonstrate the anomalies. They are read in a second pass, because the
+//! index does not keep lines.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;

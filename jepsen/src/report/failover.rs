@@ -1,8 +1,9 @@
 //! Failover times: how soon a partition acknowledged writes again after a fault.
 //!
-//! A fault that targets a leader names the partition that it led. The failover lasts from the injection to the first
-//! acknowledgement of a record sent after it. This is the delay that clients see, including failure detection, election
-//! and discovery of the new leader. A partition without a later acknowledged write has no failover time.
+//! A fault that targets a leader names the partition that it led. The failover lasts from the
+//! injection to the first acknowledgement of a record sent after it. This is the delay that clients
+//! see, including failure detection, election and discovery of the new leader. A partition without
+//! a later acknowledged write has no failover time.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -30,7 +30,8 @@ const STYLE: &str = "text{font:12px system-ui,sans-serif;fill:#1d2329}\
 /// Failover times in milliseconds, by the name of the fault.
 type TimesByFault<'a> = BTreeMap<&'a str, Vec<u64>>;
 
-/// Draws the cumulative distribution of failover times for each fault, with one panel per engine and load.
+/// Draws the cumulative distribution of failover times for each fault, with one panel per engine
+/// and load.
 pub fn failover_chart(entries: &[Entry]) -> String {
     let mut panels: BTreeMap<(&str, Intensity), TimesByFault<'_>> = BTreeMap::new();
     for entry in entries {
@@ -120,8 +121,8 @@ mod tests {
     #[test]
     fn failover_chart_plots_the_cumulative_share_by_duration() {
         let chart = failover_chart(&[entry("segment", &[1_000, 100]), entry("sled", &[10])]);
-        // The plot spans x = 50 to 410 and y = 190 to 30. Half of the failovers took at most 100 ms, which is at a
-        // quarter of the axis. All took at most a second.
+        // The plot spans x = 50 to 410 and y = 190 to 30. Half of the failovers took at most
+        // 100 ms, which is at a quarter of the axis. All took at most a second.
         assert!(chart.contains("140,190 140,110 230,110 230,30"), "{chart}");
         assert!(chart.contains("kill-leader: n = 3, median 100 ms"), "{chart}");
         for panel in ["segment, heavy load", "sled, heavy load"] {

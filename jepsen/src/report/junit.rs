@@ -1,5 +1,5 @@
-//! The result as `JUnit` XML: one test case per kind of anomaly, and a `proof` case that fails if the run is
-//! inconclusive.
+//! The result as `JUnit` XML: one test case per kind of anomaly, and a `proof` case that fails if
+//! the run is inconclusive.
 
 use std::time::Duration;
 

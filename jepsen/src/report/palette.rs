@@ -6,7 +6,8 @@ use crate::history::{NodeState, Outcome};
 
 /// The background of a chart while a fault is active.
 pub(super) const FAULT: ShapeStyle = fill(0xb3_26_1e, 0.12);
-/// A period in which a partition acknowledged no writes. It is translucent, so that the leader remains visible.
+/// A period in which a partition acknowledged no writes. It is translucent, so that the leader
+/// remains visible.
 pub(super) const UNAVAILABLE: ShapeStyle = fill(0xb3_26_1e, 0.55);
 /// A period in which a partition had no leader.
 pub(super) const NO_LEADER: ShapeStyle = ShapeStyle { filled: false, ..fill(0xb3_26_1e, 1.0) };
@@ -43,7 +44,8 @@ pub(super) fn node_state(state: NodeState) -> (ShapeStyle, &'static str) {
     }
 }
 
-/// Returns the style of the partitions that `leader` leads. The colours repeat if there are more than eight nodes.
+/// Returns the style of the partitions that `leader` leads. The colours repeat if there are more
+/// than eight nodes.
 pub(super) fn leader(nodes: &[String], leader: &str) -> ShapeStyle {
     let position = nodes.iter().position(|node| node == leader).unwrap_or_default();
     fill(LEADERS.into_iter().cycle().nth(position).unwrap_or_default(), 1.0)

@@ -86,8 +86,8 @@ pub(super) fn nodes(index: &Index, faults: &[FaultInterval<'_>]) -> Markup {
     draw("node states over time", &rows.into_iter().collect::<Vec<_>>(), index, faults)
 }
 
-/// Draws one row per partition. The colour shows the leader and is blank while there is none. A red overlay marks the
-/// periods without acknowledgements.
+/// Draws one row per partition. The colour shows the leader and is blank while there is none. A red
+/// overlay marks the periods without acknowledgements.
 pub(super) fn partitions(index: &Index, faults: &[FaultInterval<'_>], gaps: &[Gap]) -> Markup {
     let mut leaders: BTreeMap<Key, Vec<StateInterval>> = BTreeMap::new();
     for (time, state) in &index.states {

@@ -20,8 +20,9 @@ enum Line {
     Record { offset: u64, value: Option<String> },
 }
 
-/// Reads all replicas of the main topic from a node's disk. Each partition is identified by its records, which name the
-/// partition that they were written for. A partition of `tiered_topic` may have no local records, so its name counts too.
+/// Reads all replicas of the main topic from a node's disk. Each partition is identified by its
+/// records, which name the partition that they were written for. A partition of `tiered_topic` may
+/// have no local records, so its name counts too.
 pub(super) fn dump(
     binary: &Path,
     node: &str,
@@ -78,7 +79,8 @@ struct DumpedLog {
 }
 
 impl DumpedLog {
-    /// Returns the replica's contents, or `None` if it has no workload record and thus belongs to another topic.
+    /// Returns the replica's contents, or `None` if it has no workload record and thus belongs to
+    /// another topic.
     fn finish(self) -> Option<DumpedReplica> {
         let Self { mut replica, evicted_key, records } = self;
         replica.key = records.iter().find_map(|(_, text)| key_of(text)).or(evicted_key)?;

@@ -1,4 +1,5 @@
-//! Executes the fault schedule, then repeats each kind of fault that had no effect until it has one.
+//! Executes the fault schedule, then repeats each kind of fault that had no effect until it has
+//! one.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,9 +18,11 @@ use crate::fault::{FaultContext, FaultInjection, InjectionError, Kind, describe_
 use crate::timeouts::ScaledDeadline;
 use crate::workload::seeded_rng;
 
-/// How long to wait for faults that are still active at the end of the schedule. Each also has its own timeouts.
+/// How long to wait for faults that are still active at the end of the schedule. Each also has its
+/// own timeouts.
 const DRAIN_TIMEOUT: Duration = Duration::from_mins(5);
-/// How long to repeat a fault that finds no target or has no effect, before the run continues without it.
+/// How long to repeat a fault that finds no target or has no effect, before the run continues
+/// without it.
 const EFFECT_TIMEOUT: Duration = Duration::from_mins(3);
 /// The random number stream for repeated faults, derived from the run's seed.
 const REPEATED_STREAM: u64 = 3_000_000;
@@ -57,8 +60,8 @@ impl<'a> FaultExecutor<'a> {
         }
     }
 
-    /// Injects all faults and waits for the run's minimum duration. If the cluster fails to recover, returns early with
-    /// the reasons.
+    /// Injects all faults and waits for the run's minimum duration. If the cluster fails to
+    /// recover, returns early with the reasons.
     pub(super) async fn run(mut self) -> io::Result<Vec<String>> {
         let started = Instant::now();
         self.follow_schedule(started).await?;
@@ -70,7 +73,8 @@ impl<'a> FaultExecutor<'a> {
     }
 
     async fn follow_schedule(&mut self, started: Instant) -> io::Result<()> {
-        // Poll the faults on this task instead of spawning them, so that they are cancelled with the run.
+        // Poll the faults on this task instead of spawning them, so that they are cancelled with
+        // the run.
         let mut running = FuturesUnordered::new();
         let settings = self.settings;
         for planned in &settings.schedule.strikes {
@@ -99,8 +103,8 @@ impl<'a> FaultExecutor<'a> {
         Ok(())
     }
 
-    /// Repeats the faults that had no effect. Overlapping faults may find no target, or hit one that is idle at the
-    /// time.
+    /// Repeats the faults that had no effect. Overlapping faults may find no target, or hit one
+    /// that is idle at the time.
     async fn repeat_ineffective(&mut self) -> io::Result<()> {
         let mut rng: ChaCha8Rng = seeded_rng(self.settings.seed, REPEATED_STREAM);
         let settings = self.settings;
@@ -151,7 +155,8 @@ impl<'a> FaultExecutor<'a> {
     }
 }
 
-/// Injects one fault, records and prints its outcome, and returns whether it had a measurable effect.
+/// Injects one fault, records and prints its outcome, and returns whether it had a measurable
+/// effect.
 pub(crate) async fn inject(kind: Kind, mut fault: FaultInjection) -> InjectionOutcome {
     let recorder = Arc::clone(fault.recorder());
     let started = Instant::now();

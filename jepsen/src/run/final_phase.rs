@@ -1,5 +1,5 @@
-//! The final phase of every run: heal all faults, write to every partition, read everything through every node, compare
-//! the disks, restart all nodes, and read everything again.
+//! The final phase of every run: heal all faults, write to every partition, read everything through
+//! every node, compare the disks, restart all nodes, and read everything again.
 
 use std::io;
 use std::net::IpAddr;
@@ -23,8 +23,8 @@ use crate::workload::{
 
 /// How long the cluster may take to recover.
 pub(super) const HEAL_TIMEOUT: Duration = Duration::from_mins(1);
-/// The shorter recovery timeout for a cluster that has already failed to recover, used to collect what is still
-/// readable.
+/// The shorter recovery timeout for a cluster that has already failed to recover, used to collect
+/// what is still readable.
 pub(super) const DEGRADED_HEAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The state of the final phase.
 pub(super) struct FinalPhase {
@@ -146,8 +146,8 @@ impl FinalPhase {
         self.cluster.wait_in_sync(&mut deadline).await.map_err(fatal)
     }
 
-    /// Stops all nodes and records their disk contents for comparison. If a replica lags so far that it has no records
-    /// yet, restarts the cluster to let it catch up.
+    /// Stops all nodes and records their disk contents for comparison. If a replica lags so far
+    /// that it has no records yet, restarts the cluster to let it catch up.
     async fn compare_disks(&mut self) -> Result<(), InjectionError> {
         let mut deadline = ScaledDeadline::after(self.timeout);
         loop {

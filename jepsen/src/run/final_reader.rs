@@ -1,4 +1,5 @@
-//! The final client of a history, which writes to every partition and then reads it through every node.
+//! The final client of a history, which writes to every partition and then reads it through every
+//! node.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -42,8 +43,8 @@ pub struct FinalReader {
 }
 
 impl FinalReader {
-    /// Creates a reader for the partitions in `keys` and the committed offsets of `groups`. `values` supplies unused
-    /// values.
+    /// Creates a reader for the partitions in `keys` and the committed offsets of `groups`.
+    /// `values` supplies unused values.
     pub fn new(
         seed: u64,
         (client, source): (Client, Option<IpAddr>),
@@ -56,7 +57,8 @@ impl FinalReader {
         Self { recorder, client, source, values, groups, keys, rng, process }
     }
 
-    /// Returns a new process id. Each operation uses its own, so that the checker infers no order between them.
+    /// Returns a new process id. Each operation uses its own, so that the checker infers no order
+    /// between them.
     fn next_process(&mut self) -> Process {
         self.process += 1;
         Process::Client(self.process)

@@ -34,7 +34,8 @@ const fn required_operations(workload: Workload) -> &'static [(OpKind, u64)] {
     }
 }
 
-/// Waits until all goals are reached or the timeout expires. After a timeout, the checker reports what is missing.
+/// Waits until all goals are reached or the timeout expires. After a timeout, the checker reports
+/// what is missing.
 pub(super) async fn wait_reached(
     workload: Workload,
     recorder: &Recorder,

@@ -1,4 +1,5 @@
-//! Executes a run: starts a cluster and its clients, injects the scheduled faults, and records the history.
+//! Executes a run: starts a cluster and its clients, injects the scheduled faults, and records the
+//! history.
 //!
 //! ```text
 //!   environment ─▶ cluster ─▶ topic ─┬─ workload ────────────┐
@@ -6,11 +7,12 @@
 //!                                    └─ observer ────────────┘
 //! ```
 //!
-//! A run continues until it has enough coverage for a verdict: every kind of fault has had an effect, and the clients
-//! have completed enough operations of each kind. Its duration is only a minimum, so no verdict depends on timing.
+//! A run continues until it has enough coverage for a verdict: every kind of fault has had an
+//! effect, and the clients have completed enough operations of each kind. Its duration is only a
+//! minimum, so no verdict depends on timing.
 //!
-//! A fault that cannot be injected is recorded as skipped, with the reason. The run ends early if the harness fails or
-//! the cluster does not recover.
+//! A fault that cannot be injected is recorded as skipped, with the reason. The run ends early if
+//! the harness fails or the cluster does not recover.
 
 mod dump;
 mod executor;
@@ -65,14 +67,15 @@ use progress::{STATUS_INTERVAL, print_status};
 const TOPIC: &str = "jepsen";
 /// The timeout for bootstrapping the cluster.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_mins(1);
-/// The broker-side timeout of each request, which is twice the duration of an election. A client that waited longer
-/// would observe nothing in the meantime.
+/// The broker-side timeout of each request, which is twice the duration of an election. A client
+/// that waited longer would observe nothing in the meantime.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size of a node's volume. The image is sparse, so it only uses the space that is written.
 const VOLUME_BYTES: u64 = 1 << 30;
 /// The default server flags: small segments, to exercise segment rolls and file recycling.
 const DEFAULT_FLAGS: &[&str] = &["--segment-bytes", "1048576"];
-/// The server flags for compaction, checkpoints and tiering, which need sealed segments: minimal segments and frequent checks.
+/// The server flags for compaction, checkpoints and tiering, which need sealed segments: minimal
+/// segments and frequent checks.
 const COMPACTION_FLAGS: &[&str] = &["--segment-bytes", "65536", "--retention-check-ms", "500"];
 
 /// The settings of a run.

@@ -1,7 +1,7 @@
 //! The fault schedule, which is derived entirely from the seed before the run starts.
 //!
-//! Each fault picks its targets when it starts, using its own seed, because the leaders at that time are not known in
-//! advance.
+//! Each fault picks its targets when it starts, using its own seed, because the leaders at that
+//! time are not known in advance.
 
 use std::io;
 use std::path::Path;
@@ -22,7 +22,8 @@ pub use crate::compat::run_schedule::*;
 
 /// The random number stream of the schedule, derived from the run's seed.
 const RNG_STREAM: u64 = 1_000_000;
-/// The mean time between faults over all classes. It is divided by the number of nodes that may be faulty at once.
+/// The mean time between faults over all classes. It is divided by the number of nodes that may be
+/// faulty at once.
 const GAP_MEAN: Duration = Duration::from_secs(6);
 /// The range of fault durations.
 const HOLD_MS: std::ops::Range<u64> = 500..5000;
@@ -73,7 +74,8 @@ impl Schedule {
         Self { strikes: faults.collect(), one_by_one: true }
     }
 
-    /// Schedules random faults. Each class recurs at exponentially distributed intervals, and faults may overlap.
+    /// Schedules random faults. Each class recurs at exponentially distributed intervals, and
+    /// faults may overlap.
     pub fn random(seed: u64, time: Duration, kinds: &[Kind], minority: u32) -> Self {
         let mut rng = seeded_rng(seed, RNG_STREAM);
         let mut classes: Vec<&str> = kinds.iter().map(|kind| kind.class()).collect();

@@ -13,7 +13,8 @@ pub(super) async fn check_evicted(cluster: &Cluster) -> Result<(), String> {
     }
 }
 
-/// Checks that the nodes have downloaded records, and that the bucket has only the listed objects. Returns a summary.
+/// Checks that the nodes have downloaded records, and that the bucket has only the listed objects.
+/// Returns a summary.
 pub(super) async fn check_bucket(cluster: &Cluster, bucket: &Bucket) -> Result<String, String> {
     let nodes = cluster.admin.tiering().await?;
     let downloaded: u64 = nodes.iter().map(|node| node.downloaded_bytes).sum();

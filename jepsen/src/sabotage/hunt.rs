@@ -53,7 +53,8 @@ pub enum BugSearch<'a> {
 pub struct SearchResult {
     /// The name of the bug or of the control run.
     pub name: String,
-    /// Whether the result is as expected: the bug showed an expected symptom, or the control run was valid.
+    /// Whether the result is as expected: the bug showed an expected symptom, or the control run
+    /// was valid.
     pub good: bool,
     /// The distinct faults that were scheduled.
     pub faults: Vec<&'static str>,
@@ -92,7 +93,8 @@ impl BugSearch<'_> {
         }
     }
 
-    /// Executes runs until the result is as expected or `time` has elapsed. A run in progress is completed.
+    /// Executes runs until the result is as expected or `time` has elapsed. A run in progress is
+    /// completed.
     pub fn search(&self, setup: &TrialSetup, time: Duration) -> SearchResult {
         let started = Instant::now();
         let kinds = self.schedule(0).kinds();

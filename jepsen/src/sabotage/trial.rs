@@ -43,7 +43,8 @@ pub struct Trial {
     pub flags: &'static [&'static str],
     /// The minimum load duration, in seconds.
     pub load: u64,
-    /// The start time, kind and duration of each fault, in milliseconds. The faults run one at a time.
+    /// The start time, kind and duration of each fault, in milliseconds. The faults run one at a
+    /// time.
     pub acts: &'static [(u64, Kind, u64)],
     /// The expected symptoms, any of which counts as detecting the bug.
     pub signs: &'static [Symptom],
@@ -86,7 +87,8 @@ const fn idempotent(
     }
 }
 
-/// Returns a trial with consumer groups on four partitions. Members join, leave and stall on their own.
+/// Returns a trial with consumer groups on four partitions. Members join, leave and stall on their
+/// own.
 const fn group(
     bug: &'static str,
     acts: &'static [(u64, Kind, u64)],
@@ -95,7 +97,8 @@ const fn group(
     Trial { bug, workload: Workload::Group, partitions: 4, flags: &[], load: 20, acts, signs }
 }
 
-/// Returns a trial with transactions. Producers abort, stall, disappear and fence each other on their own.
+/// Returns a trial with transactions. Producers abort, stall, disappear and fence each other on
+/// their own.
 const fn transactions(
     bug: &'static str,
     acts: &'static [(u64, Kind, u64)],
@@ -135,7 +138,8 @@ const EVICTED_AND_LOST: &[Symptom] = &[Symptom::Anomaly(Name::TrimmedTooFar), Sy
 /// The symptoms of records that are visible although their transaction has not committed.
 const UNCOMMITTED: &[Symptom] =
     &[Symptom::Anomaly(Name::AbortedRead), Symptom::Anomaly(Name::OpenRead)];
-/// The symptoms of a transaction that ends differently in its partitions, or never ends in one of them.
+/// The symptoms of a transaction that ends differently in its partitions, or never ends in one of
+/// them.
 const NOT_ATOMIC: &[Symptom] = &[
     Symptom::Anomaly(Name::TornTransaction),
     Symptom::Anomaly(Name::AbortedRead),
@@ -214,7 +218,8 @@ pub const TRIALS: &[Trial] = &[
         ],
     ),
     Trial {
-        // A node that leads many partitions has many uncommitted tails, which are replaced one after another.
+        // A node that leads many partitions has many uncommitted tails, which are replaced one
+        // after another.
         partitions: 24,
         ..log(
             "tail-committed",
@@ -225,7 +230,8 @@ pub const TRIALS: &[Trial] = &[
                 (3_000, Kind::PowerWhileReplaced, 500),
                 (3_500, Kind::PowerWhileReplaced, 500),
             ],
-            // A debug assertion in openraft stops the replica; without the assertion, the replica diverges.
+            // A debug assertion in openraft stops the replica; without the assertion, the replica
+            // diverges.
             &[
                 Symptom::DoesNotHeal,
                 Symptom::Anomaly(Name::ReplicaDivergence),
@@ -357,7 +363,8 @@ pub const TRIALS: &[Trial] = &[
             Symptom::Anomaly(Name::LostWrite),
         ],
     ),
-    // A leader must die just after a reassignment or between two of its steps, so this takes several attempts.
+    // A leader must die just after a reassignment or between two of its steps, so this takes
+    // several attempts.
     log(
         "newcomer-founds",
         &[(1_500, Kind::MoveAgain, 4_000), (2_000, Kind::MoveAgain, 4_000)],
@@ -403,7 +410,8 @@ pub const TRIALS: &[Trial] = &[
     log("claim-ignored", &[(1_500, Kind::Copy, 300)], &[Symptom::Anomaly(Name::CopyDiffers)]),
     idempotent("epoch-unchecked", &[], &[Symptom::Anomaly(Name::ZombieWrite)]),
     Trial {
-        // A member must miss its session timeout, then commit for a partition that has been reassigned.
+        // A member must miss its session timeout, then commit for a partition that has been
+        // reassigned.
         load: 60,
         ..group(
             "no-generation-check",
@@ -498,7 +506,8 @@ impl Trial {
         sequential_schedule(self.acts.iter().copied(), seed)
     }
 
-    /// Returns the schedule of a control run, with one fault of each kind from the trials of `workload`.
+    /// Returns the schedule of a control run, with one fault of each kind from the trials of
+    /// `workload`.
     pub fn control(workload: Workload, trials: &[&Self], seed: u64) -> Schedule {
         let matching = trials.iter().filter(|trial| trial.workload == workload);
         let mut faults: Vec<(u64, Kind, u64)> =
@@ -527,8 +536,8 @@ mod tests {
     use super::*;
     use storage::sabotage::{self, Bug};
 
-    /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`, they are detected
-    /// by the simulation, a test of `raft`, and integration tests.
+    /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
+    /// they are detected by the simulation, a test of `raft`, and integration tests.
     const DETECTED_ELSEWHERE: [Bug; 33] = [
         Bug::RewindPastCommit,
         Bug::ReplacedUnfenced,

@@ -6,8 +6,9 @@
 //!     └─────────────────────────── SoakResults (runs.ndjson) ◀─────────────────────┘
 //! ```
 //!
-//! Each run is self-contained, with its own cluster, a schedule derived from its seed, and a verdict. Only the plan for
-//! the next run depends on earlier results, so a soak test can be stopped at any time and resumed later.
+//! Each run is self-contained, with its own cluster, a schedule derived from its seed, and a
+//! verdict. Only the plan for the next run depends on earlier results, so a soak test can be
+//! stopped at any time and resumed later.
 
 mod goals;
 mod plan;

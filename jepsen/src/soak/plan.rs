@@ -11,7 +11,8 @@ use crate::fault::Kind;
 use crate::run::Schedule;
 use crate::workload::{Workload, seeded_rng};
 
-/// The number of faults per run. They take a few minutes, so little work is lost if a run is interrupted.
+/// The number of faults per run. They take a few minutes, so little work is lost if a run is
+/// interrupted.
 const FAULTS_PER_RUN: u64 = 60;
 /// The random number stream for the order of the faults, derived from the run's seed.
 const RNG_STREAM: u64 = 4_000_000;
@@ -53,7 +54,8 @@ impl fmt::Display for Intensity {
 }
 
 impl Intensity {
-    /// Returns the number of clients, and the maximum number of operations that they start per second.
+    /// Returns the number of clients, and the maximum number of operations that they start per
+    /// second.
     pub const fn clients(self) -> (u32, u32) {
         match self {
             Self::Light => (6, 60),
@@ -65,8 +67,8 @@ impl Intensity {
 impl Plan {
     /// Plans the run that follows `number` earlier runs, or returns `None` if all goals are met.
     ///
-    /// The workload, engine, security mode and load level rotate with different periods, so that every combination
-    /// occurs.
+    /// The workload, engine, security mode and load level rotate with different periods, so that
+    /// every combination occurs.
     pub fn next(number: usize, seed: u64, progress: &BTreeMap<Kind, Progress>) -> Option<Self> {
         let faults = apportion(progress)?;
         let workloads = [
@@ -90,7 +92,8 @@ impl Plan {
     }
 }
 
-/// Divides a run's faults among the kinds in proportion to their remaining counts, with at least one for each.
+/// Divides a run's faults among the kinds in proportion to their remaining counts, with at least
+/// one for each.
 fn apportion(progress: &BTreeMap<Kind, Progress>) -> Option<BTreeMap<Kind, u64>> {
     let missing = || progress.iter().map(|(kind, it)| (*kind, it.missing())).filter(|it| it.1 > 0);
     let total: u64 = missing().map(|(_, count)| count).sum();

@@ -1,7 +1,8 @@
-//! The state that the clients of all workloads share: a process number, connections and a random number generator.
+//! The state that the clients of all workloads share: a process number, connections and a random
+//! number generator.
 //!
-//! After an `info` outcome, a client continues with a new process number and new connections. A late effect of the old
-//! operation therefore cannot be mistaken for a retry.
+//! After an `info` outcome, a client continues with a new process number and new connections. A
+//! late effect of the old operation therefore cannot be mistaken for a retry.
 
 use std::io;
 use std::net::IpAddr;
@@ -61,8 +62,8 @@ impl Actor {
         self.recorder.record(Process::Client(self.process), kind, operation, detail);
     }
 
-    /// Chooses a node, preferring the one that responded last. Otherwise the client would spend most of its time
-    /// waiting for a hung node.
+    /// Chooses a node, preferring the one that responded last. Otherwise the client would spend
+    /// most of its time waiting for a hung node.
     pub(super) fn node(&mut self) -> u8 {
         match self.last_responder {
             Some(node) if self.rng.random_ratio(3, 4) => node,
@@ -83,7 +84,8 @@ impl Actor {
         }
     }
 
-    /// Records an unsuccessful operation and returns its outcome. After `info`, it also replaces the client process.
+    /// Records an unsuccessful operation and returns its outcome. After `info`, it also replaces
+    /// the client process.
     pub(super) fn record_failure(
         &mut self,
         operation: Operation,

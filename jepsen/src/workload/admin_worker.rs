@@ -1,5 +1,5 @@
-//! An administrative client that runs alongside the writers. It creates, expands and deletes auxiliary topics, trims
-//! logs and changes retention.
+//! An administrative client that runs alongside the writers. It creates, expands and deletes
+//! auxiliary topics, trims logs and changes retention.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,8 @@ impl AdminWorker {
         let result = self.actor.client.create_topic(node, &name).await;
         if self.record_completion(node, operation, detail, result) {
             let partitions = self.actor.rng.random_range(2..5);
-            // The partition count is never read back, so this request is not recorded in the history.
+            // The partition count is never read back, so this request is not recorded in the
+            // history.
             drop(self.actor.client.add_partitions(node, &name, partitions).await);
         }
     }
@@ -139,8 +140,8 @@ impl AdminWorker {
                 self.actor.record(Kind::Ok, operation, detail);
                 true
             }
-            // Either another client or an internal attempt of the broker whose response was lost made the change, so
-            // the outcome is unknown.
+            // Either another client or an internal attempt of the broker whose response was lost
+            // made the change, so the outcome is unknown.
             Ok(AdminOutcome::Before) => {
                 let failure = Failure::Info("the requested state already existed".to_owned());
                 self.actor.record_failure(operation, detail, failure);

@@ -6,11 +6,13 @@
 //!               └──┴─ a newer generation: commit and release the revoked partitions, acknowledge the generation
 //! ```
 //!
-//! A member acknowledges a generation after releasing the partitions that it revokes. Occasionally a member leaves,
-//! crashes without leaving, or sleeps until it must have been evicted and then tries to commit.
+//! A member acknowledges a generation after releasing the partitions that it revokes. Occasionally
+//! a member leaves, crashes without leaving, or sleeps until it must have been evicted and then
+//! tries to commit.
 //!
-//! Members that use the Kafka protocol form a separate group with client-side assignment. There, a heartbeat only
-//! signals that the group is rebalancing. The member then commits, releases all its partitions and rejoins.
+//! Members that use the Kafka protocol form a separate group with client-side assignment. There, a
+//! heartbeat only signals that the group is rebalancing. The member then commits, releases all its
+//! partitions and rejoins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +31,8 @@ use crate::history::{
     Commit, Committed, Detail, GroupView, Key, Kind, Membership, Micro, Operation, ReadMode,
 };
 
-/// The session timeout, which also limits how long a member may keep revoked partitions. It must outlast an election.
+/// The session timeout, which also limits how long a member may keep revoked partitions. It must
+/// outlast an election.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(700);
@@ -54,11 +57,14 @@ pub(super) struct Consumer {
 struct Member {
     group: &'static str,
     name: String,
-    /// The latest generation whose revocations the member has completed. Its requests specify this generation.
+    /// The latest generation whose revocations the member has completed. Its requests specify this
+    /// generation.
     generation: u64,
-    /// The position in each assigned partition, or `None` until the committed offset has been fetched.
+    /// The position in each assigned partition, or `None` until the committed offset has been
+    /// fetched.
     positions: BTreeMap<Key, Option<u64>>,
-    /// The offset to commit for each partition with records that were received but not yet committed.
+    /// The offset to commit for each partition with records that were received but not yet
+    /// committed.
     uncommitted: BTreeMap<Key, u64>,
     /// The partitions that were assigned or revoked since the last poll.
     rebalanced: BTreeSet<Key>,
@@ -135,7 +141,8 @@ impl Consumer {
         }
     }
 
-    /// Chooses the node for a group request. This is the coordinator if the client has discovered it.
+    /// Chooses the node for a group request. This is the coordinator if the client has discovered
+    /// it.
     fn node(&mut self) -> u8 {
         self.actor.client.coordinator().unwrap_or_else(|| self.actor.node())
     }
@@ -186,7 +193,8 @@ impl Consumer {
         }
     }
 
-    /// Commits the received records in the old generation, releases all partitions and rejoins the group.
+    /// Commits the received records in the old generation, releases all partitions and rejoins the
+    /// group.
     async fn rejoin(&mut self) {
         self.commit().await;
         if let Some(member) = self.member.take() {
@@ -195,7 +203,8 @@ impl Consumer {
         }
     }
 
-    /// Sends a heartbeat. Heartbeats are idempotent, so the member can repeat one after an unknown outcome.
+    /// Sends a heartbeat. Heartbeats are idempotent, so the member can repeat one after an unknown
+    /// outcome.
     async fn heartbeat(&mut self) {
         let node = self.node();
         let Some(member) = &mut self.member else { return };
@@ -220,8 +229,8 @@ impl Consumer {
         }
     }
 
-    /// Applies the assignment from a heartbeat. Revoked partitions are committed and released before the member adopts
-    /// the new generation.
+    /// Applies the assignment from a heartbeat. Revoked partitions are committed and released
+    /// before the member adopts the new generation.
     async fn apply_assignment(&mut self, assignment: MemberAssignment) {
         let Some(member) = &mut self.member else { return };
         let assigned: BTreeSet<Key> = assignment.assigned.into_iter().collect();
@@ -261,8 +270,8 @@ impl Consumer {
         self.send_commit(commit).await;
     }
 
-    /// Sends a commit. If its outcome is unknown, the member is abandoned so that a delayed commit cannot overwrite a
-    /// later one.
+    /// Sends a commit. If its outcome is unknown, the member is abandoned so that a delayed commit
+    /// cannot overwrite a later one.
     async fn send_commit(&mut self, commit: Commit) {
         let node = self.node();
         let detail = Detail { node: Some(name_of(node)), ..Detail::default() };
@@ -280,8 +289,9 @@ impl Consumer {
         }
     }
 
-    /// Handles a failed request. The member is abandoned if the group no longer accepts it, or if the outcome is
-    /// unknown and the request cannot be repeated. Otherwise it continues, rejoining if necessary.
+    /// Handles a failed request. The member is abandoned if the group no longer accepts it, or if
+    /// the outcome is unknown and the request cannot be repeated. Otherwise it continues, rejoining
+    /// if necessary.
     fn member_failed(
         &mut self,
         operation: Operation,
@@ -345,7 +355,8 @@ impl Consumer {
         }
     }
 
-    /// Fetches the group's committed offsets for all partitions, and uses them as the positions of newly assigned ones.
+    /// Fetches the group's committed offsets for all partitions, and uses them as the positions of
+    /// newly assigned ones.
     async fn fetch_committed(&mut self) {
         let node = self.node();
         let request = Committed { group: self.group.to_owned(), offsets: BTreeMap::new() };
@@ -403,15 +414,16 @@ impl Consumer {
         self.abandon_member(kind);
     }
 
-    /// Crashes the member without leaving the group, so that the coordinator must detect the failure.
+    /// Crashes the member without leaving the group, so that the coordinator must detect the
+    /// failure.
     fn crash(&mut self) {
         self.actor.record(Kind::Invoke, Operation::Crash, Detail::default());
         self.actor.record(Kind::Info, Operation::Crash, Detail::default());
         self.abandon_member(Kind::Ok);
     }
 
-    /// Sleeps until the member's partitions must have been reassigned, and then tries to commit the records received
-    /// earlier.
+    /// Sleeps until the member's partitions must have been reassigned, and then tries to commit the
+    /// records received earlier.
     async fn stall(&mut self) {
         sleep(STALL_DURATION).await;
         self.commit().await;

@@ -82,7 +82,8 @@ impl Load {
         Ok(Self { stop, tasks, values })
     }
 
-    /// Stops every client after its current operation. Returns the counter for unique record values.
+    /// Stops every client after its current operation. Returns the counter for unique record
+    /// values.
     pub async fn stop(mut self) -> Arc<AtomicU64> {
         self.stop.send_replace(true);
         while self.tasks.join_next().await.is_some() {}
@@ -105,16 +106,16 @@ fn role_of(workload: Workload, slot: u32) -> ClientRole {
     }
 }
 
-/// Returns the partitions of writer number `writer` out of `writers`. The first writers get one partition each, and any
-/// further writers get all partitions. If there are fewer writers than partitions, the last writer gets the remaining
-/// ones.
+/// Returns the partitions of writer number `writer` out of `writers`. The first writers get one
+/// partition each, and any further writers get all partitions. If there are fewer writers than
+/// partitions, the last writer gets the remaining ones.
 fn partitions_of(writer: usize, writers: usize, keys: &[Key]) -> Vec<Key> {
     let own = if writer + 1 == writers { keys.get(writer..) } else { keys.get(writer..=writer) };
     own.filter(|own| !own.is_empty()).unwrap_or(keys).to_vec()
 }
 
-/// Returns whether the client in `slot` uses the Kafka protocol. Every second pair of clients does, unless the
-/// workload needs record keys.
+/// Returns whether the client in `slot` uses the Kafka protocol. Every second pair of clients does,
+/// unless the workload needs record keys.
 fn uses_kafka(workload: Workload, slot: u32) -> bool {
     workload != Workload::Compacted && (slot / 2) % 2 == 1
 }

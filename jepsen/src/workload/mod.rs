@@ -41,8 +41,8 @@ pub const KAFKA_GROUP: &str = "jepsen-kafka";
 /// All groups of the workload.
 pub const GROUPS: [&str; 2] = [GROUP, KAFKA_GROUP];
 
-/// The number of record keys in the compacted workload. It is small enough that most records are compacted away, and
-/// large enough that some survive for long.
+/// The number of record keys in the compacted workload. It is small enough that most records are
+/// compacted away, and large enough that some survive for long.
 const RECORD_KEYS: u64 = 40;
 
 /// The workload that the clients run.
@@ -57,11 +57,14 @@ pub enum Workload {
     Group,
     /// Clients append records with a small set of keys to a compacted topic, and read.
     Compacted,
-    /// Most clients append and read. The others create and delete topics, trim logs and change retention.
+    /// Most clients append and read. The others create and delete topics, trim logs and change
+    /// retention.
     Topics,
-    /// Clients append and read. Additional clients write, copy and read transactions on two topics of their own.
+    /// Clients append and read. Additional clients write, copy and read transactions on two topics
+    /// of their own.
     Transactions,
-    /// Clients append and read. Additional clients fill a queue on a topic of their own, and work on its records.
+    /// Clients append and read. Additional clients fill a queue on a topic of their own, and work
+    /// on its records.
     Queues,
     /// Clients append and read. Additional clients register, delete and look up schemas.
     Schemas,

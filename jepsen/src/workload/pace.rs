@@ -24,8 +24,8 @@ impl OperationSchedule {
     }
 }
 
-/// Returns an independent random stream derived from the run's seed. Extra draws from one stream do not affect the
-/// others.
+/// Returns an independent random stream derived from the run's seed. Extra draws from one stream do
+/// not affect the others.
 pub(crate) fn seeded_rng(seed: u64, stream: u64) -> ChaCha8Rng {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(stream);

@@ -1,7 +1,8 @@
 //! The producer ID, epoch and sequence numbers of an idempotent client.
 //!
-//! A client's replacement is either a new producer or the same producer with the next epoch. In the second case the
-//! previous epoch stays active as a zombie, and occasionally writes to partitions where it must be fenced.
+//! A client's replacement is either a new producer or the same producer with the next epoch. In the
+//! second case the previous epoch stays active as a zombie, and occasionally writes to partitions
+//! where it must be fenced.
 
 use std::collections::BTreeMap;
 
@@ -38,8 +39,8 @@ impl Producer {
         ProducerStamp { id: self.id, epoch: self.epoch, seq: next_sequence(&self.sequences, key) }
     }
 
-    /// Returns the stamp for the previous epoch's next batch, if the current epoch has an acknowledged write in the
-    /// partition. The cluster must reject that batch.
+    /// Returns the stamp for the previous epoch's next batch, if the current epoch has an
+    /// acknowledged write in the partition. The cluster must reject that batch.
     pub(super) fn zombie_stamp(&self, key: Key) -> Option<ProducerStamp> {
         let (epoch, sequences) = self.previous.as_ref()?;
         let fenced = self.sequences.contains_key(&key);
@@ -50,7 +51,8 @@ impl Producer {
         })
     }
 
-    /// Advances a partition's sequence number after `records` records were acknowledged in this epoch.
+    /// Advances a partition's sequence number after `records` records were acknowledged in this
+    /// epoch.
     pub(super) fn advance(&mut self, key: Key, records: u32) {
         *self.sequences.entry(key).or_default() += u64::from(records);
     }

@@ -1,6 +1,7 @@
 //! The clients of the `schemas` workload, and its final lookups.
 //!
-//! No version is deleted permanently, so every acknowledged id must resolve, and no version number may be reused.
+//! No version is deleted permanently, so every acknowledged id must resolve, and no version number
+//! may be reused.
 
 use std::io;
 use std::net::IpAddr;
@@ -24,7 +25,8 @@ use crate::timeouts::ScaledDeadline;
 
 const CLIENTS: u64 = 6;
 const SUBJECTS: u32 = 3;
-/// The time between the registrations of a client. All clients start together, so that their requests race.
+/// The time between the registrations of a client. All clients start together, so that their
+/// requests race.
 const INTERVAL: Duration = Duration::from_millis(400);
 /// How long a healthy node may take to answer one final lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_mins(1);
@@ -137,7 +139,8 @@ impl ClientTask {
     }
 }
 
-/// Returns an Avro schema. Its only field has a default, so the schemas are compatible in any order.
+/// Returns an Avro schema. Its only field has a default, so the schemas are compatible in any
+/// order.
 fn schema_text(number: u64) -> String {
     let field = format!(r#"{{"name":"f{number}","type":"int","default":0}}"#);
     format!(r#"{{"type":"record","name":"Event","fields":[{field}]}}"#)

@@ -11,7 +11,8 @@ use crate::timeouts::ScaledDeadline;
 /// How long a healthy cluster may take to change the settings.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Tiers the workload's topics, which must exist, so that a record leaves the disks about a second after its append.
+/// Tiers the workload's topics, which must exist, so that a record leaves the disks about a second
+/// after its append.
 pub async fn enable_tiering(client: &Client, workload: Workload) -> Result<(), String> {
     let mut topics = vec![client.topic().to_owned()];
     match workload {
@@ -29,7 +30,8 @@ pub async fn enable_tiering(client: &Client, workload: Workload) -> Result<(), S
         "remote.storage.enable": "true",
         "local.retention.ms": "1",
         "segment.ms": "500",
-        // Segments roll by the timestamps of records, which the harness's Kafka client leaves at zero.
+        // Segments roll by the timestamps of records, which the harness's Kafka client leaves at
+        // zero.
         "message.timestamp.type": "LogAppendTime",
     });
     let mut nodes = client.nodes().into_iter().cycle();

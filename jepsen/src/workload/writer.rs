@@ -1,8 +1,8 @@
 //! Clients that append unique values and read them back, each with at most one operation in flight.
 //!
-//! One client per partition is pinned: it uses only that partition and contacts its leader. The other clients use all
-//! partitions and nodes, so a hung node soon blocks each of them on one request. The pinned clients show how the other
-//! partitions behave in the meantime.
+//! One client per partition is pinned: it uses only that partition and contacts its leader. The
+//! other clients use all partitions and nodes, so a hung node soon blocks each of them on one
+//! request. The pinned clients show how the other partitions behave in the meantime.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,7 +89,8 @@ impl Writer {
         }
     }
 
-    /// Sets the preferred node for the next request: `node`, or the reported leader for a pinned client.
+    /// Sets the preferred node for the next request: `node`, or the reported leader for a pinned
+    /// client.
     fn prefer_node(&mut self, node: u8, state: &ReportedState) {
         let leader = state.leader.filter(|_| self.is_pinned());
         self.actor.last_responder = Some(leader.unwrap_or(node));
@@ -99,14 +100,14 @@ impl Writer {
         self.keys.choose(&mut self.actor.rng).copied().unwrap_or_default()
     }
 
-    /// Assigns a random set of partitions. Each is read from its previous position, from near the end or from the
-    /// beginning.
+    /// Assigns a random set of partitions. Each is read from its previous position, from near the
+    /// end or from the beginning.
     fn assign(&mut self) {
         let count = self.actor.rng.random_range(1..=self.keys.len());
         let mut keys = self.keys.iter().copied().sample(&mut self.actor.rng, count);
         keys.sort_unstable();
-        // Only a client without positions may seek to the beginning. Otherwise the checks could not distinguish the
-        // repeated records from an anomaly.
+        // Only a client without positions may seek to the beginning. Otherwise the checks could not
+        // distinguish the repeated records from an anomaly.
         let from_beginning = self.positions.is_empty() && self.actor.rng.random_ratio(1, 4);
         let start_position = |key: &Key| {
             let end = self.ends.get(key).copied().unwrap_or(0);
@@ -132,8 +133,8 @@ impl Writer {
         self.reset();
     }
 
-    /// Resets the state that a replacement client does not inherit. The replacement may be the same producer with the
-    /// next epoch.
+    /// Resets the state that a replacement client does not inherit. The replacement may be the same
+    /// producer with the next epoch.
     fn reset(&mut self) {
         self.positions.clear();
         if let Some(producer) = self.producer.take() {
@@ -203,9 +204,10 @@ impl Writer {
         self.actor.rng.random_ratio(1, 8).then_some(zombie)
     }
 
-    /// Retries a batch until it has a definite outcome or the attempts run out, and occasionally resends it after an
-    /// acknowledgement. The batch must be appended once, and every acknowledgement must report the same offset. After
-    /// one unknown outcome, only an acknowledgement makes the result definite.
+    /// Retries a batch until it has a definite outcome or the attempts run out, and occasionally
+    /// resends it after an acknowledgement. The batch must be appended once, and every
+    /// acknowledgement must report the same offset. After one unknown outcome, only an
+    /// acknowledgement makes the result definite.
     async fn append_with_retries(
         &mut self,
         first: u8,
@@ -313,7 +315,8 @@ pub(crate) fn with_state(mut detail: Detail, key: Key, state: &ReportedState) ->
     detail
 }
 
-/// Converts a fetched page to a poll operation. Records that fail payload validation are added to `detail` instead.
+/// Converts a fetched page to a poll operation. Records that fail payload validation are added to
+/// `detail` instead.
 pub(super) fn poll_operation(key: Key, page: &FetchedPage, detail: &mut Detail) -> Operation {
     let mut records = Vec::with_capacity(page.records.len());
     for (offset, text) in &page.records {

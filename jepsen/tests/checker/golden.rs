@@ -1,4 +1,5 @@
-//! Checks each history `golden/NAME.ndjson` against the expected verdict and anomaly names in `NAME.txt`.
+//! Checks each history `golden/NAME.ndjson` against the expected verdict and anomaly names in
+//! `NAME.txt`.
 
 use std::fs::{self, File};
 use std::io::BufReader;

@@ -1,4 +1,5 @@
-//! Tests of the history file format: events round-trip, and a torn last line is skipped and reported.
+//! Tests of the history file format: events round-trip, and a torn last line is skipped and
+//! reported.
 
 use std::collections::BTreeSet;
 

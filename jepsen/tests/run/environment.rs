@@ -1,5 +1,5 @@
-//! Tests of the environments: links can be cut in one direction, a power cut discards unflushed data, and all resources
-//! are cleaned up.
+//! Tests of the environments: links can be cut in one direction, a power cut discards unflushed
+//! data, and all resources are cleaned up.
 
 use jepsen::environment::janitor::is_mounted;
 use jepsen::environment::{

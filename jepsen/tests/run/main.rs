@@ -1,8 +1,9 @@
-//! Tests with real server processes: the environments, one run of each workload, and cleanup after a killed run.
+//! Tests with real server processes: the environments, one run of each workload, and cleanup after
+//! a killed run.
 //!
-//! This test binary doubles as the server, so the server is always present and up to date, whichever tests are
-//! selected. That is why it has its own `main`. Tests that this machine cannot run are listed as ignored, with the
-//! missing prerequisite.
+//! This test binary doubles as the server, so the server is always present and up to date,
+//! whichever tests are selected. That is why it has its own `main`. Tests that this machine cannot
+//! run are listed as ignored, with the missing prerequisite.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -53,8 +54,8 @@ macro_rules! tests {
 }
 
 fn main() -> ExitCode {
-    // Act as the server when the harness starts a node or dumps its disk. Match two arguments, because a single one
-    // could be a test filter.
+    // Act as the server when the harness starts a node or dumps its disk. Match two arguments,
+    // because a single one could be a test filter.
     let arguments: Vec<OsString> = std::env::args_os().skip(1).take(2).collect();
     if arguments == ["server", "--exit-with-parent"] || arguments == ["log", "dump"] {
         return ottla::main();
@@ -117,8 +118,8 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     });
 }
 
-/// Executes a minimal run, which ends once its fault and workload goals are met. Asserts that it is valid and returns
-/// its summary.
+/// Executes a minimal run, which ends once its fault and workload goals are met. Asserts that it is
+/// valid and returns its summary.
 fn run_workload(dir: &Path, workload: &str, faults: &str, partitions: &str) -> Value {
     let arguments = [
         ["run", "--seed=5", "--time=1", "--environment=loopback", "--clients=8", "--rate=150"]

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EventView {
-    /// The time of the event, in milliseconds since the Unix epoch, by the clock of the node that observed it.
+    /// The time of the event, in milliseconds since the Unix epoch, by the clock of the node that
+    /// observed it.
     pub at_ms: i64,
     /// The id of the node that observed the event.
     pub node: u64,

@@ -12,7 +12,8 @@ pub struct BrokerView {
     pub id: u64,
     /// The address of the broker's HTTP API, as `host:port`.
     pub http: String,
-    /// The `host:port` address of each of the broker's Kafka protocol listeners, keyed by listener name.
+    /// The `host:port` address of each of the broker's Kafka protocol listeners, keyed by listener
+    /// name.
     #[serde(default)]
     pub kafka: BTreeMap<String, String>,
     /// The address that other brokers connect to, as `host:port`.
@@ -21,8 +22,9 @@ pub struct BrokerView {
     pub rack: Option<String>,
     /// Whether the responding node can currently reach the broker.
     pub alive: bool,
-    /// The broker's state: `active`; `draining` (it is assigned no new replicas and leads no partitions); or `leaving`
-    /// (like `draining`, and its replicas are also moved to other brokers).
+    /// The broker's state: `active`; `draining` (it is assigned no new replicas and leads no
+    /// partitions); or `leaving` (like `draining`, and its replicas are also moved to other
+    /// brokers).
     #[serde(default)]
     pub state: String,
     /// The number of replicas that are assigned to the broker or are being moved to it.
@@ -44,9 +46,11 @@ pub struct ClusterView {
     pub cluster_id: Uuid,
     /// The id of the node that served the request.
     pub node: u64,
-    /// The id of the controller (the leader of the metadata group), or null while that group has no quorum.
+    /// The id of the controller (the leader of the metadata group), or null while that group has no
+    /// quorum.
     pub controller: Option<u64>,
-    /// The feature level of the cluster. Versions that do not support this level cannot read the cluster metadata.
+    /// The feature level of the cluster. Versions that do not support this level cannot read the
+    /// cluster metadata.
     #[serde(default)]
     pub feature_level: u32,
     /// All brokers of the cluster.
@@ -63,7 +67,8 @@ pub struct StopView {
     pub safe: bool,
     /// The partitions and coordinators that would lose their quorum, each with the reason.
     pub in_the_way: Vec<String>,
-    /// The partitions whose only replica is on the broker. They are unavailable while the broker is down.
+    /// The partitions whose only replica is on the broker. They are unavailable while the broker is
+    /// down.
     pub unavailable: Vec<String>,
 }
 
@@ -83,7 +88,8 @@ pub struct RecoveryView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SurvivorView {
-    /// The name of the partition, such as `orders-3`, or of the consumer group coordinator, such as `coordinator 2`.
+    /// The name of the partition, such as `orders-3`, or of the consumer group coordinator, such as
+    /// `coordinator 2`.
     pub name: String,
     /// The brokers that held the replicas before the recovery.
     pub had: Vec<u64>,
@@ -95,6 +101,7 @@ pub struct SurvivorView {
     pub log_start_offset: u64,
     /// The offset up to which the surviving replica knows that records were committed.
     pub high_watermark: u64,
-    /// The offset after the last retained record. Any later records that existed on the lost brokers are lost.
+    /// The offset after the last retained record. Any later records that existed on the lost
+    /// brokers are lost.
     pub end_offset: u64,
 }

@@ -4,9 +4,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// The minimum difference between the leader epochs before and after a recovery from a lost majority.
+/// The minimum difference between the leader epochs before and after a recovery from a lost
+/// majority.
 ///
-/// A recovery adds twice this number to the survivor's epoch, because the lost replicas may have been ahead of it.
+/// A recovery adds twice this number to the survivor's epoch, because the lost replicas may have
+/// been ahead of it.
 pub const RECOVERY_EPOCH_STEP: u64 = 1 << 16;
 /// The maximum number of leader epochs that an origin records for one partition.
 pub const ORIGIN_EPOCHS_MAX: usize = 8;
@@ -43,7 +45,8 @@ pub struct PartitionHistory {
     pub topic_id: Uuid,
     /// The offsets and the current epoch.
     pub ends: PartitionEnds,
-    /// The first offset of the oldest open transaction, or the high watermark if none is open. A copy ends here.
+    /// The first offset of the oldest open transaction, or the high watermark if none is open. A
+    /// copy ends here.
     pub last_stable_offset: u64,
     /// The epochs that have committed records in the log, oldest first.
     pub epochs: Vec<EpochStart>,
@@ -139,9 +142,11 @@ pub struct Inventory {
     pub user: Option<String>,
     /// The operations on the cluster that the caller is denied, out of `alter` and `alter-configs`.
     pub denied: Vec<String>,
-    /// The number of topics that the caller may not describe; null without `Describe` on the cluster.
+    /// The number of topics that the caller may not describe; null without `Describe` on the
+    /// cluster.
     pub hidden_topics: Option<u64>,
-    /// The number of queues that the caller may not describe; null without `Describe` on the cluster.
+    /// The number of queues that the caller may not describe; null without `Describe` on the
+    /// cluster.
     pub hidden_queues: Option<u64>,
     /// The topics, by name.
     pub topics: Vec<InventoryTopic>,
@@ -193,7 +198,8 @@ pub struct Claim {
     pub epochs: BTreeMap<u32, Vec<EpochStart>>,
     /// The topic to claim.
     pub target: ClaimTarget,
-    /// Further operations on the topic that the caller will need, such as `delete`. The claim is refused without them.
+    /// Further operations on the topic that the caller will need, such as `delete`. The claim is
+    /// refused without them.
     #[serde(default)]
     pub requires: Vec<String>,
     /// Checks the request and changes nothing.
@@ -267,7 +273,8 @@ pub struct MirrorView {
     pub lag_seconds: Option<f64>,
     /// The time since group offsets were last in sync; null if unknown.
     pub offsets_lag_seconds: Option<f64>,
-    /// The offsets that the source removed before the mirror could copy them, since the mirror started.
+    /// The offsets that the source removed before the mirror could copy them, since the mirror
+    /// started.
     pub missed_records: u64,
     /// The reason why the topic is not being copied.
     pub error: Option<String>,
@@ -297,7 +304,8 @@ pub struct GroupOffset {
 pub struct OffsetsPage {
     /// The offsets whose group and topic the caller may describe.
     pub offsets: Vec<GroupOffset>,
-    /// The number of groups with offsets that the caller may not describe; null without `Describe` on the cluster.
+    /// The number of groups with offsets that the caller may not describe; null without `Describe`
+    /// on the cluster.
     pub hidden_groups: Option<u64>,
     /// The number of pages.
     pub pages: u32,
@@ -372,7 +380,8 @@ pub struct UserCredentials {
     pub admin: bool,
     /// The roles of the user.
     pub roles: Vec<String>,
-    /// The SCRAM verifiers in the form of RFC 5803: `MECHANISM$ITERATIONS:SALT$STOREDKEY:SERVERKEY`.
+    /// The SCRAM verifiers in the form of RFC 5803:
+    /// `MECHANISM$ITERATIONS:SALT$STOREDKEY:SERVERKEY`.
     pub verifiers: Vec<String>,
     /// The tokens of the user.
     pub tokens: Vec<TokenCredential>,

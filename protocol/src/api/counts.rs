@@ -11,7 +11,8 @@ pub struct RecordCount {
     pub partition: u32,
     /// The offset from which the records were counted, or null if the partition has no leader.
     pub offset: Option<u64>,
-    /// The number of records that a committed read from that offset returns, or null if the partition has no leader.
+    /// The number of records that a committed read from that offset returns, or null if the
+    /// partition has no leader.
     pub records: Option<u64>,
 }
 

@@ -87,13 +87,15 @@ pub struct MemberView {
     pub manual: Vec<PlaceView>,
     /// The partitions that the member may currently consume and commit offsets for.
     pub assigned: Vec<PlaceView>,
-    /// The member's target assignment: the partitions that it will own when the rebalance completes.
+    /// The member's target assignment: the partitions that it will own when the rebalance
+    /// completes.
     pub target: Vec<PlaceView>,
     /// The delivery mode, `server` or `client`, which specifies the side that fetches the records.
     pub delivery: String,
     /// The session timeout: the maximum time between the member's heartbeats, in milliseconds.
     pub session_timeout_ms: u32,
-    /// The rebalance timeout: the maximum time that the member may take to release revoked partitions, in milliseconds.
+    /// The rebalance timeout: the maximum time that the member may take to release revoked
+    /// partitions, in milliseconds.
     pub rebalance_timeout_ms: u32,
     /// Additional settings that the member specified.
     pub settings: BTreeMap<String, String>,
@@ -117,7 +119,8 @@ pub struct LagView {
     pub log_start: Option<u64>,
     /// The high watermark: the offset after the last committed record.
     pub log_end: Option<u64>,
-    /// The number of records that a committed read returns from `committed`, or from `log_start` without an offset.
+    /// The number of records that a committed read returns from `committed`, or from `log_start`
+    /// without an offset.
     pub lag: Option<u64>,
     /// The id of the member that consumes the partition.
     pub member_id: Option<String>,

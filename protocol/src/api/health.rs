@@ -19,26 +19,28 @@ pub struct HealthReport {
     /// Conditions that an operator should check before they make the cluster unhealthy.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// The id of the controller (the leader of the metadata group), or null while that group has no quorum.
+    /// The id of the controller (the leader of the metadata group), or null while that group has no
+    /// quorum.
     pub controller: Option<u64>,
     /// The ids of the unreachable brokers.
     pub nodes_down: Vec<u64>,
     /// The partitions (`topic-partition`) and coordinators (`coordinator n`) that have no leader.
     #[cfg_attr(feature = "openapi", schema(value_type = Vec<String>))]
     pub leaderless: Vec<RaftGroupName>,
-    /// The partitions (`topic-partition`) and coordinators (`coordinator n`) whose leader cannot reach a quorum of
-    /// replicas. They accept no writes.
+    /// The partitions (`topic-partition`) and coordinators (`coordinator n`) whose leader cannot
+    /// reach a quorum of replicas. They accept no writes.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(value_type = Vec<String>))]
     pub without_quorum: Vec<RaftGroupName>,
-    /// The partitions (`topic-partition`) and coordinators (`coordinator n`) that have fewer in-sync replicas than
-    /// replicas.
+    /// The partitions (`topic-partition`) and coordinators (`coordinator n`) that have fewer
+    /// in-sync replicas than replicas.
     #[cfg_attr(feature = "openapi", schema(value_type = Vec<String>))]
     pub under_replicated: Vec<RaftGroupName>,
-    /// The replicas that have stopped or whose log is partly unreadable, each as `topic-partition on node: reason`.
+    /// The replicas that have stopped or whose log is partly unreadable, each as
+    /// `topic-partition on node: reason`.
     pub broken: Vec<String>,
-    /// The replicas whose log was missing committed entries after a restart, each as `topic-partition on node:
-    /// details`.
+    /// The replicas whose log was missing committed entries after a restart, each as
+    /// `topic-partition on node: details`.
     #[serde(default)]
     pub lost: Vec<String>,
 }

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PlannedMove {
-    /// The name of the partition, such as `orders-3`, or of the consumer group coordinator, such as `coordinator 2`.
+    /// The name of the partition, such as `orders-3`, or of the consumer group coordinator, such as
+    /// `coordinator 2`.
     pub name: String,
     /// The topic of the partition, or null for a coordinator.
     pub topic: Option<String>,
@@ -22,7 +23,8 @@ pub struct PlannedMove {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct MoveView {
-    /// The name of the partition, such as `orders-3`, or of the consumer group coordinator, such as `coordinator 2`.
+    /// The name of the partition, such as `orders-3`, or of the consumer group coordinator, such as
+    /// `coordinator 2`.
     pub name: String,
     /// The topic of the partition, or null for a coordinator.
     pub topic: Option<String>,

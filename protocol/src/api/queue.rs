@@ -20,7 +20,8 @@ pub struct QueueConfig {
     /// The maximum number of locked records per partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub locks_max: Option<u64>,
-    /// The delay before the second delivery, in milliseconds. It doubles with each further delivery.
+    /// The delay before the second delivery, in milliseconds. It doubles with each further
+    /// delivery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff_ms: Option<u64>,
     /// The upper bound of the back-off, in milliseconds.
@@ -107,13 +108,14 @@ pub struct QueueView {
     pub partitions: Vec<QueuePartitionView>,
 }
 
-/// How long the records of a queue have waited, and how many wait for a delivery time. Both are absent below feature level 4.
+/// How long the records of a queue have waited, and how many wait for a delivery time. Both are
+/// absent below feature level 4.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct QueueTiming {
-    /// The age of the oldest ready record in milliseconds, or null if none is ready. It is measured from the record's
-    /// timestamp, or from the end of its first delay.
+    /// The age of the oldest ready record in milliseconds, or null if none is ready. It is measured
+    /// from the record's timestamp, or from the end of its first delay.
     #[serde(default)]
     pub oldest_ready_age_ms: Option<u64>,
     /// How many of the delayed records wait for the delivery time in their header.
@@ -141,8 +143,8 @@ pub struct DeadRecord {
     pub partition: u32,
     /// The offset of the record.
     pub offset: u64,
-    /// Why it died, as in its dead letter. This and the next two fields are null unless the record is among the last 1,000
-    /// that died in its partition.
+    /// Why it died, as in its dead letter. This and the next two fields are null unless the record
+    /// is among the last 1,000 that died in its partition.
     pub reason: Option<String>,
     /// The number of its deliveries.
     pub delivery_count: Option<u16>,
@@ -161,7 +163,8 @@ pub struct DeadRecords {
     pub next: Option<String>,
 }
 
-/// What a backup or a mirror needs to know about the progress of a queue in one partition before it copies it.
+/// What a backup or a mirror needs to know about the progress of a queue in one partition before it
+/// copies it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[non_exhaustive]
@@ -174,7 +177,8 @@ pub struct ProgressStatus {
     pub version: String,
     /// The cluster from which the progress was copied, unless it was changed here since.
     pub copied_from: Option<uuid::Uuid>,
-    /// The `version` that it had there, unless the partition lacked some of the records that the queue had read.
+    /// The `version` that it had there, unless the partition lacked some of the records that the
+    /// queue had read.
     pub copied_version: Option<String>,
     /// The number of records that were locked or dying there, and that are ready here.
     pub interrupted: u64,

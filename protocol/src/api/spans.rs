@@ -1,19 +1,21 @@
-//! The transactions of a log that is being copied, and the offsets at which the copy shows only whole ones.
+//! The transactions of a log that is being copied, and the offsets at which the copy shows only
+//! whole ones.
 
 use crate::batch::RecordBatch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The number of overlapping transactions that a copy shows together, when the last of them is complete.
+/// The number of overlapping transactions that a copy shows together, when the last of them is
+/// complete.
 ///
-/// Busy producers can overlap forever, so a longer chain does not wait for its end. The result of applying a log depends on
-/// this number: changing it needs a feature level.
+/// Busy producers can overlap forever, so a longer chain does not wait for its end. The result of
+/// applying a log depends on this number: changing it needs a feature level.
 pub const CHAINED_TRANSACTIONS_MAX: u32 = 16;
 
 /// The transactions of which a copy has some records, but not the commit marker.
 ///
-/// A *chain* is a run of transactions that overlap, so that no offset within it separates whole transactions. This type is
-/// stored in checkpoints and backups.
+/// A *chain* is a run of transactions that overlap, so that no offset within it separates whole
+/// transactions. This type is stored in checkpoints and backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TransactionSpans {
@@ -78,7 +80,8 @@ impl TransactionSpans {
         self.open.is_empty()
     }
 
-    /// Returns the last offset that separates whole transactions, unless that is the end of the log.
+    /// Returns the last offset that separates whole transactions, unless that is the end of the
+    /// log.
     pub fn chain_start(&self) -> Option<u64> {
         (!self.is_empty()).then_some(self.chain_start)
     }
@@ -88,8 +91,8 @@ impl TransactionSpans {
         self.chain_length > CHAINED_TRANSACTIONS_MAX
     }
 
-    /// Returns the offset at which readers of the copy stop, unless that is the end of the log. The copy has the whole
-    /// transaction of each record before it.
+    /// Returns the offset at which readers of the copy stop, unless that is the end of the log. The
+    /// copy has the whole transaction of each record before it.
     pub fn stable_offset(&self) -> Option<u64> {
         if self.is_long_chain() {
             return self.open.values().map(|span| span.first_offset).min();
@@ -103,7 +106,8 @@ impl TransactionSpans {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct TransactionHistory {
-    /// No committed transaction has a record at or after this offset. It can be higher than necessary.
+    /// No committed transaction has a record at or after this offset. It can be higher than
+    /// necessary.
     pub commits_end: u64,
     /// Below this offset, markers may be missing, for example because of compaction.
     pub unmarked_below: u64,
@@ -113,7 +117,8 @@ pub struct TransactionHistory {
     pub cut: Option<CopyCut>,
 }
 
-/// The abort markers that ended a copy in the middle of transactions. This type is stored in checkpoints.
+/// The abort markers that ended a copy in the middle of transactions. This type is stored in
+/// checkpoints.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[non_exhaustive]

@@ -23,7 +23,8 @@ pub struct TopicSummary {
 pub struct PartitionView {
     /// The number of the partition.
     pub partition: u32,
-    /// The id of the leader, or null if there is no leader that a quorum of the replicas responds to.
+    /// The id of the leader, or null if there is no leader that a quorum of the replicas responds
+    /// to.
     pub leader: Option<u64>,
     /// The leader epoch, which is the leader's Raft term.
     pub leader_epoch: Option<u64>,

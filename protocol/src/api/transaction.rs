@@ -53,8 +53,8 @@ impl FromStr for Isolation {
 pub struct TransactionReceipt {
     /// Whether an earlier request with the same `Idempotency-Key` committed the transaction.
     pub duplicate: bool,
-    /// The batches that the transaction appended. The records of a partition keep the order of the request. The list
-    /// is null for a duplicate whose offsets the cluster no longer remembers.
+    /// The batches that the transaction appended. The records of a partition keep the order of the
+    /// request. The list is null for a duplicate whose offsets the cluster no longer remembers.
     pub batches: Option<Vec<AppendedBatch>>,
 }
 
@@ -156,7 +156,8 @@ impl FromStr for TransactionState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TransactionSummary {
-    /// The transactional id. Ids that begin with `__http-` carry the requests to `POST /v1/transactions`.
+    /// The transactional id. Ids that begin with `__http-` carry the requests to
+    /// `POST /v1/transactions`.
     pub transactional_id: String,
     /// The state of the latest transaction.
     pub state: TransactionState,
@@ -166,9 +167,11 @@ pub struct TransactionSummary {
     pub producer_epoch: i16,
     /// How long a transaction may stay open before it is aborted, in milliseconds.
     pub timeout_ms: u32,
-    /// When the active transaction began, in milliseconds since the Unix epoch. Null if none is active.
+    /// When the active transaction began, in milliseconds since the Unix epoch. Null if none is
+    /// active.
     pub started_at_ms: Option<i64>,
-    /// The age of the active transaction in milliseconds, by the cluster's clock. Null if none is active.
+    /// The age of the active transaction in milliseconds, by the cluster's clock. Null if none is
+    /// active.
     pub age_ms: Option<u64>,
     /// When the id was last used, in milliseconds since the Unix epoch.
     pub updated_at_ms: i64,
@@ -222,7 +225,8 @@ pub struct HeldPartition {
     pub last_stable_offset: u64,
     /// The offset after the last hidden one.
     pub high_watermark: u64,
-    /// The id of the oldest open transaction. Null if the caller may not describe it, and below feature level 4.
+    /// The id of the oldest open transaction. Null if the caller may not describe it, and below
+    /// feature level 4.
     pub transactional_id: Option<String>,
     /// Whether the cause is a transaction that a mirror or a restore has not copied completely.
     pub is_unfinished_copy: bool,

@@ -5,8 +5,8 @@ use super::{Compression, RecordBatch, deflate, varint};
 
 /// A builder for a batch with base offset 0 and no leader epoch. The log sets both on append.
 ///
-/// Each key, value and header, and the whole batch, must be smaller than 2 GiB, because the format cannot represent
-/// larger lengths. The server's APIs enforce much lower limits.
+/// Each key, value and header, and the whole batch, must be smaller than 2 GiB, because the format
+/// cannot represent larger lengths. The server's APIs enforce much lower limits.
 #[derive(Debug)]
 pub struct BatchBuilder {
     /// Space reserved for the header, followed by the records.
@@ -42,7 +42,8 @@ impl BatchBuilder {
         Self { buffer, header }
     }
 
-    /// Sets the idempotent producer of the batch. `base_sequence` is the sequence number of the first record.
+    /// Sets the idempotent producer of the batch. `base_sequence` is the sequence number of the
+    /// first record.
     pub fn producer(mut self, id: i64, epoch: i16, base_sequence: i32) -> Self {
         self.header.producer_id = id;
         self.header.producer_epoch = epoch;
@@ -50,7 +51,8 @@ impl BatchBuilder {
         self
     }
 
-    /// Appends a record. Iterates over `headers` twice, because a record is prefixed with its length.
+    /// Appends a record. Iterates over `headers` twice, because a record is prefixed with its
+    /// length.
     ///
     /// # Panics
     /// Panics if the size of the record or the number of records exceeds `i32::MAX`.
@@ -83,10 +85,12 @@ impl BatchBuilder {
         }
     }
 
-    /// Appends the records of `batch`, preserving their timestamps and the bytes of their keys, values and headers.
+    /// Appends the records of `batch`, preserving their timestamps and the bytes of their keys,
+    /// values and headers.
     ///
     /// # Panics
-    /// Panics if [`RecordBatch::is_mergeable`] is false for `batch`, or if it contains an invalid record.
+    /// Panics if [`RecordBatch::is_mergeable`] is false for `batch`, or if it contains an invalid
+    /// record.
     pub fn merge(&mut self, batch: &RecordBatch) {
         assert!(batch.is_mergeable(), "the batch is not mergeable");
         self.buffer.reserve(Self::merged_bytes_max(batch));
@@ -110,8 +114,8 @@ impl BatchBuilder {
         buffer.extend_from_slice(fields);
     }
 
-    /// Returns an upper bound on the bytes that [`BatchBuilder::merge`] appends for `batch`. Merging can lengthen the
-    /// deltas of a record, and therefore its length prefix.
+    /// Returns an upper bound on the bytes that [`BatchBuilder::merge`] appends for `batch`.
+    /// Merging can lengthen the deltas of a record, and therefore its length prefix.
     pub fn merged_bytes_max(batch: &RecordBatch) -> usize {
         const GROWTH_MAX: usize = varint::LONG_BYTES_MAX + varint::INT_BYTES_MAX;
         let records = usize::try_from(batch.record_count()).unwrap_or(usize::MAX);
@@ -123,7 +127,8 @@ impl BatchBuilder {
         self.buffer.len()
     }
 
-    /// Returns the uncompressed size in bytes that the batch would have after appending this record.
+    /// Returns the uncompressed size in bytes that the batch would have after appending this
+    /// record.
     pub fn len_bytes_with<'a>(
         &self,
         timestamp: i64,
@@ -163,7 +168,8 @@ impl BatchBuilder {
         }
     }
 
-    /// Returns a batch without records that spans the offsets `base_offset..=base_offset + last_offset_delta`.
+    /// Returns a batch without records that spans the offsets
+    /// `base_offset..=base_offset + last_offset_delta`.
     pub(super) fn hole(mut self, base_offset: i64, last_offset_delta: i32) -> RecordBatch {
         self.header.base_offset = base_offset;
         self.header.last_offset_delta = last_offset_delta;

@@ -3,7 +3,8 @@
 use super::record::{RecordRef, read_optional};
 use bytes::Bytes;
 
-/// An owned record in its encoded form. Unlike [`super::Record`], it needs no additional memory for each header.
+/// An owned record in its encoded form. Unlike [`super::Record`], it needs no additional memory for
+/// each header.
 #[derive(Debug, Clone)]
 pub struct EncodedRecord {
     offset: i64,

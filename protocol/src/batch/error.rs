@@ -28,7 +28,8 @@ pub enum BatchError {
     /// The attributes specify an unknown compression codec.
     #[error("record batch: unknown compression codec {0}")]
     Codec(u8),
-    /// The batch is a transactional or control batch, has an invalid count, or cannot be decompressed.
+    /// The batch is a transactional or control batch, has an invalid count, or cannot be
+    /// decompressed.
     #[error("record batch: {0}")]
     Invalid(String),
     /// A record cannot be decoded.

@@ -38,7 +38,8 @@ pub(super) const CODEC_MASK: i16 = 0b111;
 pub(super) const TRANSACTIONAL: i16 = 1 << 4;
 /// The attribute bit of a transaction marker.
 pub(super) const CONTROL: i16 = 1 << 5;
-/// The attribute bits that are recognized. A producer may set only the codec and the transactional bit.
+/// The attribute bits that are recognized. A producer may set only the codec and the transactional
+/// bit.
 const KNOWN_ATTRIBUTES: i16 = CODEC_MASK | TRANSACTIONAL | CONTROL | LOG_APPEND_TIME;
 
 /// The header fields, in wire order.
@@ -60,10 +61,11 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// Parses the fields without validating them, except that a magic byte other than 2 is an error.
+    /// Parses the fields without validating them, except that a magic byte other than 2 is an
+    /// error.
     pub(super) fn read(batch: &[u8]) -> Result<Self, BatchError> {
-        // Older formats have the magic byte at the same position but shorter headers. Check it before the length, so
-        // that the error reports the real cause.
+        // Older formats have the magic byte at the same position but shorter headers. Check it
+        // before the length, so that the error reports the real cause.
         if let Some(&magic) = batch.get(MAGIC_POSITION)
             && magic.cast_signed() != MAGIC
         {
@@ -89,7 +91,8 @@ impl Header {
         })
     }
 
-    /// Parses the header, and checks that `batch` is exactly one batch with a valid codec and valid counts.
+    /// Parses the header, and checks that `batch` is exactly one batch with a valid codec and valid
+    /// counts.
     pub(super) fn read_framed(batch: &[u8]) -> Result<Self, BatchError> {
         let header = Self::read(batch)?;
         let need = header.batch_bytes()?;
@@ -121,8 +124,8 @@ impl Header {
         Compression::from_attributes(self.attributes)
     }
 
-    /// Returns the record count, which must not exceed the offset span. A compacted batch has fewer records than
-    /// offsets, possibly none.
+    /// Returns the record count, which must not exceed the offset span. A compacted batch has fewer
+    /// records than offsets, possibly none.
     pub(super) fn checked_record_count(&self) -> Result<u32, BatchError> {
         let span = self.offset_span()?;
         u32::try_from(self.record_count)
@@ -131,7 +134,8 @@ impl Header {
             .ok_or_else(|| BatchError::Invalid(format!("record count {}", self.record_count)))
     }
 
-    /// Returns the number of offsets that the batch spans, including those of records removed by compaction.
+    /// Returns the number of offsets that the batch spans, including those of records removed by
+    /// compaction.
     pub(super) fn offset_span(&self) -> Result<u32, BatchError> {
         u32::try_from(self.last_offset_delta)
             .ok()
@@ -142,12 +146,14 @@ impl Header {
             })
     }
 
-    /// Returns the log append time, which overrides the timestamps of all records, if the batch uses it.
+    /// Returns the log append time, which overrides the timestamps of all records, if the batch
+    /// uses it.
     pub(super) fn log_append_time(&self) -> Option<i64> {
         (self.attributes & LOG_APPEND_TIME != 0).then_some(self.max_timestamp)
     }
 
-    /// Returns the producer and sequence range of the batch, or `None` if it has no idempotent producer.
+    /// Returns the producer and sequence range of the batch, or `None` if it has no idempotent
+    /// producer.
     pub(super) fn sequenced(&self) -> Option<Sequenced> {
         let Self { producer_id, producer_epoch: epoch, base_sequence: first, .. } = *self;
         let last = add_sequence(first, self.last_offset_delta);
@@ -175,7 +181,8 @@ impl Header {
         Ok(())
     }
 
-    /// Runs the checks that a leader applies to a produced batch's header, in addition to framing and checksum.
+    /// Runs the checks that a leader applies to a produced batch's header, in addition to framing
+    /// and checksum.
     pub(super) fn check_appendable(&self, in_transaction: bool) -> Result<(), BatchError> {
         let reject = |reason| Err(BatchError::Invalid(reason));
         self.check_attributes()?;
@@ -226,8 +233,8 @@ impl Header {
         RecordBatch::seal(self, batch)
     }
 
-    /// Computes the length and checksum of `batch`, writes the header into its first 61 bytes, and returns the updated
-    /// header.
+    /// Computes the length and checksum of `batch`, writes the header into its first 61 bytes, and
+    /// returns the updated header.
     pub(super) fn seal(mut self, batch: &mut [u8]) -> Self {
         self.length = i32::try_from(batch.len() - LENGTH_END).expect("a batch stays below 2 GiB");
         self.write(batch);
@@ -262,8 +269,8 @@ fn crc(batch: &[u8]) -> u32 {
     crc32c::crc32c(batch.get(CRC_END..).expect("the batch has a complete header"))
 }
 
-/// Returns the first 16 bytes of `batch` (base offset, length, leader epoch) with the base offset and leader epoch that
-/// the log assigns. The checksum does not cover these bytes.
+/// Returns the first 16 bytes of `batch` (base offset, length, leader epoch) with the base offset
+/// and leader epoch that the log assigns. The checksum does not cover these bytes.
 ///
 /// # Panics
 /// Panics if `batch` is shorter than a header.
@@ -277,8 +284,8 @@ pub fn stamped_prefix(batch: &[u8], base_offset: i64, leader_epoch: i32) -> [u8;
     stamped
 }
 
-/// Returns the offset span and the max timestamp of a batch, which the log needs for an append. Reads only the 61-byte
-/// header.
+/// Returns the offset span and the max timestamp of a batch, which the log needs for an append.
+/// Reads only the 61-byte header.
 pub fn summary(batch: &[u8]) -> Result<(u32, i64), BatchError> {
     let header = Header::read(batch)?;
     header.checked_record_count()?;
@@ -290,7 +297,8 @@ pub fn is_empty(batch: &[u8]) -> bool {
     Header::read(batch).is_ok_and(|header| header.record_count == 0)
 }
 
-/// Returns the number of records that a batch still has, or 0 if its header is invalid. Reads only the 61-byte header.
+/// Returns the number of records that a batch still has, or 0 if its header is invalid. Reads only
+/// the 61-byte header.
 pub fn record_count(batch: &[u8]) -> u32 {
     Header::read(batch).and_then(|header| header.checked_record_count()).unwrap_or(0)
 }
@@ -309,8 +317,8 @@ pub struct Sequenced {
 }
 
 impl Sequenced {
-    /// Reads the producer fields from the header of `batch`. Returns `None` if the batch has no idempotent producer or
-    /// is shorter than a header.
+    /// Reads the producer fields from the header of `batch`. Returns `None` if the batch has no
+    /// idempotent producer or is shorter than a header.
     pub fn of(batch: &[u8]) -> Option<Self> {
         let mut fields = batch.get(PRODUCER_POSITION..HEADER_BYTES)?;
         let producer_id = fields.get_i64();
@@ -329,8 +337,8 @@ impl Sequenced {
         (self.last.wrapping_sub(self.first).cast_unsigned() & SEQUENCE_MASK) + 1
     }
 
-    /// Returns whether the batch starts after the expected sequence number `expected`. Because sequence numbers wrap,
-    /// "after" means ahead by less than half of the sequence space.
+    /// Returns whether the batch starts after the expected sequence number `expected`. Because
+    /// sequence numbers wrap, "after" means ahead by less than half of the sequence space.
     pub fn is_ahead_of(&self, expected: i32) -> bool {
         const HALF: u32 = 1 << 30;
         (1..HALF).contains(&(self.first.wrapping_sub(expected).cast_unsigned() & SEQUENCE_MASK))

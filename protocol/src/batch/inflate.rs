@@ -1,5 +1,6 @@
-//! Decompresses the records of a batch into a single buffer of bounded size. The buffer never grows beyond the limit,
-//! whatever size a frame declares. The additional memory of each codec is also bounded:
+//! Decompresses the records of a batch into a single buffer of bounded size. The buffer never grows
+//! beyond the limit, whatever size a frame declares. The additional memory of each codec is also
+//! bounded:
 //!
 //! | codec | memory in addition to the buffer |
 //! |---|---|
@@ -17,10 +18,11 @@ use zstd::zstd_safe;
 const INITIAL_RATIO: usize = 4;
 /// The factor by which the buffer grows when it is too small.
 const GROWTH_FACTOR: usize = 2;
-/// The magic number of the LZ4 frame format. The legacy format is not supported: Kafka never used it, and its blocks
-/// are 8 MiB.
+/// The magic number of the LZ4 frame format. The legacy format is not supported: Kafka never used
+/// it, and its blocks are 8 MiB.
 const LZ4_FRAME_MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
-/// The return value for `ZSTD_error_dstSize_tooSmall`. `zstd_errors.h` guarantees that the number is stable.
+/// The return value for `ZSTD_error_dstSize_tooSmall`. `zstd_errors.h` guarantees that the number
+/// is stable.
 const ZSTD_BUFFER_TOO_SMALL: usize = 0_usize.wrapping_sub(70);
 
 /// A decompression failure.
@@ -73,7 +75,8 @@ fn gzip(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure>
     read_all(flate2::bufread::MultiGzDecoder::new(block), estimated_size(block), bytes_max)
 }
 
-/// Decompresses Snappy blocks. Each block declares its decompressed size, so the buffer is allocated once.
+/// Decompresses Snappy blocks. Each block declares its decompressed size, so the buffer is
+/// allocated once.
 fn snappy(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
     let blocks = xerial::blocks(block)?;
     let mut total = 0_usize;
@@ -106,9 +109,9 @@ fn lz4(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> 
     }
 }
 
-/// Decompresses one or more zstd frames. If the buffer is too small, for example because the first frame does not
-/// declare its size, retries with a larger buffer, up to the limit. The buffer doubles, so the failed attempts together
-/// produce fewer bytes than the last one.
+/// Decompresses one or more zstd frames. If the buffer is too small, for example because the first
+/// frame does not declare its size, retries with a larger buffer, up to the limit. The buffer
+/// doubles, so the failed attempts together produce fewer bytes than the last one.
 fn zstd(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
     let declared_size = zstd_safe::get_frame_content_size(block)
         .map_err(|error| DecompressionFailure::Corrupt(error.to_string()))?;

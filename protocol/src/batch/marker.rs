@@ -1,7 +1,8 @@
-//! Transaction markers: the control batches that end a producer's transaction in a partition (KIP-98).
+//! Transaction markers: the control batches that end a producer's transaction in a partition
+//! (KIP-98).
 //!
-//! A marker takes one offset. Its record has the key `version i16, type i16` and the value `version i16, coordinator
-//! epoch i32`. The type is 0 for an abort and 1 for a commit.
+//! A marker takes one offset. Its record has the key `version i16, type i16` and the value
+//! `version i16, coordinator epoch i32`. The type is 0 for an abort and 1 for a commit.
 
 use super::header::{CONTROL, Header, TRANSACTIONAL};
 use super::{BatchBuilder, BatchError, Compression, RecordBatch};
@@ -9,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 const ABORT_KEY: [u8; 4] = [0, 0, 0, 0];
 const COMMIT_KEY: [u8; 4] = [0, 0, 0, 1];
-/// The value of every marker. The coordinator epoch is always 0, because Ottla fences markers by transaction.
+/// The value of every marker. The coordinator epoch is always 0, because Ottla fences markers by
+/// transaction.
 const VALUE: [u8; 6] = [0; 6];
 
 /// The decision that ends a transaction.
@@ -56,7 +58,8 @@ pub fn is_control(batch: &[u8]) -> bool {
     Header::read(batch).is_ok_and(|header| header.attributes & CONTROL != 0)
 }
 
-/// Returns whether a batch belongs to a transaction, as records or as a marker. Reads only the 61-byte header.
+/// Returns whether a batch belongs to a transaction, as records or as a marker. Reads only the
+/// 61-byte header.
 pub fn is_transactional(batch: &[u8]) -> bool {
     Header::read(batch).is_ok_and(|header| header.attributes & TRANSACTIONAL != 0)
 }

@@ -1,12 +1,13 @@
-//! Kafka's `RecordBatch` v2, the only record format in Ottla, both on the wire and on disk. See KIP-98 and
-//! `DefaultRecordBatch.java`.
+//! Kafka's `RecordBatch` v2, the only record format in Ottla, both on the wire and on disk. See
+//! KIP-98 and `DefaultRecordBatch.java`.
 //!
 //! ```text
 //!   RecordBatch ── validated bytes with readable header fields; cheap to clone
 //!     ├── header   ── the first 61 bytes: framing, CRC-32C, and the fields that the log sets
 //!     ├── Records  ── the decompressed records: `iter` borrows, `RecordBatch::records` owns
 //!     │     └── RecordRef, Record ── one record, borrowed or owned
-//!     └── Compression ── the codec: bounded decompression in `inflate`, compression in `deflate`, Snappy framing in `xerial`
+//!     └── Compression ── the codec: bounded decompression in `inflate`, compression in `deflate`,
+//!                        Snappy framing in `xerial`
 //!   BatchBuilder ── builds a batch from records in a single buffer
 //!   marker ── the control batches that end a transaction
 //!   varint ── the zigzag-encoded integers of a record
@@ -14,12 +15,14 @@
 //!
 //! Invariants:
 //! - Decoding any input returns records or an error, and never panics.
-//! - A length or count in a batch never causes an allocation beyond what the size of the input, or the decompression
-//!   limit, justifies.
-//! - Keys and values are slices of the batch, or of the single buffer that it was decompressed into.
-//! - A batch always spans the offsets that it was built with. Compaction may remove some or all of its records, but
-//!   never changes the span.
-//! - The checksum does not cover the base offset and leader epoch, so the log sets them by rewriting only 16 bytes.
+//! - A length or count in a batch never causes an allocation beyond what the size of the input, or
+//!   the decompression limit, justifies.
+//! - Keys and values are slices of the batch, or of the single buffer that it was decompressed
+//!   into.
+//! - A batch always spans the offsets that it was built with. Compaction may remove some or all of
+//!   its records, but never changes the span.
+//! - The checksum does not cover the base offset and leader epoch, so the log sets them by
+//!   rewriting only 16 bytes.
 
 mod build;
 mod compression;

@@ -4,7 +4,8 @@
 //!   length | attributes i8 | timestamp delta | offset delta | key | value | n | n × (name, value)
 //! ```
 //!
-//! All integers are varints. A key or value is encoded as its length (-1 for null) followed by its bytes.
+//! All integers are varints. A key or value is encoded as its length (-1 for null) followed by its
+//! bytes.
 
 use super::varint;
 use bytes::Bytes;
@@ -24,8 +25,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// Keeps queues from delivering the record before a time, in milliseconds since the Unix epoch. Consumers that read the
-    /// topic directly get the record at once.
+    /// Keeps queues from delivering the record before a time, in milliseconds since the Unix epoch.
+    /// Consumers that read the topic directly get the record at once.
     #[must_use]
     pub fn deliver_at(mut self, time_ms: i64) -> Self {
         self.headers.retain(|header| header.name != DELIVER_AT_HEADER);
@@ -35,8 +36,8 @@ impl Record {
     }
 }
 
-/// The record header that keeps queues from delivering the record before a time. Its value is text: milliseconds since the
-/// Unix epoch, or an RFC 3339 time.
+/// The record header that keeps queues from delivering the record before a time. Its value is text:
+/// milliseconds since the Unix epoch, or an RFC 3339 time.
 pub const DELIVER_AT_HEADER: &str = "ottla-deliver-at";
 
 /// A record's header.
@@ -59,7 +60,8 @@ pub struct RecordRef<'a> {
     pub key: Option<&'a [u8]>,
     /// The value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,
-    /// The encoded key, value and headers: the part of the record that does not depend on its position in a batch.
+    /// The encoded key, value and headers: the part of the record that does not depend on its
+    /// position in a batch.
     pub(super) fields: &'a [u8],
     /// The encoded headers. They are already validated, so parsing them again cannot fail.
     headers: &'a [u8],
@@ -69,8 +71,8 @@ pub struct RecordRef<'a> {
 }
 
 impl<'a> RecordRef<'a> {
-    /// Parses the bytes after a record's length prefix, and fails if any of `body` is left over. The offset and
-    /// timestamp of the result are still deltas.
+    /// Parses the bytes after a record's length prefix, and fails if any of `body` is left over.
+    /// The offset and timestamp of the result are still deltas.
     pub(super) fn read(mut body: &'a [u8], block: &'a Bytes) -> Result<Self, String> {
         let body = &mut body;
         // The attributes byte is unused, and Kafka ignores it too.
@@ -143,8 +145,8 @@ impl<'a> RecordRef<'a> {
     }
 }
 
-/// An iterator over the header names and values of a [`RecordRef`]. As in Kafka's consumer, invalid UTF-8 in a name is
-/// replaced, because rejecting it would make the whole batch unreadable.
+/// An iterator over the header names and values of a [`RecordRef`]. As in Kafka's consumer, invalid
+/// UTF-8 in a name is replaced, because rejecting it would make the whole batch unreadable.
 #[derive(Debug, Clone)]
 pub struct HeaderRefs<'a> {
     rest: &'a [u8],

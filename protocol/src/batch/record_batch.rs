@@ -17,18 +17,20 @@ pub struct RecordBatch {
 }
 
 impl RecordBatch {
-    /// Validates an untrusted batch as a leader does before an append: checks framing, magic, codec, CRC and counts,
-    /// and requires exactly one batch without the transactional or control bit. Also validates the records if they are
-    /// uncompressed. Does not decompress; see [`RecordBatch::validate_records`].
+    /// Validates an untrusted batch as a leader does before an append: checks framing, magic,
+    /// codec, CRC and counts, and requires exactly one batch without the transactional or control
+    /// bit. Also validates the records if they are uncompressed. Does not decompress; see
+    /// [`RecordBatch::validate_records`].
     ///
-    /// If the header's max timestamp does not match the validated records, it is corrected, as Kafka's broker does:
-    /// some clients omit it, and retention and lookups by timestamp depend on it. For a compressed batch,
-    /// [`RecordBatch::validated`] makes this correction.
+    /// If the header's max timestamp does not match the validated records, it is corrected, as
+    /// Kafka's broker does: some clients omit it, and retention and lookups by timestamp depend on
+    /// it. For a compressed batch, [`RecordBatch::validated`] makes this correction.
     pub fn check(bytes: Bytes) -> Result<Self, BatchError> {
         Self::check_produced(bytes, false)
     }
 
-    /// Validates an untrusted batch like [`RecordBatch::check`], but requires a producer id and the transactional bit.
+    /// Validates an untrusted batch like [`RecordBatch::check`], but requires a producer id and the
+    /// transactional bit.
     pub fn check_transactional(bytes: Bytes) -> Result<Self, BatchError> {
         Self::check_produced(bytes, true)
     }
@@ -46,8 +48,8 @@ impl RecordBatch {
         }
     }
 
-    /// Wraps a batch read from the local log, which has its own checksums. Checks only that the header is present and
-    /// consistent (length, magic, codec, counts).
+    /// Wraps a batch read from the local log, which has its own checksums. Checks only that the
+    /// header is present and consistent (length, magic, codec, counts).
     pub fn stored(bytes: Bytes) -> Result<Self, BatchError> {
         let header = Header::read_framed(&bytes)?;
         Ok(Self { header, bytes })
@@ -66,8 +68,8 @@ impl RecordBatch {
         Ok(batches)
     }
 
-    /// Splits concatenated batches read from a log. Unlike [`RecordBatch::split`], accepts compacted batches, which may
-    /// have offset gaps or no records.
+    /// Splits concatenated batches read from a log. Unlike [`RecordBatch::split`], accepts
+    /// compacted batches, which may have offset gaps or no records.
     pub fn split_stored(mut bytes: Bytes) -> Result<Vec<Self>, BatchError> {
         let mut batches = Vec::new();
         while !bytes.is_empty() {
@@ -83,9 +85,10 @@ impl RecordBatch {
         Ok(batches)
     }
 
-    /// Validates a batch copied from another log, including its records, and clears its producer fields, because that
-    /// producer's sequence continues in the source log. The batch may have offset gaps and the source log's append
-    /// time. Decompresses at most `decompressed_bytes_max` bytes.
+    /// Validates a batch copied from another log, including its records, and clears its producer
+    /// fields, because that producer's sequence continues in the source log. The batch may have
+    /// offset gaps and the source log's append time. Decompresses at most `decompressed_bytes_max`
+    /// bytes.
     pub fn check_copied(self, decompressed_bytes_max: usize) -> Result<Self, BatchError> {
         self.header.check_attributes()?;
         if self.base_offset() < 0 {
@@ -95,8 +98,8 @@ impl RecordBatch {
         Ok(self.without_producer())
     }
 
-    /// Creates a batch without records that spans `span` offsets starting at `base_offset`, like a batch that compaction has
-    /// emptied.
+    /// Creates a batch without records that spans `span` offsets starting at `base_offset`, like a
+    /// batch that compaction has emptied.
     ///
     /// # Panics
     /// Panics if `span` is 0 or greater than `i32::MAX`.
@@ -114,8 +117,9 @@ impl RecordBatch {
         Self::seal(header, BytesMut::from(hole.bytes))
     }
 
-    /// Returns a batch of only `records`, which must be consecutive records of this batch from offset `first` on. It
-    /// keeps the leader epoch and the timestamp type, and is this batch itself if they cover all its offsets.
+    /// Returns a batch of only `records`, which must be consecutive records of this batch from
+    /// offset `first` on. It keeps the leader epoch and the timestamp type, and is this batch
+    /// itself if they cover all its offsets.
     ///
     /// # Panics
     /// Panics if `records` is empty.
@@ -142,8 +146,8 @@ impl RecordBatch {
         Self::seal(header, BytesMut::from(built.bytes))
     }
 
-    /// Shortens the offset span of the batch so that it ends before `end`. The batch must have no records at or after
-    /// `end`.
+    /// Shortens the offset span of the batch so that it ends before `end`. The batch must have no
+    /// records at or after `end`.
     ///
     /// # Panics
     /// Panics unless `end` is greater than the base offset and at most the next offset.
@@ -183,35 +187,37 @@ impl RecordBatch {
         Self { header, bytes: bytes.into() }
     }
 
-    /// Validates the records, which [`RecordBatch::check`] skips for a compressed batch. Decompresses at most
-    /// `decompressed_bytes_max` bytes.
+    /// Validates the records, which [`RecordBatch::check`] skips for a compressed batch.
+    /// Decompresses at most `decompressed_bytes_max` bytes.
     pub fn validate_records(&self, decompressed_bytes_max: usize) -> Result<(), BatchError> {
         self.decode(decompressed_bytes_max)?.iter().try_for_each(|record| record.map(drop))
     }
 
-    /// Validates the records of a producer's batch and corrects the header's max timestamp from them.
-    /// Decompresses at most `decompressed_bytes_max`.
+    /// Validates the records of a producer's batch and corrects the header's max timestamp from
+    /// them. Decompresses at most `decompressed_bytes_max`.
     pub fn validated(self, decompressed_bytes_max: usize) -> Result<Self, BatchError> {
         let records = self.decode(decompressed_bytes_max)?;
         self.validated_with(&records)
     }
 
-    /// Validates the records and corrects the header's max timestamp, like [`RecordBatch::validated`]. `records` must
-    /// be the result of [`RecordBatch::decode`] for this batch.
+    /// Validates the records and corrects the header's max timestamp, like
+    /// [`RecordBatch::validated`]. `records` must be the result of [`RecordBatch::decode`] for this
+    /// batch.
     pub fn validated_with(self, records: &Records) -> Result<Self, BatchError> {
         Ok(self.with_max_timestamp(max_timestamp(records)?))
     }
 
-    /// Returns the records for iteration, decompressing at most `decompressed_bytes_max` bytes. An uncompressed batch is
-    /// not copied, and the limit does not apply to it.
+    /// Returns the records for iteration, decompressing at most `decompressed_bytes_max` bytes. An
+    /// uncompressed batch is not copied, and the limit does not apply to it.
     pub fn decode(&self, decompressed_bytes_max: usize) -> Result<Records, BatchError> {
         let block = self.bytes.slice(HEADER_BYTES..);
         let block = inflate::decompress(self.header.compression()?, block, decompressed_bytes_max)?;
         Records::new(&self.header, block)
     }
 
-    /// Decodes all records, decompressing at most `decompressed_bytes_max` bytes. Never panics, whatever the input.
-    /// Allocates no more than that limit for decompression, plus one [`Record`] for each record actually present.
+    /// Decodes all records, decompressing at most `decompressed_bytes_max` bytes. Never panics,
+    /// whatever the input. Allocates no more than that limit for decompression, plus one [`Record`]
+    /// for each record actually present.
     pub fn records(&self, decompressed_bytes_max: usize) -> Result<Vec<Record>, BatchError> {
         let decoded = self.decode(decompressed_bytes_max)?;
         let mut records = Vec::with_capacity(decoded.count_max());
@@ -221,9 +227,10 @@ impl RecordBatch {
         Ok(records)
     }
 
-    /// Returns the batch with only the records for which `keep` returns true, or `None` if all are kept. Offsets,
-    /// timestamps, producer and codec are preserved, except that a batch with no remaining records is only a header,
-    /// without a codec or max timestamp. Decompresses at most `decompressed_bytes_max` bytes.
+    /// Returns the batch with only the records for which `keep` returns true, or `None` if all are
+    /// kept. Offsets, timestamps, producer and codec are preserved, except that a batch with no
+    /// remaining records is only a header, without a codec or max timestamp. Decompresses at most
+    /// `decompressed_bytes_max` bytes.
     pub fn retain(
         &self,
         decompressed_bytes_max: usize,
@@ -290,12 +297,14 @@ impl RecordBatch {
         self.header.checked_record_count().expect("validated on construction")
     }
 
-    /// Returns the number of offsets that the batch spans, including those of records removed by compaction.
+    /// Returns the number of offsets that the batch spans, including those of records removed by
+    /// compaction.
     pub fn span(&self) -> u32 {
         self.header.offset_span().expect("validated on construction")
     }
 
-    /// Returns the offset after the batch's last offset, even if compaction has removed the last record.
+    /// Returns the offset after the batch's last offset, even if compaction has removed the last
+    /// record.
     pub fn next_offset(&self) -> i64 {
         self.base_offset().saturating_add(i64::from(self.span()))
     }
@@ -310,8 +319,8 @@ impl RecordBatch {
         self.header.compression().expect("validated on construction")
     }
 
-    /// Returns whether the records can move to another batch without changing their meaning. This requires a batch
-    /// without compression, producer id, log append time or offset gaps.
+    /// Returns whether the records can move to another batch without changing their meaning. This
+    /// requires a batch without compression, producer id, log append time or offset gaps.
     pub fn is_mergeable(&self) -> bool {
         self.header.attributes == 0
             && self.producer_id() == -1
@@ -333,12 +342,14 @@ impl RecordBatch {
         self.header.base_sequence
     }
 
-    /// Returns the producer and sequence range of the batch, or `None` if it has no idempotent producer.
+    /// Returns the producer and sequence range of the batch, or `None` if it has no idempotent
+    /// producer.
     pub fn sequenced(&self) -> Option<Sequenced> {
         self.header.sequenced()
     }
 
-    /// Sets the idempotent producer fields. Copies the batch, because the checksum covers these fields.
+    /// Sets the idempotent producer fields. Copies the batch, because the checksum covers these
+    /// fields.
     #[must_use]
     pub fn with_producer(self, producer_id: i64, producer_epoch: i16, base_sequence: i32) -> Self {
         let header = Header { producer_id, producer_epoch, base_sequence, ..self.header };
@@ -351,7 +362,8 @@ impl RecordBatch {
         Self::seal(Header { base_offset, ..self.header }, BytesMut::from(self.bytes))
     }
 
-    /// Clears the producer fields and the transactional bit. Copies the batch only if it has either.
+    /// Clears the producer fields and the transactional bit. Copies the batch only if it has
+    /// either.
     #[must_use]
     pub fn without_producer(self) -> Self {
         if self.producer_id() == -1 && !self.is_transactional() {

@@ -5,11 +5,12 @@ use super::record::RecordRef;
 use super::{BatchError, varint};
 use bytes::Bytes;
 
-/// The minimum size of a record: length, attributes, two deltas, null key, null value and no headers.
+/// The minimum size of a record: length, attributes, two deltas, null key, null value and no
+/// headers.
 pub(super) const RECORD_BYTES_MIN: usize = 7;
 
-/// The records of one batch, decompressed but not yet decoded. Owns its bytes (or shares them with an uncompressed
-/// batch), so a reader can hold it across an await and resume at an offset.
+/// The records of one batch, decompressed but not yet decoded. Owns its bytes (or shares them with
+/// an uncompressed batch), so a reader can hold it across an await and resume at an offset.
 #[derive(Debug, Clone)]
 pub struct Records {
     block: Bytes,
@@ -18,7 +19,8 @@ pub struct Records {
     log_append_time: Option<i64>,
     /// The number of records.
     count: u32,
-    /// The number of offsets that the batch spans. Exceeds `count` if compaction has removed records.
+    /// The number of offsets that the batch spans. Exceeds `count` if compaction has removed
+    /// records.
     span: u32,
 }
 
@@ -54,8 +56,8 @@ impl Records {
         self.iter_from(self.base_offset)
     }
 
-    /// Returns an iterator over the records at or after `offset`. In a batch without offset gaps, earlier records are
-    /// skipped by their length prefix, without being decoded.
+    /// Returns an iterator over the records at or after `offset`. In a batch without offset gaps,
+    /// earlier records are skipped by their length prefix, without being decoded.
     pub fn iter_from(&self, offset: i64) -> RecordIter<'_> {
         let skip = offset.saturating_sub(self.base_offset).clamp(0, i64::from(self.span));
         RecordIter {
@@ -88,8 +90,8 @@ impl Records {
         Ok((retained.count < self.count).then_some(retained))
     }
 
-    /// Returns an upper bound on the number of records: the header's count, capped by how many records fit in the
-    /// block.
+    /// Returns an upper bound on the number of records: the header's count, capped by how many
+    /// records fit in the block.
     pub(super) fn count_max(&self) -> usize {
         let capacity = self.block.len() / RECORD_BYTES_MIN;
         usize::try_from(self.count).map_or(capacity, |count| count.min(capacity))
@@ -105,9 +107,9 @@ impl<'a> IntoIterator for &'a Records {
     }
 }
 
-/// An iterator that decodes records in order, and ends after the last record or the first error. It also yields an
-/// error if the offsets are not ascending, exceed the batch's span, or have a gap although the header implies none, or
-/// if bytes remain after the last record.
+/// An iterator that decodes records in order, and ends after the last record or the first error. It
+/// also yields an error if the offsets are not ascending, exceed the batch's span, or have a gap
+/// although the header implies none, or if bytes remain after the last record.
 #[derive(Debug, Clone)]
 pub struct RecordIter<'a> {
     records: &'a Records,
@@ -151,7 +153,8 @@ impl<'a> RecordIter<'a> {
         if delta < self.start_delta {
             return Ok(None);
         }
-        // Any base and delta are valid here. The writer computes the delta with wrapping arithmetic too.
+        // Any base and delta are valid here. The writer computes the delta with wrapping arithmetic
+        // too.
         let timestamp = base_timestamp.wrapping_add(record.timestamp);
         let offset = base_offset.wrapping_add(record.offset);
         Ok(Some(record.with_absolute(offset, log_append_time.unwrap_or(timestamp))))

@@ -1,12 +1,13 @@
-//! The integers inside a record: zigzag varints of at most 5 bytes (`i32`) or 10 bytes (`i64`), as in Protocol Buffers.
-//! Overlong encodings are accepted. Bits that overflow the type are rejected, so that two readers can never decode
-//! different values.
+//! The integers inside a record: zigzag varints of at most 5 bytes (`i32`) or 10 bytes (`i64`), as
+//! in Protocol Buffers. Overlong encodings are accepted. Bits that overflow the type are rejected,
+//! so that two readers can never decode different values.
 
 /// The maximum encoded size of an `i32`, in bytes.
 pub(super) const INT_BYTES_MAX: usize = 5;
 pub(super) const LONG_BYTES_MAX: usize = 10;
 
-/// Consumes an `i32` from the start of `input`. Returns `None` and leaves `input` unchanged if the varint is invalid.
+/// Consumes an `i32` from the start of `input`. Returns `None` and leaves `input` unchanged if the
+/// varint is invalid.
 #[inline]
 pub(super) fn read_int(input: &mut &[u8]) -> Option<i32> {
     let mut rest = *input;
@@ -15,7 +16,8 @@ pub(super) fn read_int(input: &mut &[u8]) -> Option<i32> {
     Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
 }
 
-/// Consumes an `i64` from the start of `input`. Returns `None` and leaves `input` unchanged if the varint is invalid.
+/// Consumes an `i64` from the start of `input`. Returns `None` and leaves `input` unchanged if the
+/// varint is invalid.
 #[inline]
 pub(super) fn read_long(input: &mut &[u8]) -> Option<i64> {
     let zigzag = read_unsigned(input, LONG_BYTES_MAX)?;
@@ -81,8 +83,8 @@ pub(super) fn long_bytes(value: i64) -> usize {
     }
 }
 
-/// Maps signed integers of small magnitude to small unsigned integers. An `i32` maps to the same result as the `i64` of
-/// equal value, so one writer serves both types.
+/// Maps signed integers of small magnitude to small unsigned integers. An `i32` maps to the same
+/// result as the `i64` of equal value, so one writer serves both types.
 #[inline]
 fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)).cast_unsigned()

@@ -1,6 +1,6 @@
-//! The Snappy framing of snappy-java, which Kafka uses: a 16-byte header followed by blocks, each a big-endian `u32`
-//! length and a raw Snappy block. Other clients, such as librdkafka, write a single raw block. The magic bytes
-//! distinguish the two formats, as in the Java reader.
+//! The Snappy framing of snappy-java, which Kafka uses: a 16-byte header followed by blocks, each a
+//! big-endian `u32` length and a raw Snappy block. Other clients, such as librdkafka, write a
+//! single raw block. The magic bytes distinguish the two formats, as in the Java reader.
 
 use bytes::Buf;
 

@@ -1,5 +1,6 @@
-//! The subscriptions and assignments that members of a classic group with protocol type `consumer` exchange. Brokers
-//! relay them unchanged, and parse them only to report which member consumes which partitions.
+//! The subscriptions and assignments that members of a classic group with protocol type `consumer`
+//! exchange. Brokers relay them unchanged, and parse them only to report which member consumes
+//! which partitions.
 
 use super::wire::{Field, Input, Malformed, Output};
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! Tests every message in every version: it round-trips, its bytes match those of Kafka's Java classes, and truncated
-//! or corrupt input does not cause a panic.
+//! Tests every message in every version: it round-trips, its bytes match those of Kafka's Java
+//! classes, and truncated or corrupt input does not cause a panic.
 
 use super::wire::Sampler;
 use super::{Field, Input, Request, encode, produce};
@@ -10,11 +10,12 @@ use std::fmt::Write as _;
 
 /// The number of messages that are round-tripped for each version.
 const SAMPLES: u64 = 50;
-/// The number of corrupt messages that are decoded for each version. `OTTLA_MUTATIONS` overrides it.
+/// The number of corrupt messages that are decoded for each version. `OTTLA_MUTATIONS` overrides
+/// it.
 const MUTATIONS: u64 = 200;
-/// One request and one response for each version, as `API VERSION request|response HEX`. They were verified by
-/// round-tripping them through Kafka's Java classes (`tests/clients/kafka/java/Frames.java`). Set
-/// `OTTLA_WRITE_FRAMES=FILE` to regenerate them.
+/// One request and one response for each version, as `API VERSION request|response HEX`. They were
+/// verified by round-tripping them through Kafka's Java classes
+/// (`tests/clients/kafka/java/Frames.java`). Set `OTTLA_WRITE_FRAMES=FILE` to regenerate them.
 const FRAMES: &str = include_str!("frames.txt");
 
 /// Runs all checks on every version of the API `R`.

@@ -63,7 +63,8 @@ apis! {
         }
     }
 
-    /// Submits the assignments of all members (from the group leader), and returns the caller's assignment.
+    /// Submits the assignments of all members (from the group leader), and returns the caller's
+    /// assignment.
     sync_group = 14 SyncGroup 0..=5, flexible 4 => {
         Request {
             _ => group_id: String,
@@ -308,7 +309,8 @@ apis! {
         }
     }
 
-    /// Joins a group whose assignment is computed by the coordinator, and keeps the membership alive (KIP-848).
+    /// Joins a group whose assignment is computed by the coordinator, and keeps the membership
+    /// alive (KIP-848).
     consumer_group_heartbeat = 68 ConsumerGroupHeartbeat 0..=1, flexible 0 => {
         Request {
             _ => group_id: String,

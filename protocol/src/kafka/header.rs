@@ -19,8 +19,8 @@ pub struct RequestHeader {
 }
 
 impl RequestHeader {
-    /// Decodes the header of a request and returns it with the body. The header format depends on the API and version,
-    /// so the tagged fields in the header of an unknown API cannot be decoded.
+    /// Decodes the header of a request and returns it with the body. The header format depends on
+    /// the API and version, so the tagged fields in the header of an unknown API cannot be decoded.
     pub fn decode(frame: Bytes) -> Result<(Self, Bytes), Malformed> {
         let mut input = Input::new(frame, 0, false);
         let key = i16::read(&mut input)?;
@@ -47,12 +47,13 @@ impl RequestHeader {
         build_frame(output.finish(), body)
     }
 
-    /// Encodes the response frame for this request: the length prefix, the response header and `body`.
+    /// Encodes the response frame for this request: the length prefix, the response header and
+    /// `body`.
     pub fn respond(&self, body: Vec<Bytes>) -> Vec<Bytes> {
         let mut output = Output::new(self.version, false);
         self.correlation_id.write(&mut output);
-        // An `ApiVersions` response never has a flexible header, because the client does not know the broker's versions
-        // yet.
+        // An `ApiVersions` response never has a flexible header, because the client does not know
+        // the broker's versions yet.
         let is_flexible = find_api(self.key).is_some_and(|api| self.version >= api.flexible);
         if is_flexible && self.key != api_versions::Request::KEY {
             0i8.write(&mut output);

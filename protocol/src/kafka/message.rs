@@ -1,4 +1,5 @@
-//! Defines requests and responses as structs whose fields depend on the version, following Kafka's protocol guide.
+//! Defines requests and responses as structs whose fields depend on the version, following Kafka's
+//! protocol guide.
 
 use super::wire::{Field, Input, Malformed, Output};
 use bytes::Bytes;
@@ -45,9 +46,9 @@ macro_rules! absent {
     };
 }
 
-/// Defines one module per API, containing `Request`, `Response` and their nested structs. A field is declared as
-/// `versions => name: type`, followed by `= value` if its value in versions that lack it is not the type's default.
-/// Tagged fields come last.
+/// Defines one module per API, containing `Request`, `Response` and their nested structs. A field
+/// is declared as `versions => name: type`, followed by `= value` if its value in versions that
+/// lack it is not the type's default. Tagged fields come last.
 macro_rules! apis {
     ($(
         $(#[$doc:meta])*

@@ -12,8 +12,8 @@
 //!   error_code error codes
 //! ```
 //!
-//! The tables follow Kafka's protocol guide (<https://kafka.apache.org/protocol>). For example, `10.. => topic_id`
-//! declares a field that exists in version 10 and later.
+//! The tables follow Kafka's protocol guide (<https://kafka.apache.org/protocol>). For example,
+//! `10.. => topic_id` declares a field that exists in version 10 and later.
 
 mod cluster;
 pub mod consumer;

@@ -192,7 +192,8 @@ apis! {
         }
     }
 
-    /// Lists the resources that have settings (KIP-1142). Version 0 lists client metrics subscriptions only.
+    /// Lists the resources that have settings (KIP-1142). Version 0 lists client metrics
+    /// subscriptions only.
     list_config_resources = 74 ListConfigResources 0..=1, flexible 0 => {
         Request {
             1.. => resource_types: Vec<i8>,

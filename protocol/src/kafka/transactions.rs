@@ -1,9 +1,11 @@
-//! The APIs of transactions (KIP-98, KIP-447, KIP-664, KIP-890). `InitProducerId` is with the record APIs.
+//! The APIs of transactions (KIP-98, KIP-447, KIP-664, KIP-890). `InitProducerId` is with the
+//! record APIs.
 
 use super::message::apis;
 
 apis! {
-    /// Adds partitions to a producer's transaction. From version 4, a request covers several transactions.
+    /// Adds partitions to a producer's transaction. From version 4, a request covers several
+    /// transactions.
     add_partitions_to_txn = 24 AddPartitionsToTxn 0..=5, flexible 3 => {
         Request {
             4.. => transactions: Vec<Transaction>,
@@ -57,7 +59,8 @@ apis! {
         }
     }
 
-    /// Commits or aborts a producer's transaction. From version 5, the response has the producer's next epoch.
+    /// Commits or aborts a producer's transaction. From version 5, the response has the producer's
+    /// next epoch.
     end_txn = 26 EndTxn 0..=5, flexible 3 => {
         Request {
             _ => transactional_id: String,

@@ -1,13 +1,15 @@
 //! The primitive types of the Kafka protocol, whose encoding depends on the message version.
 //!
-//! In *flexible* versions (KIP-482), lengths are compact and each struct ends with tagged fields. Unknown tags are
-//! skipped. The input is untrusted, so a length or count causes no allocation until the corresponding bytes are
-//! present, and the number of array elements in a message is limited.
+//! In *flexible* versions (KIP-482), lengths are compact and each struct ends with tagged fields.
+//! Unknown tags are skipped. The input is untrusted, so a length or count causes no allocation
+//! until the corresponding bytes are present, and the number of array elements in a message is
+//! limited.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
-/// The maximum total number of array elements in one message. A decoded element uses more memory than its encoding.
+/// The maximum total number of array elements in one message. A decoded element uses more memory
+/// than its encoding.
 pub const ELEMENTS_MAX: usize = 200_000;
 /// The minimum size, in bytes, of a value that is shared instead of copied into the output.
 const SHARED_BYTES_MIN: usize = 4 << 10;
@@ -79,8 +81,8 @@ impl Input {
         Err(Malformed::Number)
     }
 
-    /// Reads a length prefix, returning `None` for null. In non-flexible versions, the prefix is an `i16` for a string
-    /// (`is_string`) and an `i32` otherwise.
+    /// Reads a length prefix, returning `None` for null. In non-flexible versions, the prefix is an
+    /// `i16` for a string (`is_string`) and an `i32` otherwise.
     fn read_length(&mut self, is_string: bool) -> Result<Option<usize>, Malformed> {
         let length = if self.flexible {
             i64::from(self.read_varint()?) - 1
@@ -97,8 +99,8 @@ impl Input {
         }
     }
 
-    /// Reads the tagged fields at the end of a struct. Calls `read_field` with each tag and its bytes, so that it can decode
-    /// the tags that it recognizes.
+    /// Reads the tagged fields at the end of a struct. Calls `read_field` with each tag and its
+    /// bytes, so that it can decode the tags that it recognizes.
     pub fn tags(
         &mut self,
         mut read_field: impl FnMut(u32, &mut Self) -> Result<(), Malformed>,
@@ -270,13 +272,15 @@ impl From<f64> for Double {
 
 impl From<u64> for Double {
     fn from(number: u64) -> Self {
-        // Kafka uses this type for byte rates, which are far below the 53-bit precision of a double.
+        // Kafka uses this type for byte rates, which are far below the 53-bit precision of a
+        // double.
         Self::from(u32::try_from(number).map_or(f64::from(u32::MAX), f64::from))
     }
 }
 
 impl Double {
-    /// Rounds to the nearest integer. Returns 0 for a negative number, `NaN`, or a number that does not fit in a `u64`.
+    /// Rounds to the nearest integer. Returns 0 for a negative number, `NaN`, or a number that does
+    /// not fit in a `u64`.
     pub fn round_to_u64(self) -> u64 {
         let number = f64::from_bits(self.0);
         format!("{:.0}", number.max(0.0)).parse().unwrap_or(0)

@@ -1,5 +1,6 @@
-//! Tests batches from which compaction has removed records. The remaining records must decode unchanged, both here and
-//! with the kafka-protocol crate, and the batch must span the same offsets.
+//! Tests batches from which compaction has removed records. The remaining records must decode
+//! unchanged, both here and with the kafka-protocol crate, and the batch must span the same
+//! offsets.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -180,8 +181,8 @@ fn non_ascending_offsets_are_rejected() {
     let records: Vec<(Record, bool)> = ["a", "b", "c"].map(|key| (record(key), key != "a")).into();
     let compacted = retain(&stored_batch(&records, Compression::None), &records).unwrap();
     let mut bytes = compacted.bytes().to_vec();
-    // Overwrite the second record's offset delta with the first's. In each record, it follows one byte each of length,
-    // attributes and timestamp delta.
+    // Overwrite the second record's offset delta with the first's. In each record, it follows one
+    // byte each of length, attributes and timestamp delta.
     let record_bytes = (bytes.len() - HEADER_BYTES) / 2;
     bytes[HEADER_BYTES + record_bytes + 3] = bytes[HEADER_BYTES + 3];
     let error = RecordBatch::stored(bytes.into()).unwrap().records(100).unwrap_err();

@@ -1,8 +1,8 @@
-//! Golden batches that Ottla's encoder did not produce: one spelled out byte by byte, and the others written by
-//! kafka-python 3.0.12.
+//! Golden batches that Ottla's encoder did not produce: one spelled out byte by byte, and the
+//! others written by kafka-python 3.0.12.
 //!
-//! The files under `golden/` were generated with `pip install kafka-python python-snappy lz4 zstandard` and this
-//! script:
+//! The files under `golden/` were generated with
+//! `pip install kafka-python python-snappy lz4 zstandard` and this script:
 //!
 //! ```python
 //! from kafka.record.default_records import DefaultRecordBatchBuilder
@@ -51,7 +51,8 @@ use protocol::batch::{Compression, Record, RecordBatch, RecordHeader};
 
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
 
-/// A batch of two records, spelled out field by field. Its CRC-32C was computed with Python's crc32c package.
+/// A batch of two records, spelled out field by field. Its CRC-32C was computed with Python's
+/// crc32c package.
 const LITERAL_BATCH_HEX: &[&str] = &[
     "0000000000000000", // base offset
     "00000045",         // length: 69 bytes follow

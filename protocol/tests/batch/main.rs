@@ -1,4 +1,5 @@
-//! Tests of the record batch format: validation rules, properties, and compatibility with Kafka clients.
+//! Tests of the record batch format: validation rules, properties, and compatibility with Kafka
+//! clients.
 
 mod compaction;
 mod golden;

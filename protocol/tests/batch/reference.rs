@@ -1,6 +1,7 @@
-//! Cross-checks encoding and decoding against the kafka-protocol crate. That crate stores headers in a map, so
-//! duplicate headers are tested in `golden.rs` instead. For zstd, the crate is given the streaming codec, whose frames
-//! do not declare their decompressed size, like those of the Java client.
+//! Cross-checks encoding and decoding against the kafka-protocol crate. That crate stores headers
+//! in a map, so duplicate headers are tested in `golden.rs` instead. For zstd, the crate is given
+//! the streaming codec, whose frames do not declare their decompressed size, like those of the Java
+//! client.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -16,8 +17,8 @@ use std::io::{Read as _, Write as _};
 
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
 
-/// Returns records that fill more than one block of every codec, with null and empty fields and out-of-order
-/// timestamps.
+/// Returns records that fill more than one block of every codec, with null and empty fields and
+/// out-of-order timestamps.
 fn records() -> Vec<Record> {
     let text = |text: String| Some(Bytes::from(text));
     let mut records: Vec<Record> = (0_usize..500)

@@ -1,4 +1,5 @@
-//! Tests each rule by which a leader accepts or rejects a produced batch, and partial reads of a batch.
+//! Tests each rule by which a leader accepts or rejects a produced batch, and partial reads of a
+//! batch.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -30,7 +31,8 @@ fn sample_batch(codec: Compression) -> RecordBatch {
     RecordBatch::build(&[record(10, "a"), record(30, "b"), record(20, "c")], codec)
 }
 
-/// Overwrites the bytes of `batch` at `position` with `patch`, then recomputes the length and checksum.
+/// Overwrites the bytes of `batch` at `position` with `patch`, then recomputes the length and
+/// checksum.
 fn patched(batch: &RecordBatch, position: usize, patch: &[u8]) -> Bytes {
     let mut bytes = batch.bytes().to_vec();
     bytes[position..position + patch.len()].copy_from_slice(patch);

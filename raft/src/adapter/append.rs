@@ -6,8 +6,8 @@ use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
 use storage::EntryKind;
 
-/// The size of the chunks sent to a new replica. Live traffic that shares its disk or thread waits for at most one
-/// chunk.
+/// The size of the chunks sent to a new replica. Live traffic that shares its disk or thread waits
+/// for at most one chunk.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// Returns the id of the last entry that a follower has once it has accepted `request`.
@@ -25,8 +25,8 @@ pub(crate) fn has_only_records(request: &AppendEntriesRequest<Types>) -> bool {
     !request.entries.is_empty() && request.entries.iter().all(is_record_batch)
 }
 
-/// Returns the payload size of a catch-up request, or `None` for any other request. A catch-up request contains only
-/// committed entries, so its target is lagging and no proposal waits for it.
+/// Returns the payload size of a catch-up request, or `None` for any other request. A catch-up
+/// request contains only committed entries, so its target is lagging and no proposal waits for it.
 pub(crate) fn catch_up_bytes(request: &AppendEntriesRequest<Types>) -> Option<usize> {
     let last = request.entries.last()?.log_id();
     let is_behind = last.index < request.leader_commit?.index;
@@ -40,7 +40,8 @@ fn payload_bytes(entry: &Entry) -> usize {
     }
 }
 
-/// Returns whether an entry has records that a producer wrote, as opposed to a transaction marker or a command.
+/// Returns whether an entry has records that a producer wrote, as opposed to a transaction marker
+/// or a command.
 pub(crate) fn has_produced_records(entry: &Entry) -> bool {
     let EntryPayload::Normal(data) = &entry.payload else { return false };
     let is_marker = protocol::batch::is_control(&data.payload);
@@ -52,8 +53,8 @@ fn is_record_batch(entry: &Entry) -> bool {
     matches!(&entry.payload, EntryPayload::Normal(data) if data.kind == EntryKind::Data)
 }
 
-/// Splits the leading entries off `request` into a new request: at least one entry, and otherwise at most
-/// [`CHUNK_BYTES`].
+/// Splits the leading entries off `request` into a new request: at least one entry, and otherwise
+/// at most [`CHUNK_BYTES`].
 pub(crate) fn split_first_chunk(
     request: &mut AppendEntriesRequest<Types>,
 ) -> AppendEntriesRequest<Types> {
@@ -79,7 +80,8 @@ pub(super) mod tests {
         LogId::new_term_index(1, index)
     }
 
-    /// Builds a request with batches of the given sizes, which follow the entry at index `previous`.
+    /// Builds a request with batches of the given sizes, which follow the entry at index
+    /// `previous`.
     pub(crate) fn batches(previous: u64, sizes: &[usize]) -> AppendEntriesRequest<Types> {
         let entry = |(bytes, index): (&usize, u64)| {
             let payload = vec![0; *bytes].into();

@@ -1,5 +1,6 @@
-//! The state of a state machine at the end of a sealed segment. A checkpoint also serves as the Raft snapshot, called a
-//! marker: it contains no records, and all retained entries after it are sent by normal log replication.
+//! The state of a state machine at the end of a sealed segment. A checkpoint also serves as the
+//! Raft snapshot, called a marker: it contains no records, and all retained entries after it are
+//! sent by normal log replication.
 
 use crate::adapter::config::{LogId, StoredMembership, Types, log_id, position};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
@@ -9,8 +10,8 @@ use storage::{Index, Marker, Offset, Position};
 
 /// The state that replaces all entries up to and including `at`.
 ///
-/// Every field, including the term, the membership and the log start offset, has its value *as of* `at`. Later changes
-/// are replayed from the log.
+/// Every field, including the term, the membership and the log start offset, has its value *as of*
+/// `at`. Later changes are replayed from the log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Checkpoint {
     /// The last entry that the checkpoint covers, or `None` if nothing has been applied.

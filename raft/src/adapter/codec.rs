@@ -1,16 +1,17 @@
 //! The encoding of Raft messages between replicas.
 //!
-//! AppendEntries has a custom encoding so that payloads are neither copied nor parsed: all entry headers come first,
-//! followed by the log's own `Bytes` for each payload. The receiver slices the payloads out of the connection's read
-//! buffer. All other messages are small and use `storage::codec`.
+//! AppendEntries has a custom encoding so that payloads are neither copied nor parsed: all entry
+//! headers come first, followed by the log's own `Bytes` for each payload. The receiver slices the
+//! payloads out of the connection's read buffer. All other messages are small and use
+//! `storage::codec`.
 //!
 //! ```text
 //! format 1 │ vote: term 8, node 8, committed 1 │ prev: 1 [+ 16] │ committed: 1 [+ 16] │ count 4
 //!          │ count × { term 8, index 8, kind 1, length 4 } │ payloads
 //! ```
 //!
-//! Integers are little endian. The decoder never panics: any input yields a request or an error, and allocation is
-//! bounded by the input size.
+//! Integers are little endian. The decoder never panics: any input yields a request or an error,
+//! and allocation is bounded by the input size.
 
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config::{Entry, LogId, Types, Vote};
@@ -33,7 +34,8 @@ const REQUEST_HEADER_BYTES: usize = 1 + 17 + 17 + 17 + 4;
 const TAG_RESPONSE: u8 = 0;
 /// Reply tag: the reason for rejecting the request follows.
 const TAG_REJECTED: u8 = 1;
-/// Reply tag for AppendEntries: the time taken to store the entries (microseconds, 8 bytes) follows, then the response.
+/// Reply tag for AppendEntries: the time taken to store the entries (microseconds, 8 bytes)
+/// follows, then the response.
 const TAG_TIMED_RESPONSE: u8 = 2;
 
 /// The request type, encoded in the `kind` byte of a transport request.
@@ -47,9 +49,11 @@ pub(crate) enum RpcKind {
 }
 
 impl RpcKind {
-    /// The `kind` byte of the only request addressed to a node rather than a group: see [`crate::liveness::claims`].
+    /// The `kind` byte of the only request addressed to a node rather than a group: see
+    /// [`crate::liveness::claims`].
     pub(crate) const CLAIMS: u8 = 6;
-    /// The `kind` byte of a follower's subscription, which has no body: see [`crate::prompt_commits`].
+    /// The `kind` byte of a follower's subscription, which has no body: see
+    /// [`crate::prompt_commits`].
     pub(crate) const PROMPT_COMMITS: u8 = 7;
 
     pub(crate) fn byte(self) -> u8 {
@@ -69,8 +73,8 @@ impl RpcKind {
     }
 }
 
-/// Prefixes a request with the incarnation of its target replica, because the destination node may now host a different
-/// replica of the group.
+/// Prefixes a request with the incarnation of its target replica, because the destination node may
+/// now host a different replica of the group.
 pub(crate) fn prefix_incarnation(incarnation: u32, mut request: Vec<Bytes>) -> Vec<Bytes> {
     request.insert(0, Bytes::copy_from_slice(&incarnation.to_le_bytes()));
     request
@@ -88,7 +92,8 @@ pub(crate) struct SnapshotMarker {
     pub(crate) checkpoint: Checkpoint,
 }
 
-/// Encodes an AppendEntries request as a list of buffers: the headers, then the unmodified payloads.
+/// Encodes an AppendEntries request as a list of buffers: the headers, then the unmodified
+/// payloads.
 pub(crate) fn encode_append(request: AppendEntriesRequest<Types>) -> Vec<Bytes> {
     let mut header =
         BytesMut::with_capacity(REQUEST_HEADER_BYTES + request.entries.len() * ENTRY_HEADER_BYTES);
@@ -249,7 +254,8 @@ pub(crate) fn encode_reply<T: Serialize>(
     vec![bytes.into()]
 }
 
-/// Decodes a response or the peer's rejection reason, and the time the peer took to store the entries, if reported.
+/// Decodes a response or the peer's rejection reason, and the time the peer took to store the
+/// entries, if reported.
 pub(crate) fn decode_reply<T: DeserializeOwned>(
     bytes: &[u8],
 ) -> io::Result<(Result<T, String>, Option<Duration>)> {

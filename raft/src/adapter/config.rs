@@ -1,7 +1,7 @@
 //! The type configuration for openraft.
 //!
-//! One leader per term (`leader_id_std`), so a log id is (term, index) and a partition's leader epoch
-//! is the term.
+//! One leader per term (`leader_id_std`), so a log id is (term, index) and a partition's leader
+//! epoch is the term.
 
 use crate::adapter::ticket::{Completion, ProposalTracker};
 use bytes::Bytes;
@@ -74,7 +74,8 @@ pub(crate) struct ProposedData {
     pub(crate) payload: Bytes,
     /// The entry's offsets, once the log has assigned them.
     pub(crate) placed: Option<AssignedOffsets>,
-    /// The ticket of the originating proposal. Set only on the proposing node, until the entry is appended.
+    /// The ticket of the originating proposal. Set only on the proposing node, until the entry is
+    /// appended.
     #[serde(skip)]
     pub(crate) ticket: Option<Arc<ProposalTracker>>,
 }

@@ -1,8 +1,8 @@
 //! A cancellation-safe handle to a group's Raft core. All calls to openraft go through it.
 //!
-//! openraft's own calls are not cancellation-safe (0.10.0-alpha.37, `RaftInner::join_core_task`): the first call that
-//! finds the core stopped joins its task, and if that call is dropped while joining, every later call panics. Deadlines
-//! and `select!` can drop a call at any time.
+//! openraft's own calls are not cancellation-safe (0.10.0-alpha.37, `RaftInner::join_core_task`):
+//! the first call that finds the core stopped joins its task, and if that call is dropped while
+//! joining, every later call panics. Deadlines and `select!` can drop a call at any time.
 
 use crate::adapter::config::{ProposedData, Types};
 use crate::adapter::machine::Raft;
@@ -86,8 +86,8 @@ impl RaftHandle {
     }
 }
 
-/// An in-flight call. If it is dropped after the core has stopped, a background task drives it until the core has
-/// exited.
+/// An in-flight call. If it is dropped after the core has stopped, a background task drives it
+/// until the core has exited.
 pub(crate) struct Call<'a, T: Send + 'static> {
     handle: &'a RaftHandle,
     future: Option<BoxFuture<'static, T>>,

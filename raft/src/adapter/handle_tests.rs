@@ -1,4 +1,5 @@
-//! Tests that cancelling a call while the core is stopping makes later calls return an error instead of panicking.
+//! Tests that cancelling a call while the core is stopping makes later calls return an error
+//! instead of panicking.
 
 use crate::transport::{Handler, HandlerResult, Hello, Request};
 use crate::{ClusterSecret, Group, GroupSpec, NoCommands, Node, NodeId, NodeOptions, Timing};
@@ -25,7 +26,8 @@ impl Handler for NoPeers {
     }
 }
 
-/// Runs a test with a replica that is waiting to be added to its group, so nothing else calls its core.
+/// Runs a test with a replica that is waiting to be added to its group, so nothing else calls its
+/// core.
 async fn with_replica(test: impl AsyncFnOnce(Group)) {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(StoreOptions {
@@ -67,7 +69,8 @@ async fn with_replica(test: impl AsyncFnOnce(Group)) {
     store.close().unwrap();
 }
 
-/// Consumes this task's cooperative budget except for `remaining` operations. Any await after those returns pending.
+/// Consumes this task's cooperative budget except for `remaining` operations. Any await after those
+/// returns pending.
 async fn exhaust_budget_except(remaining: usize) {
     yield_now().await;
     let total = std::iter::from_fn(|| coop::consume_budget().now_or_never()).count();

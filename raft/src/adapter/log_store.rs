@@ -1,8 +1,9 @@
 //! `RaftLogStorage` over `storage::Log`.
 //!
-//! A group's appends, truncations and votes go through one queue in order, so a vote becomes durable only after every
-//! earlier append (a newer vote releases the previous leader's pending responses). Reads for replication include
-//! payloads and are bounded in bytes. Reads for applying entries return only headers.
+//! A group's appends, truncations and votes go through one queue in order, so a vote becomes
+//! durable only after every earlier append (a newer vote releases the previous leader's pending
+//! responses). Reads for replication include payloads and are bounded in bytes. Reads for applying
+//! entries return only headers.
 
 use crate::adapter::config::{
     AssignedOffsets, Entry, LogId, Membership, ProposedData, Types, Vote, log_id, position,
@@ -23,8 +24,8 @@ use storage::{EntryKind, Index, Marker, StoredEntry, planted};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
-/// The payload limit of one AppendEntries request; openraft itself only limits the entry count. The first entry is
-/// always sent, regardless of its size.
+/// The payload limit of one AppendEntries request; openraft itself only limits the entry count. The
+/// first entry is always sent, regardless of its size.
 const REPLICATION_BYTES_MAX: usize = 1 << 20;
 /// The number of headers read at a time when applying entries.
 const HEADERS_MAX: usize = 256;
@@ -40,8 +41,8 @@ impl LogStore {
         Self { replica }
     }
 
-    /// Reads the entries of `range` that exist in the log. Data entries contain only their batch header, except for
-    /// transaction markers, whose decision is in their record.
+    /// Reads the entries of `range` that exist in the log. Data entries contain only their batch
+    /// header, except for transaction markers, whose decision is in their record.
     fn headers(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         let mut next = range.start;
@@ -58,7 +59,8 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// Reads the whole payload of `entry` if it is a transaction marker. Returns `None` if it has been removed.
+    /// Reads the whole payload of `entry` if it is a transaction marker. Returns `None` if it has
+    /// been removed.
     fn with_marker_record(&self, entry: StoredEntry) -> io::Result<Option<StoredEntry>> {
         if entry.header.kind != EntryKind::Data || !protocol::batch::is_control(&entry.payload) {
             return Ok(Some(entry));
@@ -169,8 +171,9 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        // The log returns only a position that it definitely contains: openraft refuses to start with a commit position
-        // beyond its last entry, and would never truncate a wrong entry below that position.
+        // The log returns only a position that it definitely contains: openraft refuses to start
+        // with a commit position beyond its last entry, and would never truncate a wrong entry
+        // below that position.
         Ok(self.replica.log.committed()?.map(log_id))
     }
 
@@ -184,7 +187,8 @@ impl RaftLogStorage<Types> for LogStore {
         for entry in entries {
             let (stored, ticket) = to_stored(entry);
             if let Some(ticket) = ticket {
-                // Mark the ticket before calling the log: from this point on, the entry may be in the log.
+                // Mark the ticket before calling the log: from this point on, the entry may be in
+                // the log.
                 ticket.mark_submitted();
                 if let Some(observer) = ticket.follower_observer() {
                     self.replica.observe_followers(stored.position.index, observer);
@@ -225,7 +229,8 @@ impl RaftLogStorage<Types> for LogStore {
         if planted!(TruncateNothing) {
             return Ok(());
         }
-        // Last line of defense: it is better to stop the replica than to lose entries that it has already served.
+        // Last line of defense: it is better to stop the replica than to lose entries that it has
+        // already served.
         let applied = self.replica.watermark.borrow().applied;
         if applied.map(Index::get) > last.map(|last| last.index) {
             let reason = format!("cannot truncate after {last:?}: {applied:?} is already applied");
@@ -241,8 +246,8 @@ impl RaftLogStorage<Types> for LogStore {
     }
 }
 
-/// Purges the log up to `upto`. The next offset comes from the installed snapshot marker if there is one, and otherwise
-/// from the log.
+/// Purges the log up to `upto`. The next offset comes from the installed snapshot marker if there
+/// is one, and otherwise from the log.
 fn purge(replica: &Replica, upto: &LogId) -> io::Result<()> {
     let position = position(upto);
     let state = replica.log.state();
@@ -256,7 +261,8 @@ fn purge(replica: &Replica, upto: &LogId) -> io::Result<()> {
         None if is_in_log => replica.log.next_offset_after(position.index)?,
         None => state.next_offset,
     };
-    // The entries that list the offloaded records must be durable before the purge deletes the local copies.
+    // The entries that list the offloaded records must be durable before the purge deletes the
+    // local copies.
     if installed.is_none() && replica.offloaded.load(Ordering::Acquire) > 0 {
         replica.log.sync()?;
     }
@@ -266,8 +272,9 @@ fn purge(replica: &Replica, upto: &LogId) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs disk I/O on the blocking thread pool. On a single-threaded runtime it runs inline: that runtime belongs to a
-/// test or a simulation, where extra threads would make the order of events nondeterministic.
+/// Runs disk I/O on the blocking thread pool. On a single-threaded runtime it runs inline: that
+/// runtime belongs to a test or a simulation, where extra threads would make the order of events
+/// nondeterministic.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -277,7 +284,8 @@ pub(crate) async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
-/// Returns the last log id of each term within `first..=last`, from which openraft builds its list of leaders.
+/// Returns the last log id of each term within `first..=last`, from which openraft builds its list
+/// of leaders.
 fn last_of_each_term(terms: &[(storage::Term, Index)], first: LogId, last: LogId) -> Vec<LogId> {
     let mut ids: Vec<LogId> = terms
         .iter()

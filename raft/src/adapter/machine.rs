@@ -1,16 +1,19 @@
-//! `RaftStateMachine`: applies entry headers, advances the watermark, and takes checkpoints at segment boundaries.
+//! `RaftStateMachine`: applies entry headers, advances the watermark, and takes checkpoints at
+//! segment boundaries.
 //!
 //! Invariants, also checked in release builds (a violation stops the group):
 //! - applied indices are consecutive;
 //! - an entry's base offset equals the next offset after the previously applied entry;
-//! - `log_start <= high watermark`, and neither decreases. Only the published log start of a replica that has installed a
-//!   snapshot can, when it receives the [packs](storage::pack) with the records before that snapshot, or learns that they
-//!   are [offloaded](Machine::offloaded_below);
-//! - a checkpoint is taken at the end of a sealed segment that is durable on this node, so after a crash it is never
-//!   ahead of the log (openraft would close such a gap by purging the whole log).
+//! - `log_start <= high watermark`, and neither decreases. Only the published log start of a
+//!   replica that has installed a snapshot can, when it receives the [packs](storage::pack) with
+//!   the records before that snapshot, or learns that they are
+//!   [offloaded](Machine::offloaded_below);
+//! - a checkpoint is taken at the end of a sealed segment that is durable on this node, so after a
+//!   crash it is never ahead of the log (openraft would close such a gap by purging the whole log).
 //!
-//! The segment that ends at `i` is sealed when `i + 1` is appended. The state as of `i` is therefore captured just
-//! before `i + 1` is applied: before that the segment boundary is unknown, and afterwards the state has changed.
+//! The segment that ends at `i` is sealed when `i + 1` is appended. The state as of `i` is
+//! therefore captured just before `i + 1` is applied: before that the segment boundary is unknown,
+//! and afterwards the state has changed.
 
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config::{
@@ -33,8 +36,8 @@ use storage::{EntryKind, Index, Offset, Position, pack};
 
 /// The maximum number of entries applied between two watermark updates.
 const APPLY_MAX: usize = 256;
-/// The maximum number of checkpoints waiting for their entry to be flushed. On overflow the oldest is dropped, which
-/// only means that the log is purged in larger steps.
+/// The maximum number of checkpoints waiting for their entry to be flushed. On overflow the oldest
+/// is dropped, which only means that the log is purged in larger steps.
 const PENDING_MAX: usize = 4;
 
 /// openraft with this state machine.
@@ -62,7 +65,8 @@ pub(crate) struct StateMachine {
 const UNPOISONED: &str = "a machine that panicked is never used again";
 
 impl StateMachine {
-    /// Restores the state machine from the newest checkpoint that matches the log. openraft replays the later entries.
+    /// Restores the state machine from the newest checkpoint that matches the log. openraft replays
+    /// the later entries.
     pub(crate) fn recover(replica: &Arc<Replica>, machine: Box<dyn Machine>) -> io::Result<Self> {
         let state = replica.log.state();
         let mut restored = Self {
@@ -152,7 +156,8 @@ impl StateMachine {
         }
     }
 
-    /// Lets the log be purged up to `log_start`, as far as the machine no longer needs those records.
+    /// Lets the log be purged up to `log_start`, as far as the machine no longer needs those
+    /// records.
     fn release_below(&self, log_start: Offset) {
         let previous = self.replica.released.load(Ordering::Acquire);
         if previous == log_start.get() {
@@ -242,7 +247,8 @@ impl StateMachine {
         invalid_data(format!("{}: cannot apply {position}: {reason}", self.replica.log.name()))
     }
 
-    /// Captures a checkpoint if the last applied entry ends a sealed segment. Called before the next entry is applied.
+    /// Captures a checkpoint if the last applied entry ends a sealed segment. Called before the
+    /// next entry is applied.
     fn checkpoint_at_boundary(&mut self, ends: &mut VecDeque<Index>) {
         let Some(applied) = self.applied.map(|applied| applied.index) else { return };
         while ends.pop_front_if(|end| *end < applied).is_some() {}
@@ -275,8 +281,8 @@ impl StateMachine {
         self.replica.log.sealed_from(from).into()
     }
 
-    /// Applies a chunk of entries and advances the watermark before responding, so an acknowledged write is always
-    /// readable.
+    /// Applies a chunk of entries and advances the watermark before responding, so an acknowledged
+    /// write is always readable.
     async fn apply_chunk(
         &mut self,
         chunk: Vec<io::Result<EntryResponder<Types>>>,
@@ -355,8 +361,8 @@ impl RaftStateMachine<Types> for StateMachine {
             )));
         }
         if let Some(marker) = checkpoint.marker() {
-            // The checkpoint must be durable before openraft purges the log up to it. Until then it is unused but
-            // harmless.
+            // The checkpoint must be durable before openraft purges the log up to it. Until then it
+            // is unused but harmless.
             persist_checkpoint(Arc::clone(&self.replica), &checkpoint).await?;
             self.replica.install(marker);
         }

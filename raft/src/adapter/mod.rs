@@ -1,5 +1,5 @@
-//! Implementations of openraft's traits on Ottla's own log, transport and state machines. The module is private, and
-//! openraft's types are not exposed to higher layers.
+//! Implementations of openraft's traits on Ottla's own log, transport and state machines. The
+//! module is private, and openraft's types are not exposed to higher layers.
 //!
 //! ```text
 //!   config      openraft's type configuration: entry data, apply result, responder

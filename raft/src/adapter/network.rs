@@ -1,9 +1,10 @@
 //! `RaftNetworkV2` over the transport: the requests that a replica sends to its peers.
 //!
-//! Votes, pre-votes, heartbeats and leadership transfers use the control connection, while entries and snapshot markers
-//! use the data connection, so saturating the latter never causes an election. Catch-up traffic for a lagging replica has
-//! its own connection, and is throttled if the replica is new. Each request has its own deadline: openraft's is too short for
-//! a large batch on a slow disk, and without one a hung peer would block log purging forever.
+//! Votes, pre-votes, heartbeats and leadership transfers use the control connection, while entries
+//! and snapshot markers use the data connection, so saturating the latter never causes an election.
+//! Catch-up traffic for a lagging replica has its own connection, and is throttled if the replica
+//! is new. Each request has its own deadline: openraft's is too short for a large batch on a slow
+//! disk, and without one a hung peer would block log purging forever.
 
 use crate::adapter::append::{request_bytes, split_first_chunk};
 use crate::adapter::checkpoint::Checkpoint;
@@ -39,17 +40,20 @@ use std::time::Duration;
 use storage::{Index, Position, Term};
 use tokio::time::Instant;
 
-/// The AppendEntries timeout. A follower responds once the entries are on disk, and a disk may stall for seconds.
+/// The AppendEntries timeout. A follower responds once the entries are on disk, and a disk may
+/// stall for seconds.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// The slowest link that large entries must get through: a request's timeout grows with its size at this rate.
-/// With a fixed timeout, an entry that takes longer to send would be sent again forever.
+/// The slowest link that large entries must get through: a request's timeout grows with its size at
+/// this rate. With a fixed timeout, an entry that takes longer to send would be sent again forever.
 const APPEND_BYTES_PER_SECOND_MIN: usize = 1 << 20;
-/// The AppendEntries timeout for a new replica, whose writes queue behind those of other new replicas on its node.
+/// The AppendEntries timeout for a new replica, whose writes queue behind those of other new
+/// replicas on its node.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long requests are sent one at a time after one has overtaken another. Followers of earlier releases do not keep
-/// pipelined requests in order.
+/// How long requests are sent one at a time after one has overtaken another. Followers of earlier
+/// releases do not keep pipelined requests in order.
 const REORDER_PAUSE: Duration = Duration::from_secs(5);
-/// The timeout for a snapshot marker, which is at most 16 MiB and is made durable before the response.
+/// The timeout for a snapshot marker, which is at most 16 MiB and is made durable before the
+/// response.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The factory for one group's per-peer clients.
@@ -85,7 +89,8 @@ pub(crate) struct PeerClient {
 #[derive(Default)]
 struct Observed {
     service_time: ServiceTime,
-    /// Whether the last request failed. openraft then delays every request that is taken before the next success.
+    /// Whether the last request failed. openraft then delays every request that is taken before the
+    /// next success.
     has_failed: bool,
     reordered_at: Option<Instant>,
 }
@@ -163,7 +168,8 @@ impl PeerClient {
         Ok(response)
     }
 
-    /// Records the duration of a successful request, of which the follower spent `store_time` on storing `entries`.
+    /// Records the duration of a successful request, of which the follower spent `store_time` on
+    /// storing `entries`.
     fn record_timing(
         &self,
         entries: Option<RangeInclusive<Position>>,
@@ -248,7 +254,8 @@ impl PeerClient {
         Ok(self.call_timed(class, kind, body, timeout).await?.0)
     }
 
-    /// Sends a request. Returns the response and, for entries, the time the peer took to store them.
+    /// Sends a request. Returns the response and, for entries, the time the peer took to store
+    /// them.
     async fn call_timed<T: DeserializeOwned>(
         &self,
         class: ConnectionClass,

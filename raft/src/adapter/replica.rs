@@ -21,16 +21,19 @@ pub(crate) struct Replica {
     pub(crate) log: Log,
     /// Written only by the state machine.
     pub(crate) watermark: watch::Sender<Watermark>,
-    /// Whether this replica cannot serve all records from the group's log start on. Written only by the state machine.
+    /// Whether this replica cannot serve all records from the group's log start on. Written only by
+    /// the state machine.
     pub(crate) lacks_log_start: AtomicBool,
     /// The offset below which records are no longer needed. Written only by the state machine.
     pub(crate) released: AtomicU64,
-    /// The offset below which other storage has the records, or 0. Written only by the state machine.
+    /// The offset below which other storage has the records, or 0. Written only by the state
+    /// machine.
     pub(crate) offloaded: AtomicU64,
-    /// The new start of the log after a snapshot marker was installed, until the log is purged up to it.
+    /// The new start of the log after a snapshot marker was installed, until the log is purged up
+    /// to it.
     installed_marker: Mutex<Option<Marker>>,
-    /// The index up to which the supervisor wants the log purged. The checkpoint at that index becomes the next
-    /// snapshot.
+    /// The index up to which the supervisor wants the log purged. The checkpoint at that index
+    /// becomes the next snapshot.
     purge_target: Mutex<Option<Index>>,
     /// The indices of the durable checkpoints.
     checkpointed: Mutex<BTreeSet<Index>>,
@@ -103,8 +106,8 @@ impl Replica {
         self.voters.read().expect(UNPOISONED).contains(&member.raft_id())
     }
 
-    /// Registers `observer` to be notified as followers store the entry at `index`, which is about to be appended
-    /// locally.
+    /// Registers `observer` to be notified as followers store the entry at `index`, which is about
+    /// to be appended locally.
     pub(crate) fn observe_followers(&self, index: Index, observer: Arc<dyn FollowerObserver>) {
         let followers = self.voters.read().expect(UNPOISONED).len().saturating_sub(1);
         self.followers.observe(index, followers, observer);
@@ -137,7 +140,8 @@ impl Replica {
         *self.purge_target.lock().expect(UNPOISONED)
     }
 
-    /// Records a completed purge and clears the purge target, unless the target has advanced in the meantime.
+    /// Records a completed purge and clears the purge target, unless the target has advanced in the
+    /// meantime.
     pub(crate) fn record_purge(&self, upto: Index) {
         self.purge_target.lock().expect(UNPOISONED).take_if(|target| *target <= upto);
         self.checkpointed.lock().expect(UNPOISONED).retain(|index| *index >= upto);

@@ -1,8 +1,9 @@
 //! Runs openraft's storage test suite against Ottla's log on both engines.
 //!
-//! The suite appends and applies entries with gaps (it starts at 1 and jumps from 3 to 100). A real core never does
-//! that, and Ottla's log and state machine reject it. The suite therefore runs through [`GapFillingStore`], which fills gaps
-//! with blank entries and forwards everything else unchanged.
+//! The suite appends and applies entries with gaps (it starts at 1 and jumps from 3 to 100). A real
+//! core never does that, and Ottla's log and state machine reject it. The suite therefore runs
+//! through [`GapFillingStore`], which fills gaps with blank entries and forwards everything else
+//! unchanged.
 
 use crate::NoCommands;
 use crate::adapter::checkpoint::Checkpoint;

@@ -1,8 +1,9 @@
 //! Tracks the progress of one proposal, as reported by the log.
 //!
-//! openraft reports how a proposal ended, but not always whether it entered the log: when the core stops, it simply
-//! drops its responders. Every proposal therefore carries a ticket, which the log store marks *before* it calls the
-//! log. `submitted` may thus be set too early, but never too late.
+//! openraft reports how a proposal ended, but not always whether it entered the log: when the core
+//! stops, it simply drops its responders. Every proposal therefore carries a ticket, which the log
+//! store marks *before* it calls the log. `submitted` may thus be set too early, but never too
+//! late.
 //!
 //! | responder | ticket | outcome |
 //! |---|---|---|
@@ -36,7 +37,8 @@ pub(crate) struct AssignedPosition {
     pub(crate) base_offset: Offset,
 }
 
-/// The times at which a proposal reached each stage on the proposing node. Stages not reached are `None`.
+/// The times at which a proposal reached each stage on the proposing node. Stages not reached are
+/// `None`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Timeline {
     /// When the entry was submitted to the local log and became available for replication.
@@ -49,13 +51,14 @@ pub struct Timeline {
     pub follower: Option<NodeId>,
 }
 
-/// An observer of a proposal's progress, notified even after the proposer has stopped waiting. It is dropped when
-/// openraft is done with the proposal; a proposal not submitted by then will never be in the log.
+/// An observer of a proposal's progress, notified even after the proposer has stopped waiting. It
+/// is dropped when openraft is done with the proposal; a proposal not submitted by then will never
+/// be in the log.
 pub trait ProposalObserver: Send + Sync + 'static {
     /// Called just before the entry is appended. From this point on, it may be in the log.
     fn submitted(&self);
-    /// Called once the entry is in the local log, with the offset of its first record. Any later proposal in the same
-    /// term is ordered after it.
+    /// Called once the entry is in the local log, with the offset of its first record. Any later
+    /// proposal in the same term is ordered after it.
     fn placed(&self, base_offset: Offset);
 }
 
@@ -156,7 +159,8 @@ impl ProposalTracker {
         self.progress.lock().expect("nothing panics under this lock").assigned
     }
 
-    /// Records that the entry was flushed locally. The commit thread may call this before [`ProposalTracker::mark_appended`] is called.
+    /// Records that the entry was flushed locally. The commit thread may call this before
+    /// [`ProposalTracker::mark_appended`] is called.
     pub(crate) fn mark_flushed(&self) {
         self.update(|progress| progress.flushed = Some(Instant::now()));
     }
@@ -196,8 +200,9 @@ pub(crate) enum AppendLockGuard {
     Sequence(Arc<OwnedRwLockWriteGuard<()>>),
 }
 
-/// The resources that a proposal holds until openraft is done with it, even if the proposer stopped waiting. An
-/// abandoned proposal may still advance the log end offset, and its payload is still in memory.
+/// The resources that a proposal holds until openraft is done with it, even if the proposer stopped
+/// waiting. An abandoned proposal may still advance the log end offset, and its payload is still in
+/// memory.
 #[expect(dead_code, reason = "the fields are only held until dropped")]
 pub(crate) struct ProposalResources {
     pub(crate) bytes_permit: OwnedSemaphorePermit,

@@ -1,4 +1,5 @@
-//! Logs the groups of which this node becomes leader: one line per group, or one summary line for many.
+//! Logs the groups of which this node becomes leader: one line per group, or one summary line for
+//! many.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;

@@ -30,7 +30,8 @@ impl ProposalBudget {
         MemoryPart::new("proposals", limit - self.bytes.available_permits(), limit)
     }
 
-    /// Reserves `len` bytes, waiting briefly if necessary. A proposal larger than the whole budget reserves all of it.
+    /// Reserves `len` bytes, waiting briefly if necessary. A proposal larger than the whole budget
+    /// reserves all of it.
     pub(super) async fn take(
         &self,
         len: usize,

@@ -1,6 +1,7 @@
-//! Validation of a peer's message before it reaches a group's Raft core. openraft trusts its peers: an overflowing
-//! term, a decreasing commit index or a malformed batch would stop the group, permanently once it is on disk. A message
-//! that no correct member could have sent therefore closes the connection on which it arrived.
+//! Validation of a peer's message before it reaches a group's Raft core. openraft trusts its peers:
+//! an overflowing term, a decreasing commit index or a malformed batch would stop the group,
+//! permanently once it is on disk. A message that no correct member could have sent therefore
+//! closes the connection on which it arrived.
 //!
 //! | part of the message | requirement |
 //! |---|---|
@@ -10,7 +11,8 @@
 //! | those positions, compared with the local commit | do not conflict with any committed entry |
 //! | payloads | record batches have a valid checksum; trims are eight bytes long |
 //!
-//! A message with a term older than the local one passes: openraft rejects it, and the sender learns the newer term.
+//! A message with a term older than the local one passes: openraft rejects it, and the sender
+//! learns the newer term.
 
 use super::state::Inner;
 use crate::adapter::codec::SnapshotMarker;
@@ -26,8 +28,8 @@ use std::time::Duration;
 use storage::pack::{self, PackIndex};
 use storage::{EntryKind, planted};
 
-/// The maximum by which a message's term may exceed the local term. No real cluster holds that many elections, and it
-/// takes 2^32 such jumps to exhaust the term range.
+/// The maximum by which a message's term may exceed the local term. No real cluster holds that many
+/// elections, and it takes 2^32 such jumps to exhaust the term range.
 const TERM_JUMP_MAX: u64 = 1 << 32;
 /// After this long without contact with its group, a replica may have missed a membership change.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,8 +56,8 @@ pub(crate) struct MessageValidator {
 }
 
 impl MessageValidator {
-    /// Captures the replica's state. `may_replicate` asks the upper layer whether a sender that this replica's log does
-    /// not list may still be a member.
+    /// Captures the replica's state. `may_replicate` asks the upper layer whether a sender that
+    /// this replica's log does not list may still be a member.
     pub(crate) fn new(group: &Inner, from: NodeId, may_replicate: impl Fn() -> bool) -> Self {
         let (is_listed, is_new, vote, committed) = {
             let metrics = group.raft.metrics();
@@ -66,8 +68,9 @@ impl MessageValidator {
             let is_new = membership.nodes().next().is_none();
             (is_listed, is_new, metrics.vote, metrics.local_committed)
         };
-        // A new replica knows no members before its first entry, and an old one may have missed a membership change
-        // while it was out of contact. A replica in contact with its group knows the current members.
+        // A new replica knows no members before its first entry, and an old one may have missed a
+        // membership change while it was out of contact. A replica in contact with its group knows
+        // the current members.
         let sender = if is_listed {
             SenderMembership::Member
         } else if !may_replicate() {
@@ -88,14 +91,14 @@ impl MessageValidator {
         Ok(())
     }
 
-    /// Returns whether the sender was removed from the group without knowing it. Its message is rejected, and it learns
-    /// of its removal from the metadata.
+    /// Returns whether the sender was removed from the group without knowing it. Its message is
+    /// rejected, and it learns of its removal from the metadata.
     pub(crate) fn is_from_removed(&self, vote: &Vote) -> bool {
         self.sender == SenderMembership::Removed && !self.is_current_leader(vote)
     }
 
-    /// Returns whether `vote` belongs to the leader that this replica follows. A removed leader keeps leading until its
-    /// removal is committed (Raft thesis, section 4.2.2).
+    /// Returns whether `vote` belongs to the leader that this replica follows. A removed leader
+    /// keeps leading until its removal is committed (Raft thesis, section 4.2.2).
     fn is_current_leader(&self, vote: &Vote) -> bool {
         self.vote.is_committed() && self.vote.leader_id() == vote.leader_id()
     }
@@ -191,7 +194,8 @@ impl MessageValidator {
     }
 }
 
-/// Returns whether the replica recently had contact with its leader or, if it is the leader, with a quorum.
+/// Returns whether the replica recently had contact with its leader or, if it is the leader, with a
+/// quorum.
 fn is_in_contact(group: &Inner) -> bool {
     let is_leader = matches!(*group.role.borrow(), Role::Leading { .. } | Role::Taking { .. });
     if is_leader {

@@ -12,7 +12,8 @@ fn id(term: u64, index: u64) -> LogId {
     LogId::new_term_index(term, index)
 }
 
-/// Returns a validator for a message from node 2 to a replica in term 5 that has committed entry 4.10.
+/// Returns a validator for a message from node 2 to a replica in term 5 that has committed entry
+/// 4.10.
 fn validator() -> MessageValidator {
     MessageValidator {
         from: NodeId(2),
@@ -38,7 +39,8 @@ fn vote_must_match_its_sender_and_sender_must_be_a_member() {
         rejection(non_member.check_vote(&Vote::new(6, 2))),
         "node 2 is not a member of the group"
     );
-    // The sender was removed while it was leader, and this replica has not committed the removal yet.
+    // The sender was removed while it was leader, and this replica has not committed the removal
+    // yet.
     assert_eq!(non_member.check_vote(&Vote::new_committed(5, 2)), Ok(()));
     assert!(!non_member.is_from_removed(&Vote::new(6, 2)));
     let removed = MessageValidator { sender: SenderMembership::Removed, ..non_member };

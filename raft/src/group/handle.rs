@@ -26,7 +26,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// The maximum number of entries by which an in-sync follower may lag.
 const IN_SYNC_LAG_ENTRIES_MAX: u64 = 4096;
-/// The maximum payload bytes by which an in-sync follower may lag: a few full AppendEntries requests.
+/// The maximum payload bytes by which an in-sync follower may lag: a few full AppendEntries
+/// requests.
 const IN_SYNC_LAG_BYTES_MAX: u64 = 4 << 20;
 /// How long a read waits for a quorum to renew an expired leader lease before it is rejected.
 const LEASE_RENEWAL_TIMEOUT: Duration = Duration::from_millis(200);
@@ -38,17 +39,19 @@ pub struct GroupSpec {
     pub id: GroupId,
     /// The group's name in log messages.
     pub name: String,
-    /// The incarnation that distinguishes this replica from earlier replicas of the group on this node; see [`Member`].
+    /// The incarnation that distinguishes this replica from earlier replicas of the group on this
+    /// node; see [`Member`].
     pub incarnation: u32,
-    /// Whether this replica becomes the only member, keeping its local log, because the quorum is permanently lost (see
-    /// [`crate::take_over`]).
+    /// Whether this replica becomes the only member, keeping its local log, because the quorum is
+    /// permanently lost (see [`crate::take_over`]).
     pub takes_over: bool,
-    /// The voters of a new group. The first is the preferred leader and campaigns first. Ignored once the log contains
-    /// a membership. If empty, the replica waits for the leader to add it.
+    /// The voters of a new group. The first is the preferred leader and campaigns first. Ignored
+    /// once the log contains a membership. If empty, the replica waits for the leader to add it.
     pub voters: Vec<NodeId>,
-    /// Whether all nodes read `voters` from the same replicated log. If so, each voter writes the initial membership
-    /// itself, so the group elects a leader even if the preferred leader fails immediately. Voter lists from local
-    /// settings may differ between nodes, so in that case one node writes the membership for all.
+    /// Whether all nodes read `voters` from the same replicated log. If so, each voter writes the
+    /// initial membership itself, so the group elects a leader even if the preferred leader fails
+    /// immediately. Voter lists from local settings may differ between nodes, so in that case one
+    /// node writes the membership for all.
     pub voters_are_common: bool,
     /// The flush policy of the group's log.
     pub flush: FlushPolicy,
@@ -67,8 +70,8 @@ pub struct ReplicaProgress {
     pub matching: Option<Index>,
     /// Whether the follower responded to its leader within `Timing::election_max`.
     pub alive: bool,
-    /// Whether the follower is alive and has all committed entries, except for at most 4 MiB committed in the last few
-    /// seconds.
+    /// Whether the follower is alive and has all committed entries, except for at most 4 MiB
+    /// committed in the last few seconds.
     pub in_sync: bool,
 }
 
@@ -109,9 +112,9 @@ impl Group {
         self.inner.liveness.leader()
     }
 
-    /// Returns the leader if it is known to be alive: either this replica leads and has a quorum, or it follows and had
-    /// recent contact with its leader. Unlike [`Group::leader`], this returns `None` as soon as this replica can detect
-    /// that the group cannot commit.
+    /// Returns the leader if it is known to be alive: either this replica leads and has a quorum,
+    /// or it follows and had recent contact with its leader. Unlike [`Group::leader`], this returns
+    /// `None` as soon as this replica can detect that the group cannot commit.
     pub fn live_leader(&self) -> Option<NodeId> {
         match self.role() {
             Role::Leading { .. } => self.has_quorum().then_some(self.inner.node),
@@ -127,8 +130,8 @@ impl Group {
         self.inner.liveness.heartbeat.last_contact()
     }
 
-    /// Asks the leader to tell this follower of commits without delay for about the next minute. Call it for every read
-    /// that the follower serves: most calls send nothing.
+    /// Asks the leader to tell this follower of commits without delay for about the next minute.
+    /// Call it for every read that the follower serves: most calls send nothing.
     pub fn request_prompt_commits(&self) {
         let Role::Following { term, leader: Some(leader) } = self.role() else { return };
         if !self.inner.replica.prompt_commits.begin_renewal(term) {
@@ -145,7 +148,8 @@ impl Group {
         });
     }
 
-    /// Returns whether a quorum responded to this leader within `Timing::election_max`, so that it can commit.
+    /// Returns whether a quorum responded to this leader within `Timing::election_max`, so that it
+    /// can commit.
     pub fn has_quorum(&self) -> bool {
         let window = self.inner.timing.election_max;
         let is_leader = matches!(self.role(), Role::Leading { .. });
@@ -158,14 +162,15 @@ impl Group {
         self.inner.liveness.quiescence.is_quiescent()
     }
 
-    /// Returns whether this leader holds its lease, or is quiescent and has a quorum. Calling this does not wake the
-    /// group.
+    /// Returns whether this leader holds its lease, or is quiescent and has a quorum. Calling this
+    /// does not wake the group.
     pub fn is_unchallenged(&self) -> bool {
         self.inner.has_lease() || (self.is_quiescent() && self.has_quorum())
     }
 
-    /// Confirms that a quorum still follows this leader if its lease (`Timing::lease`) has expired. On a leader that is
-    /// partitioned from its followers, this fails after `LEASE_RENEWAL_TIMEOUT`, so that the leader stops serving stale data.
+    /// Confirms that a quorum still follows this leader if its lease (`Timing::lease`) has expired.
+    /// On a leader that is partitioned from its followers, this fails after
+    /// `LEASE_RENEWAL_TIMEOUT`, so that the leader stops serving stale data.
     pub async fn renew_lease(&self, deadline: Instant) -> Result<(), ReadRefused> {
         let group = &*self.inner;
         group.liveness.quiescence.mark_active();
@@ -175,8 +180,8 @@ impl Group {
         if group.has_lease() {
             return Ok(());
         }
-        // A leader that was just quiescent gets more time: its followers confirmed it recently, and a thousand groups
-        // may wake at once.
+        // A leader that was just quiescent gets more time: its followers confirmed it recently, and
+        // a thousand groups may wake at once.
         let window = group.timing.election_max;
         let was_quiescent = group.liveness.quiescence.is_confirmed_within(window);
         let timeout = if was_quiescent { window } else { LEASE_RENEWAL_TIMEOUT };
@@ -188,14 +193,14 @@ impl Group {
         }
     }
 
-    /// Describes the committed entries that were missing from this replica's log when it was opened. Returns `None`
-    /// once they are recovered.
+    /// Describes the committed entries that were missing from this replica's log when it was
+    /// opened. Returns `None` once they are recovered.
     pub fn loss(&self) -> Option<String> {
         self.inner.loss.describe()
     }
 
-    /// Returns the follower that most recently lost entries it had acknowledged to this leader, and the last index it
-    /// lost.
+    /// Returns the follower that most recently lost entries it had acknowledged to this leader, and
+    /// the last index it lost.
     pub fn last_follower_loss(&self) -> Option<(NodeId, Index)> {
         self.inner.replica.followers.last_loss()
     }
@@ -225,7 +230,8 @@ impl Group {
         self.inner.log.fault().filter(|_| self.health() != GroupHealth::Running)
     }
 
-    /// Returns whether this replica is leader and the other in-sync voters form a quorum without it.
+    /// Returns whether this replica is leader and the other in-sync voters form a quorum without
+    /// it.
     pub(crate) fn has_quorum_without_leader(&self) -> bool {
         let Some(followers) = self.replicas() else { return false };
         let voters = followers.iter().filter(|follower| follower.voter).count() + 1;
@@ -253,14 +259,14 @@ impl Group {
         &self.inner.log
     }
 
-    /// Proposes an entry and returns its outcome no later than `deadline`. Dropping the future does not withdraw the
-    /// proposal.
+    /// Proposes an entry and returns its outcome no later than `deadline`. Dropping the future does
+    /// not withdraw the proposal.
     pub async fn propose(&self, proposal: Proposal, deadline: Instant) -> Outcome {
         self.propose_with_progress(proposal, None, deadline, &ProposalProgress::default()).await
     }
 
-    /// Proposes an entry that must be ordered relative to other proposals. The observer in `ordered` is notified until
-    /// the proposal ends, even if this future is dropped.
+    /// Proposes an entry that must be ordered relative to other proposals. The observer in
+    /// `ordered` is notified until the proposal ends, even if this future is dropped.
     pub async fn propose_ordered(
         &self,
         proposal: Proposal,
@@ -287,8 +293,9 @@ impl Group {
         }
     }
 
-    /// Appends `batches` contiguously, starting at exactly the offset `base_offset`. Returns once all are committed, or
-    /// returns the outcome of a batch that was not committed, in which case earlier batches may have been appended.
+    /// Appends `batches` contiguously, starting at exactly the offset `base_offset`. Returns once
+    /// all are committed, or returns the outcome of a batch that was not committed, in which case
+    /// earlier batches may have been appended.
     ///
     /// # Panics
     /// If `batches` is empty.
@@ -302,13 +309,14 @@ impl Group {
         propose_sequence(&self.inner, batches, base_offset, deadline).await
     }
 
-    /// Returns the term in which this replica is leader, once it has applied all entries committed in earlier terms.
-    /// Waits while a newly elected leader is still applying them.
+    /// Returns the term in which this replica is leader, once it has applied all entries committed
+    /// in earlier terms. Waits while a newly elected leader is still applying them.
     pub async fn leading(&self, deadline: Instant) -> Result<Term, NotAppended> {
         leading_term(&self.inner, deadline).await
     }
 
-    /// Proposes advancing the log start offset to `offset`. Every replica then purges the whole segments below it.
+    /// Proposes advancing the log start offset to `offset`. Every replica then purges the whole
+    /// segments below it.
     pub async fn trim(&self, offset: Offset, deadline: Instant) -> Outcome {
         self.propose(Proposal::with_quorum_acks(Payload::Trim(offset)), deadline).await
     }
@@ -323,8 +331,8 @@ impl Group {
         propose_packed(&self.inner, pack::encode(batches), term, deadline).await
     }
 
-    /// Makes every replica read the offsets of `index` from its packs, and purge the entries that they replace. The packs
-    /// must have been committed in `term`.
+    /// Makes every replica read the offsets of `index` from its packs, and purge the entries that
+    /// they replace. The packs must have been committed in `term`.
     pub async fn propose_pack_index(
         &self,
         index: &PackIndex,
@@ -334,8 +342,9 @@ impl Group {
         propose_packed(&self.inner, index.encode(), term, deadline).await
     }
 
-    /// Returns whether this replica has every record from the group's log start offset on. After a snapshot it lacks
-    /// earlier records, and its own log start is too high, until it has applied the trim or the packs that replace them.
+    /// Returns whether this replica has every record from the group's log start offset on. After a
+    /// snapshot it lacks earlier records, and its own log start is too high, until it has applied
+    /// the trim or the packs that replace them.
     pub fn has_log_start(&self) -> bool {
         !self.inner.replica.lacks_log_start.load(Ordering::Acquire)
     }
@@ -370,8 +379,9 @@ impl Group {
         }
     }
 
-    /// Reads committed record batches, starting with the one that contains `from`, up to `bytes_max` bytes. Returns at
-    /// least one batch if `from` is below the high watermark, and none if it is below the log start offset.
+    /// Reads committed record batches, starting with the one that contains `from`, up to
+    /// `bytes_max` bytes. Returns at least one batch if `from` is below the high watermark, and
+    /// none if it is below the log start offset.
     pub async fn read(&self, from: Offset, bytes_max: usize) -> io::Result<Vec<RecordBatch>> {
         self.read_below(from, Offset::new(u64::MAX), bytes_max).await
     }
@@ -396,8 +406,8 @@ impl Group {
         payloads.into_iter().map(parse).collect()
     }
 
-    /// Returns the header of the first committed data entry that ends after `from` and whose max timestamp is at least
-    /// `timestamp`.
+    /// Returns the header of the first committed data entry that ends after `from` and whose max
+    /// timestamp is at least `timestamp`.
     pub async fn find_timestamp(&self, timestamp: i64, from: Offset) -> io::Result<Option<Header>> {
         let watermark = self.watermark();
         let log = self.inner.log.clone();
@@ -405,8 +415,8 @@ impl Group {
         Ok(found.filter(|header| header.next_offset() <= watermark.high_watermark))
     }
 
-    /// Starts a leadership transfer to an in-sync voter and returns without waiting for it to complete. Returns
-    /// `TimedOut`, with no effect, if that follower is not in sync.
+    /// Starts a leadership transfer to an in-sync voter and returns without waiting for it to
+    /// complete. Returns `TimedOut`, with no effect, if that follower is not in sync.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), ReadRefused> {
         let Some(replicas) = self.replicas() else {
             return Err(ReadRefused::NotLeader { leader: self.leader() });
@@ -460,7 +470,8 @@ impl Group {
         )
     }
 
-    /// Returns whether a follower whose log ends at `matching` is close enough to `committed` to count as in sync.
+    /// Returns whether a follower whose log ends at `matching` is close enough to `committed` to
+    /// count as in sync.
     fn is_within_lag(&self, matching: Index, committed: Index) -> bool {
         if matching >= committed {
             return true;

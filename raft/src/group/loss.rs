@@ -1,8 +1,8 @@
 //! Detection of committed entries that are missing from a log after a restart.
 //!
-//! Each replica records its commit position. If the log ends before that position when it is opened, it has lost
-//! entries that a producer may rely on: a power failure discarded unflushed data, or the files were truncated. The
-//! leader resends the entries if another replica has them.
+//! Each replica records its commit position. If the log ends before that position when it is
+//! opened, it has lost entries that a producer may rely on: a power failure discarded unflushed
+//! data, or the files were truncated. The leader resends the entries if another replica has them.
 //!
 //! | state of the log at the recorded position | report |
 //! |---|---|
@@ -45,7 +45,8 @@ impl LostEntries {
         matches!(*self.state(), LogLossState::Missing { .. })
     }
 
-    /// Checks whether the missing entries were recovered or replaced, once `applied` has reached them.
+    /// Checks whether the missing entries were recovered or replaced, once `applied` has reached
+    /// them.
     pub(crate) fn check(&self, log: &Log, name: &str, applied: Option<Index>) {
         let LogLossState::Missing { from, committed } = *self.state() else { return };
         if applied < Some(committed.index) {
@@ -84,13 +85,15 @@ impl LostEntries {
     }
 }
 
-/// Returns whether the log has recovered the lost entry `committed`, or `None` while it has no entry at that index.
+/// Returns whether the log has recovered the lost entry `committed`, or `None` while it has no
+/// entry at that index.
 fn has_recovered(log: &Log, committed: Position) -> Option<bool> {
     let purged = log.state().purged.map(|marker| marker.position.index);
     if purged >= Some(committed.index) {
         return Some(true);
     }
-    // The entry may be absent: a snapshot marker from the leader counts as applied before the log is purged up to it.
+    // The entry may be absent: a snapshot marker from the leader counts as applied before the log
+    // is purged up to it.
     let header = log.header(committed.index).ok().flatten()?;
     Some(header.position == committed)
 }

@@ -1,5 +1,5 @@
-//! Membership changes. The leader compares the current membership with the target and takes one step. No other state is
-//! kept, so any later leader resumes where the previous one stopped.
+//! Membership changes. The leader compares the current membership with the target and takes one
+//! step. No other state is kept, so any later leader resumes where the previous one stopped.
 //!
 //! | state of the group | step |
 //! |---|---|
@@ -12,8 +12,9 @@
 //! | the leader is to be removed and another voter stays | [`Step::HandOver`] to that voter |
 //! | all target members are ready | [`Step::Replace`] the voters in one joint step |
 //!
-//! A voter is removed in the same step that adds its replacement. The group never has fewer voters than both the old
-//! and the new membership, and a failed voter is never removed without a live replacement.
+//! A voter is removed in the same step that adds its replacement. The group never has fewer voters
+//! than both the old and the new membership, and a failed voter is never removed without a live
+//! replacement.
 
 use super::handle::Group;
 use crate::adapter::config;
@@ -135,7 +136,8 @@ fn next_step(
     if !behind.is_empty() {
         return Step::CatchUp(behind);
     }
-    // Entering joint consensus without a live quorum of the new voters would stall the group, and cannot be undone.
+    // Entering joint consensus without a live quorum of the new voters would stall the group, and
+    // cannot be undone.
     let is_unavailable = |member: &&Member| **member != local && !caught_up.contains(member);
     let unavailable: Vec<Member> = target.voters.iter().filter(is_unavailable).copied().collect();
     if 2 * unavailable.len() >= target.voters.len() {
@@ -152,9 +154,9 @@ fn next_step(
 }
 
 impl Group {
-    /// Takes one step towards the membership `target` if this replica is leader, and returns that step. On return, the
-    /// step has either completed or has an unknown outcome, which the next call resolves. The future is boxed to reduce
-    /// compile time, as in `Node`.
+    /// Takes one step towards the membership `target` if this replica is leader, and returns that
+    /// step. On return, the step has either completed or has an unknown outcome, which the next
+    /// call resolves. The future is boxed to reduce compile time, as in `Node`.
     pub fn step_towards<'a>(
         &'a self,
         target: &'a Membership,
@@ -169,7 +171,8 @@ impl Group {
                 members.iter().map(|member| member.raft_id()).collect()
             };
             let changes = match &step {
-                // A deposed leader may not know that the membership has changed, so confirm leadership first.
+                // A deposed leader may not know that the membership has changed, so confirm
+                // leadership first.
                 Step::Done => {
                     let confirmed = self.linearize(deadline).await;
                     return confirmed.map(|_| step).map_err(|error| error.to_string());
@@ -346,7 +349,8 @@ mod tests {
     }
 
     proptest! {
-        /// If all replicas catch up, a group reaches any target membership from any starting membership and leader.
+        /// If all replicas catch up, a group reaches any target membership from any starting
+        /// membership and leader.
         #[test]
         fn membership_steps_converge_to_any_target(
             voters in prop::collection::btree_set(1..6_u64, 1..5),

@@ -1,4 +1,5 @@
-//! One Raft group on this node: its public handle, the path of a proposal, and the task that supervises it.
+//! One Raft group on this node: its public handle, the path of a proposal, and the task that
+//! supervises it.
 //!
 //! A module in this list uses only modules below it.
 //!

@@ -1,14 +1,16 @@
-//! The outcome of a proposal, and the reasons for rejecting a read. An outcome is reported as definite only when it is
-//! certain.
+//! The outcome of a proposal, and the reasons for rejecting a read. An outcome is reported as
+//! definite only when it is certain.
 //!
 //! The outcome combines three sources:
-//! - openraft's response. `ForwardToLeader` is returned before a proposal gets an index, so it is definite.
-//!   `LogEntryDiscarded` is returned when the local entry is truncated, and another leader may have committed it.
-//! - The proposal's ticket, which the log store marks just before it appends the entry. A stopping core silently drops
-//!   its responders; the mark shows whether the log may contain the entry.
-//! - The deadline. A proposal in the core's queue cannot be withdrawn, and the core appends it even if the proposer is
-//!   gone, so an expired deadline yields `Unknown` regardless of the ticket. It is definite only while the core does
-//!   not hold the proposal (while waiting for the byte budget, the append lock or the lease).
+//! - openraft's response. `ForwardToLeader` is returned before a proposal gets an index, so it is
+//!   definite. `LogEntryDiscarded` is returned when the local entry is truncated, and another
+//!   leader may have committed it.
+//! - The proposal's ticket, which the log store marks just before it appends the entry. A stopping
+//!   core silently drops its responders; the mark shows whether the log may contain the entry.
+//! - The deadline. A proposal in the core's queue cannot be withdrawn, and the core appends it even
+//!   if the proposer is gone, so an expired deadline yields `Unknown` regardless of the ticket. It
+//!   is definite only while the core does not hold the proposal (while waiting for the byte budget,
+//!   the append lock or the lease).
 //!
 //! | cause | held by the core | submitted to the log | outcome |
 //! |---|---|---|---|
@@ -53,7 +55,8 @@ pub struct Appended {
 /// The reason why a proposal definitely did not enter the log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotAppended {
-    /// This replica is not the leader, or is not ready to serve yet. Retry on another node or later.
+    /// This replica is not the leader, or is not ready to serve yet. Retry on another node or
+    /// later.
     #[error("this replica is not the leader (leader: {})", match leader { Some(node) => node.to_string(), None => "unknown".into() })]
     NotLeader {
         /// The current leader, if known.
@@ -83,7 +86,8 @@ pub enum Outcome {
     Appended(Appended),
     /// The entry is definitely not in the log, and never will be.
     NotAppended(NotAppended),
-    /// The entry may or may not be committed, now or later: leadership was lost or the deadline passed.
+    /// The entry may or may not be committed, now or later: leadership was lost or the deadline
+    /// passed.
     Unknown(String),
 }
 

@@ -1,4 +1,5 @@
-//! The path of a proposal from its proposer to the log and back. See `outcome` for the meaning of each result.
+//! The path of a proposal from its proposer to the log and back. See `outcome` for the meaning of
+//! each result.
 
 use super::state::{GroupHealth, Inner};
 use super::submit::submit;
@@ -23,8 +24,8 @@ use storage::{EntryKind, Offset, Term, planted};
 use tokio::sync::{OwnedRwLockWriteGuard, OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// The maximum delay between attempts while the leader's lease is expired (its group was quiescent, it was just
-/// elected, or its disk stalled).
+/// The maximum delay between attempts while the leader's lease is expired (its group was quiescent,
+/// it was just elected, or its disk stalled).
 const LEASE_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The content of a proposal.
@@ -47,7 +48,8 @@ pub struct Proposal {
     pub acks: Acks,
     /// Append only if the next record would get exactly this offset.
     pub expected_end: Option<Offset>,
-    /// The maximum size in bytes of a merged batch that this batch may become part of; 0 disables merging.
+    /// The maximum size in bytes of a merged batch that this batch may become part of; 0 disables
+    /// merging.
     pub merged_bytes_max: usize,
 }
 
@@ -75,10 +77,12 @@ impl Payload {
 
 /// The constraints that order a proposal relative to other proposals of the upper layer.
 pub struct Ordered {
-    /// Append only in this term, because the state from which the order was derived is valid only within it.
+    /// Append only in this term, because the state from which the order was derived is valid only
+    /// within it.
     pub term: Term,
-    /// The observer of the proposal. The next proposal in the order may be made only after this one is placed in the
-    /// log. Until then, openraft may still reject it, for example because the lease expired, and accept a later one.
+    /// The observer of the proposal. The next proposal in the order may be made only after this one
+    /// is placed in the log. Until then, openraft may still reject it, for example because the
+    /// lease expired, and accept a later one.
     pub observer: Arc<dyn ProposalObserver>,
 }
 
@@ -88,12 +92,14 @@ pub struct ProposalProgress {
     follower_observer: Option<Arc<dyn FollowerObserver>>,
     /// The ticket of the latest attempt.
     ticket: Mutex<Option<Arc<ProposalTracker>>>,
-    /// The progress of the merge that the proposal joined, used until the proposal has its own ticket.
+    /// The progress of the merge that the proposal joined, used until the proposal has its own
+    /// ticket.
     merge: OnceLock<Arc<Self>>,
 }
 
 impl ProposalProgress {
-    /// Creates the progress for a future proposal. The observer `follower_observer` is notified as followers store it.
+    /// Creates the progress for a future proposal. The observer `follower_observer` is notified as
+    /// followers store it.
     pub fn new(follower_observer: Option<Arc<dyn FollowerObserver>>) -> Self {
         Self { follower_observer, ..Self::default() }
     }
@@ -193,8 +199,8 @@ pub(crate) async fn propose_packed(
     append(group, write, term, resources, deadline).await
 }
 
-/// Submits a batch to the core without retrying. It must be admitted by `admit_by`, and its commit is awaited until
-/// `deadline`.
+/// Submits a batch to the core without retrying. It must be admitted by `admit_by`, and its commit
+/// is awaited until `deadline`.
 pub(crate) async fn propose_once(
     group: &Arc<Inner>,
     batch: RecordBatch,
@@ -241,7 +247,8 @@ struct AdmittedProposal {
     append_lock: Option<AppendLockGuard>,
 }
 
-/// Performs all checks and reservations that precede submission to the core. Any failure here is definite.
+/// Performs all checks and reservations that precede submission to the core. Any failure here is
+/// definite.
 async fn admit(
     group: &Arc<Inner>,
     write: &PreparedProposal<'_>,
@@ -259,8 +266,8 @@ async fn admit(
         (EntryKind::Data, None) => Some(lock_shared(group, deadline).await?),
         (_, None) => None,
     };
-    // Read the term before checking the log end offset. If another leader appends after the check, the term changes and
-    // the core rejects the proposal.
+    // Read the term before checking the log end offset. If another leader appends after the check,
+    // the term changes and the core rejects the proposal.
     let term = wait_until_leading(group, deadline).await?;
     if let Some(expected) = expected_end {
         check_log_end(group, expected)?;
@@ -268,7 +275,8 @@ async fn admit(
     Ok(AdmittedProposal { term, bytes_permit, append_lock })
 }
 
-/// Returns the term in which this replica is leader. Waits while it is elected but not ready to serve.
+/// Returns the term in which this replica is leader. Waits while it is elected but not ready to
+/// serve.
 pub(crate) async fn leading_term(
     group: &Arc<Inner>,
     deadline: Instant,
@@ -317,7 +325,8 @@ async fn lock_shared(
     }
 }
 
-/// Acquires the append lock exclusively, so that no data is in flight and the log end offset is stable.
+/// Acquires the append lock exclusively, so that no data is in flight and the log end offset is
+/// stable.
 async fn lock_exclusive(
     group: &Arc<Inner>,
     deadline: Instant,
@@ -328,8 +337,9 @@ async fn lock_exclusive(
     }
 }
 
-/// Proposes `batches` contiguously, starting at exactly the offset `base_offset`. Returns once all are committed, or returns
-/// the outcome of the first batch that was not. Batches before that one may have been appended.
+/// Proposes `batches` contiguously, starting at exactly the offset `base_offset`. Returns once all
+/// are committed, or returns the outcome of the first batch that was not. Batches before that one
+/// may have been appended.
 pub(crate) async fn propose_sequence(
     group: &Arc<Inner>,
     batches: Vec<RecordBatch>,
@@ -355,8 +365,8 @@ pub(crate) async fn propose_sequence(
     for batch in batches {
         let (observer, appended) = AppendNotifier::new();
         in_flight.push(append_next(group, batch, term, Arc::clone(&guard), observer, deadline));
-        // The next batch may be proposed only once this one is in the log. Keep polling earlier batches so that they
-        // release their budget.
+        // The next batch may be proposed only once this one is in the log. Keep polling earlier
+        // batches so that they release their budget.
         tokio::pin!(appended);
         let is_appended = loop {
             tokio::select! {
@@ -469,7 +479,8 @@ async fn append(
             SubmitOutcome::Done(outcome) => return outcome,
             SubmitOutcome::LeaseExpired(returned) => resources = returned,
         }
-        // A heartbeat acknowledged by a quorum renews the lease. Send one now rather than wait for the next round.
+        // A heartbeat acknowledged by a quorum renews the lease. Send one now rather than wait for
+        // the next round.
         group.liveness.send_heartbeat();
         group.wait_for_lease(deadline.min(Instant::now() + LEASE_RETRY_INTERVAL)).await;
         if Instant::now() >= deadline {
@@ -526,8 +537,8 @@ async fn attempt(
     }
 }
 
-/// Waits for the early acknowledgement. Never completes if none was requested or the ticket was dropped; `ended` then
-/// provides the outcome.
+/// Waits for the early acknowledgement. Never completes if none was requested or the ticket was
+/// dropped; `ended` then provides the outcome.
 async fn wait_for_early_ack(ack: Option<oneshot::Receiver<AssignedPosition>>) -> AssignedPosition {
     match ack {
         Some(ack) => match ack.await {
@@ -555,8 +566,8 @@ fn resolve_outcome(
             ticket.mark_committed(committed, group.replica.followers.first_to_store(position));
             Outcome::Appended(appended(AssignedPosition { position, base_offset }, reply))
         }
-        // openraft returns this only for a proposal without an index. If it ever did so for one submitted to the log,
-        // neither reporting "not appended" nor retrying would be correct.
+        // openraft returns this only for a proposal without an index. If it ever did so for one
+        // submitted to the log, neither reporting "not appended" nor retrying would be correct.
         Ok((Err(ClientWriteError::ForwardToLeader(forward)), resources))
             if !ticket.is_submitted() =>
         {

@@ -13,8 +13,8 @@ use storage::{Index, Marker, Offset, SealedEnd};
 /// | records with packs | also the last checkpointed boundary before the first pack with all its records in the packs |
 /// | commands only | the last checkpointed boundary before the last sealed segment |
 ///
-/// The effect of purged commands is preserved in the state machine's checkpoint. The last sealed segment is kept so
-/// that a follower that was briefly offline can catch up from the log.
+/// The effect of purged commands is preserved in the state machine's checkpoint. The last sealed
+/// segment is kept so that a follower that was briefly offline can catch up from the log.
 pub(crate) fn purge_point(
     ends: &[SealedEnd],
     checkpoints: &BTreeSet<Index>,

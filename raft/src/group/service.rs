@@ -1,4 +1,5 @@
-//! The receiving end of `adapter::network`: handles a peer's request to one group and encodes the reply.
+//! The receiving end of `adapter::network`: handles a peer's request to one group and encodes the
+//! reply.
 
 use super::guard::MessageValidator;
 use super::state::Inner;
@@ -20,14 +21,15 @@ use std::time::Duration;
 use storage::{Term, planted};
 use tokio::time::{Instant, timeout};
 
-/// The maximum time that catch-up entries for a new replica are throttled, since the leader is waiting for the
-/// response.
+/// The maximum time that catch-up entries for a new replica are throttled, since the leader is
+/// waiting for the response.
 const THROTTLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The reason with which a replica of a quiescent group rejects a vote request.
 const HAS_LEADER: &str = "the group has a leader";
 
-/// Passes a request to the group's core and encodes the response. A rejection makes the peer back off. A message that
-/// no correct member would send is a protocol violation (`ProtocolViolation`) and never reaches the core.
+/// Passes a request to the group's core and encodes the response. A rejection makes the peer back
+/// off. A message that no correct member would send is a protocol violation (`ProtocolViolation`)
+/// and never reaches the core.
 pub(crate) async fn serve(
     group: &Inner,
     from: NodeId,
@@ -110,8 +112,8 @@ pub(crate) async fn serve(
 async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Bytes> {
     let raft = &group.raft;
 
-    // The remaining disk space is reserved for writes needed to free space: trims, votes, metadata and commits.
-    // Transaction markers may use it too, because a trim cannot overtake them.
+    // The remaining disk space is reserved for writes needed to free space: trims, votes, metadata
+    // and commits. Transaction markers may use it too, because a trim cannot overtake them.
     if request.entries.iter().any(has_produced_records) && !group.log.accepts_records() {
         return reject("this node's disk is full and accepts no more records");
     }
@@ -124,8 +126,9 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
     };
     let started = (!request.entries.is_empty()).then(Instant::now);
     let result = raft.call(|raft| async move { raft.append_entries(request).await }).await;
-    // A learner flushes before acknowledging, regardless of the flush policy. Once it becomes a voter, the replica it
-    // replaces is deleted, and a power failure must not then lose the whole log.
+    // A learner flushes before acknowledging, regardless of the flush policy. Once it becomes a
+    // voter, the replica it replaces is deleted, and a power failure must not then lose the whole
+    // log.
     if started.is_some() && !group.replica.is_voter(group.member) && !group.log.is_durable() {
         let log = group.log.clone();
         if let Err(error) = blocking(move || log.sync()).await {

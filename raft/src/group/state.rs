@@ -45,7 +45,8 @@ pub(crate) struct Inner {
     /// The budget of in-flight proposal bytes, shared by all groups.
     pub(crate) proposal_budget: ProposalBudget,
     pub(crate) paced: PacedQueue<Submission>,
-    /// The append lock: shared for ordinary appends, exclusive for appends that expect a specific log end offset.
+    /// The append lock: shared for ordinary appends, exclusive for appends that expect a specific
+    /// log end offset.
     pub(crate) append_lock: Arc<RwLock<()>>,
     pub(crate) liveness: Arc<ReplicaLiveness>,
     pub(crate) loss: LostEntries,
@@ -65,12 +66,14 @@ impl Inner {
         }
     }
 
-    /// Returns whether this replica is leader and its lease (`Timing::lease`) is valid. A newer leader may still exist.
+    /// Returns whether this replica is leader and its lease (`Timing::lease`) is valid. A newer
+    /// leader may still exist.
     pub(crate) fn has_lease(&self) -> bool {
         self.liveness.is_quorum_acked_within(self.timing.lease())
     }
 
-    /// Waits until a heartbeat round renews the lease. Returns whether that happened before `deadline`.
+    /// Waits until a heartbeat round renews the lease. Returns whether that happened before
+    /// `deadline`.
     pub(crate) async fn wait_for_lease(&self, deadline: Instant) -> bool {
         let mut metrics = self.raft.metrics();
         while !self.has_lease() {

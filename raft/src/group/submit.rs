@@ -7,18 +7,20 @@ use crate::pacer::{NextWave, Pacing};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
-/// The largest batch that is paced. A producer gets one paced batch into each wave, so the full batches of a producer with a
-/// backlog must not wait.
+/// The largest batch that is paced. A producer gets one paced batch into each wave, so the full
+/// batches of a producer with a backlog must not wait.
 const PACED_BYTES_MAX: usize = 4 << 10;
 
-/// Submits a proposal, after which it cannot be withdrawn. After an error, it is definitely not in the log.
+/// Submits a proposal, after which it cannot be withdrawn. After an error, it is definitely not in
+/// the log.
 pub(super) async fn submit(
     group: &Arc<Inner>,
     mut submission: Submission,
     may_be_paced: bool,
     deadline: Instant,
 ) -> Result<(), NotAppended> {
-    // A larger window means that rounds spend their time on the network, where waiting for one would save nothing.
+    // A larger window means that rounds spend their time on the network, where waiting for one
+    // would save nothing.
     let is_paced = may_be_paced
         && submission.data.payload.len() <= PACED_BYTES_MAX
         && (group.replica.window().requests == 1 || group.paced.is_forced());
@@ -29,7 +31,8 @@ pub(super) async fn submit(
                 submission.completion.round = Some(round);
             }
             Pacing::FirstHeld(wave) => {
-                // A separate task submits the held proposals, because any of their proposers may be cancelled.
+                // A separate task submits the held proposals, because any of their proposers may be
+                // cancelled.
                 group.tasks.spawn(submit_held(Arc::clone(group), wave));
                 return Ok(());
             }

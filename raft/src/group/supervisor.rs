@@ -1,5 +1,5 @@
-//! The supervisor task of each group. It watches openraft's state, publishes the role, purges the log, bootstraps a new
-//! group, and detects when the core stops.
+//! The supervisor task of each group. It watches openraft's state, publishes the role, purges the
+//! log, bootstraps a new group, and detects when the core stops.
 
 use super::purge::purge_point;
 use super::state::Inner;
@@ -18,16 +18,17 @@ use tokio::time::{Instant, sleep_until};
 
 /// How long the other voters of a new group wait for the preferred leader before they campaign.
 pub(crate) const PREFERRED_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The initial delay before the preferred leader of a new group retries its election, since other voters may open the
-/// group slightly later. It doubles with each retry.
+/// The initial delay before the preferred leader of a new group retries its election, since other
+/// voters may open the group slightly later. It doubles with each retry.
 const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(25);
-/// The delay between purge attempts. A leader postpones a purge while it is still replicating the affected entries.
+/// The delay between purge attempts. A leader postpones a purge while it is still replicating the
+/// affected entries.
 const PURGE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A placeholder delay for timers that are disabled.
 const FAR_FUTURE: Duration = Duration::from_hours(24);
 
-/// Runs until the group closes or its core stops. If `voters_are_common` was set, a new group already has its initial
-/// membership.
+/// Runs until the group closes or its core stops. If `voters_are_common` was set, a new group
+/// already has its initial membership.
 pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bool) {
     let mut metrics = group.raft.server_metrics();
     let mut watermarks = group.replica.watermark.subscribe();
@@ -101,7 +102,8 @@ impl FirstElection {
     }
 }
 
-/// Records and logs why the core stopped. The log's error is preferred, because it is more specific than the core's.
+/// Records and logs why the core stopped. The log's error is preferred, because it is more specific
+/// than the core's.
 fn mark_broken(group: &Inner) {
     let core_error = || match &group.raft.metrics().borrow_watched().running_state {
         Err(fatal) => fatal.to_string(),
@@ -165,8 +167,8 @@ fn apply_event(group: &Inner, event: RoleEvent) {
     }
 }
 
-/// Bootstraps a new group immediately if this node is its preferred leader. On other voters, returns the time at which
-/// to do so.
+/// Bootstraps a new group immediately if this node is its preferred leader. On other voters,
+/// returns the time at which to do so.
 async fn bootstrap_or_defer(
     group: &Arc<Inner>,
     voters: &[NodeId],
@@ -205,7 +207,8 @@ async fn initialize(group: &Inner, voters: &[NodeId]) {
     }
 }
 
-/// Takes one step towards the purge point. Returns the time of the next check if it has not been reached.
+/// Takes one step towards the purge point. Returns the time of the next check if it has not been
+/// reached.
 async fn purge(group: &Arc<Inner>) -> Option<Instant> {
     let watermark = *group.replica.watermark.borrow();
     let ends = group.log.sealed_ends();

@@ -1,4 +1,5 @@
-//! The exchange of quiescence claims: one message per peer and round replaces the heartbeats of all idle groups.
+//! The exchange of quiescence claims: one message per peer and round replaces the heartbeats of all
+//! idle groups.
 
 use super::replica::ReplicaLiveness;
 use crate::adapter::codec::{self, RpcKind};
@@ -12,8 +13,8 @@ use storage::{GroupId, Position};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-/// The time that each group of a node adds to the timeout of its claims. Confirmations are late on an overloaded node,
-/// and waking all its groups would multiply the load.
+/// The time that each group of a node adds to the timeout of its claims. Confirmations are late on
+/// an overloaded node, and waking all its groups would multiply the load.
 const TIMEOUT_PER_GROUP: Duration = Duration::from_millis(1);
 
 /// Returns how long a node with `groups` replicas waits for the confirmation of a claim.
@@ -43,8 +44,8 @@ impl QuiescenceClaims {
         Self { transport, tasks, by_peer: BTreeMap::new() }
     }
 
-    /// Queues claims instead of a due heartbeat if the group is quiescent. Returns whether it is. The group wakes if
-    /// no quorum has confirmed a claim within `timeout`.
+    /// Queues claims instead of a due heartbeat if the group is quiescent. Returns whether it is.
+    /// The group wakes if no quorum has confirmed a claim within `timeout`.
     pub(crate) fn stand_in_for(
         &mut self,
         group: &Arc<ReplicaLiveness>,
@@ -83,7 +84,8 @@ impl QuiescenceClaims {
                 );
                 // Do not wake the groups: heartbeats would not reach an unreachable peer either.
                 let Ok(response) = call.await else { return };
-                // A peer of an earlier version rejects the message, which counts as disputing every claim.
+                // A peer of an earlier version rejects the message, which counts as disputing every
+                // claim.
                 let verdicts = codec::decode_reply::<Vec<bool>>(&response).ok();
                 let verdicts = verdicts.and_then(|(verdicts, _)| verdicts.ok()).unwrap_or_default();
                 for (index, group) in groups.iter().enumerate() {
@@ -98,8 +100,8 @@ impl QuiescenceClaims {
     }
 }
 
-/// Responds to a peer's claims. A claim is confirmed if the local replica follows that peer in the claimed term and has
-/// applied the claimed entry.
+/// Responds to a peer's claims. A claim is confirmed if the local replica follows that peer in the
+/// claimed term and has applied the claimed entry.
 pub(crate) fn handle_claims(
     from: NodeId,
     body: &[u8],

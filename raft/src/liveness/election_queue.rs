@@ -1,12 +1,13 @@
 //! Limits how many of a node's leaderless groups run their election timers at once.
 //!
-//! When a cluster starts, or a node that led hundreds of groups is partitioned away, all those groups are leaderless at
-//! the same time. If they all campaigned at once, their vote requests would queue behind each other until the elections
-//! timed out, and so would every retry. They therefore campaign in batches.
+//! When a cluster starts, or a node that led hundreds of groups is partitioned away, all those
+//! groups are leaderless at the same time. If they all campaigned at once, their vote requests
+//! would queue behind each other until the elections timed out, and so would every retry. They
+//! therefore campaign in batches.
 //!
-//! Groups whose preferred leader is this node go first, so leaders are elected on the right nodes and no two nodes
-//! start with the same groups. A group that elects no leader during its time slot moves to the back of the queue, so
-//! groups without a quorum do not block the others.
+//! Groups whose preferred leader is this node go first, so leaders are elected on the right nodes
+//! and no two nodes start with the same groups. A group that elects no leader during its time slot
+//! moves to the back of the queue, so groups without a quorum do not block the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,7 +32,8 @@ pub(crate) struct ElectionQueue {
     slot_duration: Duration,
     /// The groups that currently have a slot, with its start time.
     campaigning: BTreeMap<GroupId, Instant>,
-    /// The groups whose slot ended without a leader. They queue behind groups that have not had a slot.
+    /// The groups whose slot ended without a leader. They queue behind groups that have not had a
+    /// slot.
     timed_out: BTreeSet<GroupId>,
 }
 
@@ -40,7 +42,8 @@ impl ElectionQueue {
         Self { slot_duration, campaigning: BTreeMap::new(), timed_out: BTreeSet::new() }
     }
 
-    /// Returns the groups that may campaign now: at most [`CAMPAIGNS_MAX`] of those in `leaderless`.
+    /// Returns the groups that may campaign now: at most [`CAMPAIGNS_MAX`] of those in
+    /// `leaderless`.
     pub(crate) fn admit(
         &mut self,
         leaderless: &[LeaderlessGroup],

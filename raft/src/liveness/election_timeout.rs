@@ -1,8 +1,9 @@
-//! The adaptive election timeout: how long a leader may be silent before its followers start their election timers.
+//! The adaptive election timeout: how long a leader may be silent before its followers start their
+//! election timers.
 //!
-//! A late heartbeat does not always mean that the leader has failed. This node may have been stalled itself, or many
-//! groups may be competing for a few CPU cores. Elections would then only add load, and the new leaders would be just
-//! as late. The timeout therefore grows:
+//! A late heartbeat does not always mean that the leader has failed. This node may have been
+//! stalled itself, or many groups may be competing for a few CPU cores. Elections would then only
+//! add load, and the new leaders would be just as late. The timeout therefore grows:
 //!
 //! | condition | added time |
 //! |---|---|
@@ -10,8 +11,8 @@
 //! | many groups | a little per group, since their heartbeats arrive one after another |
 //! | many recent elections | up to three times `election_min`, until elections subside |
 //!
-//! If a leader's process exits, its groups fail over immediately regardless of this table, because the closed
-//! connection shows that it is gone.
+//! If a leader's process exits, its groups fail over immediately regardless of this table, because
+//! the closed connection shows that it is gone.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -20,8 +21,8 @@ use tokio::time::Instant;
 const PER_GROUP: Duration = Duration::from_micros(200);
 /// The window over which late rounds and elections are counted.
 const WINDOW: Duration = Duration::from_secs(5);
-/// The number of elections within [`WINDOW`] that counts as normal. One election per `GROUPS_PER_NORMAL_ELECTION` groups
-/// also counts as normal.
+/// The number of elections within [`WINDOW`] that counts as normal. One election per
+/// `GROUPS_PER_NORMAL_ELECTION` groups also counts as normal.
 const NORMAL_ELECTIONS_MAX: u64 = 4;
 const GROUPS_PER_NORMAL_ELECTION: u64 = 50;
 /// The maximum multiple of `election_min` that frequent elections add.
@@ -54,8 +55,8 @@ impl AdaptiveElectionTimeout {
         }
     }
 
-    /// Returns the timeout for the round that starts at `now`, given the number of groups and the total election count
-    /// since startup.
+    /// Returns the timeout for the round that starts at `now`, given the number of groups and the
+    /// total election count since startup.
     pub(crate) fn next_timeout(&mut self, now: Instant, groups: usize, elections: u64) -> Duration {
         let groups = u32::try_from(groups).unwrap_or(u32::MAX);
         let window_start = *self.window_start.get_or_insert(now);

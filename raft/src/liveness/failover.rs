@@ -1,5 +1,5 @@
-//! Fast failover: when a leader's process exits or stops responding, its groups do not wait for openraft's election
-//! timeout.
+//! Fast failover: when a leader's process exits or stops responding, its groups do not wait for
+//! openraft's election timeout.
 //!
 //! | the leader's node | its groups fail over |
 //! |---|---|
@@ -7,16 +7,17 @@
 //! | has sent nothing, not even a transport heartbeat, and the group has had no leader contact | after `election_min` or longer: see `election_timeout` |
 //! | is alive, and only its disk or this group hangs | after openraft's timeout, if heartbeats stop |
 //!
-//! The `election_timeout` module decides how much longer than `election_min` a leader may be silent.
+//! The `election_timeout` module decides how much longer than `election_min` a leader may be
+//! silent.
 //!
-//! Failure detection is only a hint and never weakens the voting rules. A follower that suspects its leader releases
-//! its own lease on that leader (so that it would grant a vote) and starts a pre-vote. Peers that still have contact
-//! with the leader reject it, as they would any other. A false suspicion costs one message. If a leader hangs and then
-//! resumes, its own lease ([`crate::Timing`]) has expired before any follower released its lease because of the
-//! silence.
+//! Failure detection is only a hint and never weakens the voting rules. A follower that suspects
+//! its leader releases its own lease on that leader (so that it would grant a vote) and starts a
+//! pre-vote. Peers that still have contact with the leader reject it, as they would any other. A
+//! false suspicion costs one message. If a leader hangs and then resumes, its own lease
+//! ([`crate::Timing`]) has expired before any follower released its lease because of the silence.
 //!
-//! The followers of a group campaign one after another to avoid split votes. The order varies by group, so the
-//! leaderships of a failed node spread over the remaining nodes.
+//! The followers of a group campaign one after another to avoid split votes. The order varies by
+//! group, so the leaderships of a failed node spread over the remaining nodes.
 
 use super::replica::ReplicaLiveness;
 use crate::transport::{PeerEvent, Transport};
@@ -32,13 +33,14 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The delay between the campaigns of two followers: enough for a pre-vote and a vote persisted on both disks. It
-/// doubles each round, because a busy machine may need longer.
+/// The delay between the campaigns of two followers: enough for a pre-vote and a vote persisted on
+/// both disks. It doubles each round, because a busy machine may need longer.
 const SLOT_DURATION: Duration = Duration::from_millis(100);
-/// The delay before the first campaign, so that the other followers have also detected the failure and will grant their
-/// votes.
+/// The delay before the first campaign, so that the other followers have also detected the failure
+/// and will grant their votes.
 const DETECTION_GRACE: Duration = Duration::from_millis(50);
-/// The delay before the first campaign after a leader went silent, which each follower detects with its own timer.
+/// The delay before the first campaign after a leader went silent, which each follower detects with
+/// its own timer.
 const SILENCE_GRACE: Duration = Duration::from_millis(20);
 /// The number of times each follower campaigns before falling back to the election timeout.
 const ROUNDS: u32 = 6;
@@ -80,8 +82,8 @@ impl LeaderFailureDetector {
         Self { transport, tasks }
     }
 
-    /// Schedules a failover if both the group's leader and its node will have been silent for `timeout` by the next
-    /// round.
+    /// Schedules a failover if both the group's leader and its node will have been silent for
+    /// `timeout` by the next round.
     pub(crate) fn check(
         &self,
         group: &Arc<ReplicaLiveness>,
@@ -119,7 +121,8 @@ impl LeaderFailureDetector {
     }
 }
 
-/// Campaigns in this replica's time slots, beginning at `start`, until a new leader is elected or `failed` is back.
+/// Campaigns in this replica's time slots, beginning at `start`, until a new leader is elected or
+/// `failed` is back.
 async fn fail_over(
     group: Arc<ReplicaLiveness>,
     failed: NodeId,
@@ -138,7 +141,8 @@ async fn fail_over(
         (metrics.vote, voters)
     };
     group.heartbeat.retract();
-    // A transfer request that names another replica only releases this replica's lease on the current leader.
+    // A transfer request that names another replica only releases this replica's lease on the
+    // current leader.
     let request = TransferLeaderRequest::new(vote, vote.leader_id().voted_for, None);
     let release = group.raft.call(|raft| async move { raft.handle_transfer_leader(request).await });
     if release.await.is_err() {
@@ -159,7 +163,8 @@ async fn fail_over(
             () = sleep_until(due) => {}
         }
         match group.role() {
-            // This replica has voted for another candidate. Give that candidate until the next round.
+            // This replica has voted for another candidate. Give that candidate until the next
+            // round.
             Role::Following { leader: None, .. } if !has_waited => {
                 has_waited = true;
                 continue;

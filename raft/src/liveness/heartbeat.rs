@@ -1,5 +1,5 @@
-//! The per-replica state behind heartbeat scheduling: when the leader was last heard, and whether the election timer
-//! runs. `ticker` acts on it in each round.
+//! The per-replica state behind heartbeat scheduling: when the leader was last heard, and whether
+//! the election timer runs. `ticker` acts on it in each round.
 
 use crate::Role;
 use std::sync::Mutex;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use storage::{Index, Term};
 use tokio::time::Instant;
 
-/// An in-sync follower must have every entry that was committed this long ago. Sampling stretches this to at most twice
-/// as long.
+/// An in-sync follower must have every entry that was committed this long ago. Sampling stretches
+/// this to at most twice as long.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 
 /// The heartbeat and election timer state of one group.
@@ -21,10 +21,11 @@ struct ElectionTimerState {
     last_contact: Option<Instant>,
     /// The time until which this replica of a new group defers to the preferred leader.
     deferred_until: Option<Instant>,
-    /// When this replica last confirmed a quiescence claim. Cleared by a Raft message from the leader, or when the
-    /// replica abandons that leader.
+    /// When this replica last confirmed a quiescence claim. Cleared by a Raft message from the
+    /// leader, or when the replica abandons that leader.
     confirmed_at: Option<Instant>,
-    /// Two samples of the applied index: `settled` is the older one, `latest_sample` the more recent.
+    /// Two samples of the applied index: `settled` is the older one, `latest_sample` the more
+    /// recent.
     settled: Option<Index>,
     latest_sample: Option<(Instant, Index)>,
     /// The start of the leader silence for which a failover check has been scheduled.
@@ -46,8 +47,8 @@ pub(super) enum HeartbeatAction {
 }
 
 impl Heartbeat {
-    /// Creates the state of a replica that does not campaign for `delay`, unless its group elects a leader and then
-    /// loses it.
+    /// Creates the state of a replica that does not campaign for `delay`, unless its group elects a
+    /// leader and then loses it.
     pub(crate) fn deferred(delay: Duration) -> Self {
         let waits_until = Some(Instant::now() + delay);
         Self(Mutex::new(ElectionTimerState {
@@ -85,7 +86,8 @@ impl Heartbeat {
         self.state().last_contact
     }
 
-    /// Marks the leader silence that began at `since` as handled. Returns whether it was not marked before.
+    /// Marks the leader silence that began at `since` as handled. Returns whether it was not marked
+    /// before.
     pub(crate) fn mark_suspected(&self, since: Instant) -> bool {
         self.state().suspected_since.replace(since) != Some(since)
     }
@@ -110,7 +112,8 @@ impl Heartbeat {
         self.state().settled
     }
 
-    /// Returns whether this replica confirmed a claim of its quiescent leader after `cutoff` and so has nothing to do.
+    /// Returns whether this replica confirmed a claim of its quiescent leader after `cutoff` and so
+    /// has nothing to do.
     pub(super) fn is_quiescent_after(&self, cutoff: Instant) -> bool {
         let state = self.state();
         !state.timer_running && state.confirmed_at > Some(cutoff)

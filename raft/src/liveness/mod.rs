@@ -1,8 +1,9 @@
-//! Keeps every group led: schedules heartbeats and election timers, quiesces idle groups, and fails over when a leader
-//! dies. Safety does not depend on this module, which only decides when openraft sends heartbeats and campaigns.
+//! Keeps every group led: schedules heartbeats and election timers, quiesces idle groups, and fails
+//! over when a leader dies. Safety does not depend on this module, which only decides when openraft
+//! sends heartbeats and campaigns.
 //!
-//! The tasks here see a group only through its [`replica::ReplicaLiveness`]. They cannot change its role, and know
-//! nothing about proposals.
+//! The tasks here see a group only through its [`replica::ReplicaLiveness`]. They cannot change its
+//! role, and know nothing about proposals.
 //!
 //! ```text
 //!   ticker            one task per node: runs the heartbeat rounds of all groups

@@ -1,19 +1,20 @@
 //! Quiescence: an idle group exchanges no Raft messages, as in CockroachDB and TiKV.
 //!
-//! A heartbeat wakes the cores of all replicas and costs almost as much as a record. Instead, a node sends each peer
-//! one message with a claim for each of its idle groups (see `claims`). The peer checks the claims against its replicas
-//! without waking any core.
+//! A heartbeat wakes the cores of all replicas and costs almost as much as a record. Instead, a
+//! node sends each peer one message with a claim for each of its idle groups (see `claims`). The
+//! peer checks the claims against its replicas without waking any core.
 //!
 //! ```text
 //!           idle for IDLE_AFTER, all entries applied, a quorum responds
 //!   awake ───────────────────────────────────────────────────────────────▶ quiescent
 //!         ◀───────────────────────────────────────────────────────────────
-//!           a write, a read, a membership or leader change; a follower disputes a claim; no quorum confirms
+//!           a write, a read, a membership or leader change; a follower disputes a claim; no quorum
+//!           confirms
 //! ```
 //!
-//! Safety does not depend on quiescence. A confirmed claim delays elections and keeps a follower listed as in sync. It
-//! commits nothing and grants no lease, so the first write or read after a pause waits for one round of real
-//! heartbeats.
+//! Safety does not depend on quiescence. A confirmed claim delays elections and keeps a follower
+//! listed as in sync. It commits nothing and grants no lease, so the first write or read after a
+//! pause waits for one round of real heartbeats.
 
 use crate::{Member, NodeId, Role};
 use std::sync::{Mutex, MutexGuard};
@@ -64,17 +65,19 @@ impl Quiescence {
         matches!(std::mem::take(&mut self.state().phase), Phase::Quiescent { .. })
     }
 
-    /// Ends quiescence only until the replicas agree again. Returns whether the group was quiescent.
+    /// Ends quiescence only until the replicas agree again. Returns whether the group was
+    /// quiescent.
     ///
-    /// A failover or a restart interrupts thousands of groups at once. If they all stayed awake for [`IDLE_AFTER`],
-    /// their heartbeats would delay the remaining elections.
+    /// A failover or a restart interrupts thousands of groups at once. If they all stayed awake for
+    /// [`IDLE_AFTER`], their heartbeats would delay the remaining elections.
     pub(crate) fn interrupt(&self) -> bool {
         let previous = std::mem::replace(&mut self.state().phase, Phase::Interrupted);
         matches!(previous, Phase::Quiescent { .. })
     }
 
-    /// Prevents quiescence in `term` because a leadership transfer has started. The leader accepts no more writes in
-    /// this term, so if the transfer fails, its followers must time out and elect a new leader.
+    /// Prevents quiescence in `term` because a leadership transfer has started. The leader accepts
+    /// no more writes in this term, so if the transfer fails, its followers must time out and elect
+    /// a new leader.
     pub(crate) fn forbid_in_term(&self, term: Term) {
         self.state().transfer_term = Some(term);
     }
@@ -95,16 +98,19 @@ impl Quiescence {
             .collect()
     }
 
-    /// Returns whether the voters that confirmed a claim within `window` form a quorum together with the leader.
+    /// Returns whether the voters that confirmed a claim within `window` form a quorum together
+    /// with the leader.
     pub(crate) fn is_confirmed_within(&self, window: Duration) -> bool {
         self.state().is_confirmed_within(window)
     }
 
-    /// Performs the transition of the module's state diagram that is due, if any. If the group is quiescent afterwards,
-    /// calls `claim` with each follower and the last entry, and returns `true`.
+    /// Performs the transition of the module's state diagram that is due, if any. If the group is
+    /// quiescent afterwards, calls `claim` with each follower and the last entry, and returns
+    /// `true`.
     ///
-    /// `idle` returns the last entry and the followers if the leader has no outstanding work. All closures run under
-    /// the state's lock, so a concurrent [`Quiescence::mark_active`] cannot be lost.
+    /// `idle` returns the last entry and the followers if the leader has no outstanding work. All
+    /// closures run under the state's lock, so a concurrent [`Quiescence::mark_active`] cannot be
+    /// lost.
     pub(super) fn advance(
         &self,
         now: Instant,

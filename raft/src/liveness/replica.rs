@@ -60,7 +60,8 @@ impl ReplicaLiveness {
                 || is_sole_voter())
     }
 
-    /// Returns the latest time at which this leader sent a request that every follower has acknowledged.
+    /// Returns the latest time at which this leader sent a request that every follower has
+    /// acknowledged.
     pub(super) fn all_acked_at(&self) -> Option<Instant> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -70,11 +71,11 @@ impl ReplicaLiveness {
         Instant::now().checked_sub(oldest.elapsed())
     }
 
-    /// Triggers a heartbeat round on the core without waiting. If the core's queue is full, the round is dropped and
-    /// counted.
+    /// Triggers a heartbeat round on the core without waiting. If the core's queue is full, the
+    /// round is dropped and counted.
     ///
-    /// The send bypasses tokio's cooperative budget. Under that budget, only the first 128 sends in one poll of a task
-    /// succeed, and the heartbeats of all later groups would be lost.
+    /// The send bypasses tokio's cooperative budget. Under that budget, only the first 128 sends in
+    /// one poll of a task succeed, and the heartbeats of all later groups would be lost.
     pub(crate) fn send_heartbeat(&self) {
         let trigger = self.raft.call(|raft| async move { raft.trigger().heartbeat().await });
         match coop::unconstrained(trigger).now_or_never() {
@@ -91,8 +92,9 @@ impl ReplicaLiveness {
         }
     }
 
-    /// Returns whether recent claims show that the group has a leader. If so, this replica must reject vote requests
-    /// (Raft thesis, section 4.2.3). Its core would grant them, because it has not seen a recent heartbeat.
+    /// Returns whether recent claims show that the group has a leader. If so, this replica must
+    /// reject vote requests (Raft thesis, section 4.2.3). Its core would grant them, because it has
+    /// not seen a recent heartbeat.
     pub(crate) fn vouches_for_leader(&self) -> bool {
         let window = self.timing.election_max;
         match self.role() {
@@ -102,8 +104,8 @@ impl ReplicaLiveness {
         }
     }
 
-    /// Returns the last entry and the followers if this leader has no outstanding work. A leader whose core hangs gets
-    /// no heartbeat responses, so it stays awake and the group fails over.
+    /// Returns the last entry and the followers if this leader has no outstanding work. A leader
+    /// whose core hangs gets no heartbeat responses, so it stays awake and the group fails over.
     pub(super) fn idle_state(&self) -> Option<(Position, Vec<Follower>)> {
         let last = self.replica.log.state().last?;
         let is_done = self.role() == Role::Leading { term: last.term }

@@ -1,7 +1,8 @@
-//! Heartbeat scheduling for all groups of a node: when leaders send heartbeats, and which election timers run.
+//! Heartbeat scheduling for all groups of a node: when leaders send heartbeats, and which election
+//! timers run.
 //!
-//! Every heartbeat and every tick of openraft's timer wakes a Raft core, even an idle one, and a node has thousands of
-//! cores. Both are therefore kept to a minimum:
+//! Every heartbeat and every tick of openraft's timer wakes a Raft core, even an idle one, and a
+//! node has thousands of cores. Both are therefore kept to a minimum:
 //!
 //! | replica | action in each round |
 //! |---|---|
@@ -11,9 +12,9 @@
 //! | follower with recent leader contact (see `election_timeout`) | none: no election can be due |
 //! | follower without recent leader contact | runs openraft's election timer and campaigns when it fires; in batches if there are many |
 //!
-//! Consecutive heartbeats are at most three quarters of `election_min` apart, and openraft's leader lease lasts
-//! `election_max`, so one heartbeat may be lost or late without causing an election. Safety does not depend on any of
-//! this.
+//! Consecutive heartbeats are at most three quarters of `election_min` apart, and openraft's leader
+//! lease lasts `election_max`, so one heartbeat may be lost or late without causing an election.
+//! Safety does not depend on any of this.
 
 use super::claims::{QuiescenceClaims, claim_timeout};
 use super::election_queue::{ElectionQueue, LeaderlessGroup};
@@ -40,8 +41,8 @@ fn rounds_per_heartbeat(timing: Timing) -> u64 {
     u64::try_from(rounds).unwrap_or(1).max(1)
 }
 
-/// Runs heartbeat rounds until the node shuts down. The heartbeats of a round are sent together, so the transport can
-/// pack them per peer.
+/// Runs heartbeat rounds until the node shuts down. The heartbeats of a round are sent together, so
+/// the transport can pack them per peer.
 pub(crate) async fn run(
     groups: impl Fn() -> Vec<Arc<ReplicaLiveness>>,
     timing: Timing,
@@ -68,7 +69,8 @@ pub(crate) async fn run(
         let groups = groups();
         let timeout =
             adaptive_timeout.next_timeout(now, groups.len(), counters.snapshot().elections);
-        // If the clock started less than `timeout` ago, the subtraction fails and no leader contact counts as recent.
+        // If the clock started less than `timeout` ago, the subtraction fails and no leader contact
+        // counts as recent.
         let since = now.checked_sub(timeout).unwrap_or(now);
         let claim_timeout = claim_timeout(timing, groups.len());
         let mut leaderless = Vec::new();
@@ -89,7 +91,8 @@ pub(crate) async fn run(
             }
             detector.check(&group, timeout, now + timing.heartbeat);
             let action = heartbeat.action(group.role(), is_due, since);
-            // openraft waits equally long after a heartbeat, but it does not see claims, so apply the delay here.
+            // openraft waits equally long after a heartbeat, but it does not see claims, so apply
+            // the delay here.
             if action == HeartbeatAction::RunElectionTimer
                 && !heartbeat.has_confirmed_within(claim_timeout + timing.election_min)
             {
@@ -131,13 +134,14 @@ fn run_clock(group: &ReplicaLiveness, runs: bool) {
     }
 }
 
-/// Returns whether a group sends its heartbeat in this round. The ids of the groups that a node leads often form a
-/// progression such as every third id; multiplying by the golden ratio spreads any such sequence evenly over the
-/// rounds.
+/// Returns whether a group sends its heartbeat in this round. The ids of the groups that a node
+/// leads often form a progression such as every third id; multiplying by the golden ratio spreads
+/// any such sequence evenly over the rounds.
 fn is_heartbeat_round(round: u64, group: GroupId, period: u64) -> bool {
     const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
     let fraction = group.get().wrapping_mul(GOLDEN_RATIO) >> 32;
-    // Treat the upper half of the product as a fraction of 2^32 and scale it to the number of rounds.
+    // Treat the upper half of the product as a fraction of 2^32 and scale it to the number of
+    // rounds.
     let slot = (fraction * period) >> 32;
     slot == round % period
 }

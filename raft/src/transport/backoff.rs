@@ -5,8 +5,9 @@ use std::time::Duration;
 /// A connection that lasted this long counts as healthy and resets the back-off.
 pub(super) const HEALTHY_AFTER: Duration = Duration::from_secs(1);
 
-/// Capped exponential back-off with jitter. The first attempt is immediate. The n-th waits between half and all of `2 ×
-/// min × 2^(n-2)`, capped at `max`, so that many nodes do not reconnect to a peer in lockstep.
+/// Capped exponential back-off with jitter. The first attempt is immediate. The n-th waits between
+/// half and all of `2 × min × 2^(n-2)`, capped at `max`, so that many nodes do not reconnect to a
+/// peer in lockstep.
 #[derive(Debug)]
 pub(super) struct Backoff {
     attempts: u32,

@@ -1,4 +1,5 @@
-//! The pending calls on one connection to one peer: those waiting to be written and those waiting for a reply.
+//! The pending calls on one connection to one peer: those waiting to be written and those waiting
+//! for a reply.
 //!
 //! ```text
 //! enqueue ─▶ waiting ──take──▶ written ──reply───▶ the caller
@@ -7,10 +8,11 @@
 //!            NotSent          Unanswered      deadline, lost connection, shutdown
 //! ```
 //!
-//! Until it completes, a call is in exactly one of the two maps, and every transition happens under one lock. `NotSent`
-//! is therefore returned only for a call whose bytes were never passed to a socket. The maps outlive connections, and
-//! correlation ids are never reused, so a late reply cannot match another call. Invariant: the waiting bytes are within
-//! the connection's limit, or only one call is waiting.
+//! Until it completes, a call is in exactly one of the two maps, and every transition happens under
+//! one lock. `NotSent` is therefore returned only for a call whose bytes were never passed to a
+//! socket. The maps outlive connections, and correlation ids are never reused, so a late reply
+//! cannot match another call. Invariant: the waiting bytes are within the connection's limit, or
+//! only one call is waiting.
 
 use super::call_error::CallError;
 use super::frame::{
@@ -40,8 +42,8 @@ pub(super) struct OutboundRequest {
 pub(super) struct PendingCalls {
     to: NodeId,
     queue_bytes_max: usize,
-    /// On a read connection, the limit on written calls. It equals the peer's concurrency limit, so that a cancellation is
-    /// never queued behind a blocked request.
+    /// On a read connection, the limit on written calls. It equals the peer's concurrency limit, so
+    /// that a cancellation is never queued behind a blocked request.
     written_max: Option<usize>,
     state: Mutex<State>,
     writer_wakeup: Notify,
@@ -151,8 +153,8 @@ impl PendingCalls {
         Ok(InFlightCall { calls: Arc::clone(self), correlation, receiver })
     }
 
-    /// Waits for queued calls and packs them into the next frame, after which they count as written. Expired calls fail
-    /// instead.
+    /// Waits for queued calls and packs them into the next frame, after which they count as
+    /// written. Expired calls fail instead.
     pub(super) async fn take_frame(&self) -> FrameBuilder {
         loop {
             let frame = self.pack(Instant::now());
@@ -204,7 +206,8 @@ impl PendingCalls {
             self.writer_wakeup.notify_one();
         }
         if state.written.is_empty() {
-            // `record_activity` restarted the timer when these bytes arrived, because the reply was still outstanding then.
+            // `record_activity` restarted the timer when these bytes arrived, because the reply was
+            // still outstanding then.
             state.silent_since = None;
         }
     }
@@ -238,7 +241,8 @@ impl PendingCalls {
         }
     }
 
-    /// Fails all written calls as unanswered after the connection was lost. Queued calls wait for the next connection.
+    /// Fails all written calls as unanswered after the connection was lost. Queued calls wait for
+    /// the next connection.
     pub(super) fn fail_written(&self, reason: &str) {
         let mut state = self.lock();
         state.silent_since = None;
@@ -288,7 +292,8 @@ impl PendingCalls {
         }
     }
 
-    /// Delivers a call's result. It runs under the lock, so a call that is in neither map always has its result.
+    /// Delivers a call's result. It runs under the lock, so a call that is in neither map always
+    /// has its result.
     #[expect(clippy::unused_self, reason = "it is called with the lock of self held")]
     fn deliver(&self, sender: oneshot::Sender<CallResult>, result: CallResult) {
         // The caller may have stopped waiting.

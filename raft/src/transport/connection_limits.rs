@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio_util::sync::CancellationToken;
 
-/// The connections that have not completed the handshake. A new connection is always admitted: at the limit, the oldest
-/// is evicted, or the oldest from the same address if that address is at its limit. A real node completes the handshake
-/// in milliseconds.
+/// The connections that have not completed the handshake. A new connection is always admitted: at
+/// the limit, the oldest is evicted, or the oldest from the same address if that address is at its
+/// limit. A real node completes the handshake in milliseconds.
 #[derive(Debug)]
 pub(super) struct PendingHandshakes {
     total_max: usize,
@@ -73,8 +73,8 @@ impl Drop for HandshakeSlot {
     }
 }
 
-/// The established connections, keyed by purpose. A new connection closes the previous one with the same key, which the
-/// peer has abandoned.
+/// The established connections, keyed by purpose. A new connection closes the previous one with the
+/// same key, which the peer has abandoned.
 #[derive(Debug)]
 pub(super) struct EstablishedConnections<K> {
     total_max: usize,
@@ -109,7 +109,8 @@ impl<K: Copy + Eq + Hash> EstablishedConnections<K> {
         Ok(())
     }
 
-    /// Registers a connection and closes the previous one with the same key. Returns the token that closes the new one.
+    /// Registers a connection and closes the previous one with the same key. Returns the token that
+    /// closes the new one.
     pub(super) fn replace(&self, key: K, from: IpAddr) -> CancellationToken {
         let token = CancellationToken::new();
         if let Some((_, previous)) = self.lock().insert(key, (from, token.clone())) {

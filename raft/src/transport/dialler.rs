@@ -1,8 +1,9 @@
 //! Keeps one connection class to one peer connected, writes its calls and reads their replies.
 //!
-//! The first connection attempt, and the first one after a healthy connection breaks, are immediate, and calls wait for
-//! them. If such an attempt fails, calls fail immediately until a later attempt succeeds. An inbound handshake from the
-//! peer or a new address triggers an immediate attempt.
+//! The first connection attempt, and the first one after a healthy connection breaks, are
+//! immediate, and calls wait for them. If such an attempt fails, calls fail immediately until a
+//! later attempt succeeds. An inbound handshake from the peer or a new address triggers an
+//! immediate attempt.
 
 use super::backoff::{Backoff, HEALTHY_AFTER};
 use super::calls::PendingCalls;
@@ -165,8 +166,8 @@ pub(super) async fn connect(
     connect_with(&local.network, local.tls.as_ref(), node, address).await
 }
 
-/// Connects, using TLS if it is configured. While a cluster migrates to TLS, falls back to plaintext for peers that do
-/// not support it yet.
+/// Connects, using TLS if it is configured. While a cluster migrates to TLS, falls back to
+/// plaintext for peers that do not support it yet.
 pub(super) async fn connect_with(
     network: &OutboundNetwork,
     tls: Option<&Arc<dyn PeerTls>>,
@@ -212,7 +213,8 @@ async fn run_connection(
     }
 }
 
-/// Writes queued requests, and an empty frame as a heartbeat whenever the connection has been idle for `interval`.
+/// Writes queued requests, and an empty frame as a heartbeat whenever the connection has been idle
+/// for `interval`.
 async fn write_requests(
     calls: &PendingCalls,
     mut writer: FrameWriter,
@@ -274,8 +276,8 @@ async fn read_replies(
     }
 }
 
-/// Completes when the peer's primary address differs from both `primary`, its value at connection time, and the connected
-/// address `connected`.
+/// Completes when the peer's primary address differs from both `primary`, its value at connection
+/// time, and the connected address `connected`.
 async fn address_changed(
     target: &mut watch::Receiver<DialTarget>,
     primary: Option<&str>,

@@ -1,13 +1,15 @@
-//! The frame format. A frame is the unit of writing and carries any number of messages under one checksum.
+//! The frame format. A frame is the unit of writing and carries any number of messages under one
+//! checksum.
 //!
 //! ```text
 //! frame    len u32 │ crc32c u32 │ message … message        len and crc cover the messages
 //! message  class u8 │ kind u8 │ group u64 │ correlation u64 │ len u32 │ body
 //! ```
 //!
-//! All integers are little endian. An empty frame is a heartbeat: it shows that the peer is alive while its handlers
-//! are still working. Invariants: a body is at most [`MESSAGE_BYTES_MAX`]; a length is validated before memory is
-//! allocated for it; and a declared length reserves at most [`PREALLOCATE_BYTES_MAX`] more than has actually arrived.
+//! All integers are little endian. An empty frame is a heartbeat: it shows that the peer is alive
+//! while its handlers are still working. Invariants: a body is at most [`MESSAGE_BYTES_MAX`]; a
+//! length is validated before memory is allocated for it; and a declared length reserves at most
+//! [`PREALLOCATE_BYTES_MAX`] more than has actually arrived.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use storage::GroupId;
@@ -20,14 +22,15 @@ pub(super) const FRAME_HEADER_BYTES: usize = 8;
 pub(super) const MESSAGE_HEADER_BYTES: usize = 22;
 /// The largest frame: one message of the largest size.
 const FRAME_BYTES_MAX: usize = MESSAGE_HEADER_BYTES + MESSAGE_BYTES_MAX;
-/// The size up to which messages are packed into one frame: large enough to amortize a write, and small enough not to
-/// delay the first message noticeably.
+/// The size up to which messages are packed into one frame: large enough to amortize a write, and
+/// small enough not to delay the first message noticeably.
 const PACK_BYTES_MAX: usize = 256 << 10;
 /// Buffers up to this size are copied next to their headers: cheaper than an `iovec` of their own.
 const COPY_BYTES_MAX: usize = 512;
 /// The minimum buffer space offered to a read.
 const READ_BYTES_MIN: usize = 16 << 10;
-/// The maximum memory reserved based only on a frame header. Frames up to this size are never reallocated.
+/// The maximum memory reserved based only on a frame header. Frames up to this size are never
+/// reallocated.
 const PREALLOCATE_BYTES_MAX: usize = 1 << 20;
 
 /// The role of a message within its call.
@@ -41,8 +44,8 @@ pub(super) enum MessageRole {
     Failure,
     /// Cancels the request with the same correlation id. Used only on read connections.
     Cancel,
-    /// The acceptor is shutting down: it finishes pending requests, and new ones must go elsewhere. Used only on
-    /// call connections.
+    /// The acceptor is shutting down: it finishes pending requests, and new ones must go elsewhere.
+    /// Used only on call connections.
     GoAway,
 }
 
@@ -104,7 +107,8 @@ pub(super) struct FrameBuilder {
 }
 
 impl FrameBuilder {
-    /// Returns whether a message with a body of this size fits into the frame. The first message always fits.
+    /// Returns whether a message with a body of this size fits into the frame. The first message
+    /// always fits.
     pub(super) fn fits(&self, body_bytes: usize) -> bool {
         self.messages == 0 || self.bytes + MESSAGE_HEADER_BYTES + body_bytes <= PACK_BYTES_MAX
     }
@@ -168,8 +172,8 @@ pub(super) struct FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// Returns the buffer for the next read, with capacity for the rest of the current frame as far as its declared
-    /// length is trusted.
+    /// Returns the buffer for the next read, with capacity for the rest of the current frame as far
+    /// as its declared length is trusted.
     pub(super) fn read_buffer(&mut self) -> &mut BytesMut {
         let missing = match self.header() {
             Some((len, _)) => (FRAME_HEADER_BYTES + len).saturating_sub(self.buffer.len()),
@@ -198,8 +202,8 @@ impl FrameDecoder {
         Ok(Some(Messages { rest: frame }))
     }
 
-    /// Returns the declared length of a partially received frame (0 if its header is incomplete), or `None` between
-    /// frames.
+    /// Returns the declared length of a partially received frame (0 if its header is incomplete),
+    /// or `None` between frames.
     pub(super) fn partial_frame_len(&self) -> Option<usize> {
         match self.header() {
             Some((len, _)) => Some(len),
@@ -215,7 +219,8 @@ impl FrameDecoder {
     }
 }
 
-/// A lazy iterator over the messages of one frame, so that a frame of many empty messages needs no allocation.
+/// A lazy iterator over the messages of one frame, so that a frame of many empty messages needs no
+/// allocation.
 #[derive(Debug)]
 pub(super) struct Messages {
     rest: Bytes,
@@ -406,7 +411,8 @@ mod tests {
             let mut bytes = packed(std::slice::from_ref(&message));
             let position = position.index(bytes.len());
             bytes[position] ^= 1_u8 << bit;
-            // A larger declared length makes the decoder wait for more bytes; any other corruption is an error.
+            // A larger declared length makes the decoder wait for more bytes; any other corruption
+            // is an error.
             let decoded = decode(&bytes, 4096);
             prop_assert!(decoded.is_err() || decoded == Ok(Vec::new()), "{decoded:?}");
         }

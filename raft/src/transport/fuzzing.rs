@@ -2,8 +2,8 @@
 
 use super::frame::{FrameBuilder, FrameDecoder, Message};
 
-/// Decodes the frames of `stream` in reads of `step` bytes. Returns each frame re-encoded, and the error that stopped
-/// decoding, if any.
+/// Decodes the frames of `stream` in reads of `step` bytes. Returns each frame re-encoded, and the
+/// error that stopped decoding, if any.
 pub fn frames(stream: &[u8], step: usize) -> (Vec<Vec<u8>>, Option<String>) {
     let mut decoder = FrameDecoder::default();
     let mut frames = Vec::new();

@@ -22,12 +22,13 @@ pub struct Request {
     pub kind: u8,
     /// The group to which the request is addressed.
     pub group: GroupId,
-    /// The body, a slice of the connection's read buffer. Copy any part that is kept for long, because a slice keeps
-    /// the whole frame in memory.
+    /// The body, a slice of the connection's read buffer. Copy any part that is kept for long,
+    /// because a slice keeps the whole frame in memory.
     pub body: Bytes,
 }
 
-/// A protocol violation that no correct peer would commit. It closes the connection on which the request arrived.
+/// A protocol violation that no correct peer would commit. It closes the connection on which the
+/// request arrived.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ProtocolViolation(pub String);
@@ -35,17 +36,19 @@ pub struct ProtocolViolation(pub String);
 /// The buffers of a reply, which are written without being concatenated.
 pub type HandlerResult = Result<Vec<Bytes>, ProtocolViolation>;
 
-/// A handler for peer requests. Each request runs in its own task, so requests on one connection may complete out of
-/// order. The task runs to completion even if the connection is lost. It is dropped when the transport shuts down or,
-/// on a read connection, when the caller stops waiting. The requests of a data or catch-up connection are polled for the
-/// first time in the order of their arrival.
+/// A handler for peer requests. Each request runs in its own task, so requests on one connection
+/// may complete out of order. The task runs to completion even if the connection is lost. It is
+/// dropped when the transport shuts down or, on a read connection, when the caller stops waiting.
+/// The requests of a data or catch-up connection are polled for the first time in the order of
+/// their arrival.
 pub trait Handler: Send + Sync + 'static {
-    /// Decides whether the peer may connect. The rejection reason is logged locally and is not sent to the peer.
+    /// Decides whether the peer may connect. The rejection reason is logged locally and is not sent
+    /// to the peer.
     fn admit(&self, hello: &Hello) -> Result<(), String>;
     /// Handles one request.
     fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, HandlerResult>;
-    /// Returns whether `node` may be a member of the group although the local log does not list it, because this
-    /// replica missed a membership change or its log is still empty.
+    /// Returns whether `node` may be a member of the group although the local log does not list it,
+    /// because this replica missed a membership change or its log is still empty.
     fn may_replicate(&self, _group: GroupId, _node: NodeId) -> bool {
         true
     }

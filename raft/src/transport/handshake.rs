@@ -1,5 +1,5 @@
-//! The connection handshake. It identifies the dialler, the target node and the connection class, and both sides prove that they
-//! know the cluster secret.
+//! The connection handshake. It identifies the dialler, the target node and the connection class,
+//! and both sides prove that they know the cluster secret.
 //!
 //! ```text
 //! dialler   "OTTL" │ version u16
@@ -8,13 +8,14 @@
 //! acceptor  verdict u8 │ proof 32                       not sent if the dialler's proof is invalid
 //! ```
 //!
-//! The dialler sends the newest version that it supports, and the acceptor replies with the version that both support.
-//! Integers are little endian. Each proof covers both nonces, the class and the `Hello`, and the acceptor's proof also
-//! covers the verdict. A proof therefore cannot be replayed on another connection, and an unauthenticated party cannot
-//! forge a rejection. A rejected dialler receives only a coarse reason; the acceptor logs the details.
+//! The dialler sends the newest version that it supports, and the acceptor replies with the version
+//! that both support. Integers are little endian. Each proof covers both nonces, the class and the
+//! `Hello`, and the acceptor's proof also covers the verdict. A proof therefore cannot be replayed
+//! on another connection, and an unauthenticated party cannot forge a rejection. A rejected dialler
+//! receives only a coarse reason; the acceptor logs the details.
 //!
-//! Version 1, which has no proofs, is not supported. An acceptor closes the connection of such a dialler, and a dialler
-//! reports that the peer runs an older version.
+//! Version 1, which has no proofs, is not supported. An acceptor closes the connection of such a
+//! dialler, and a dialler reports that the peer runs an older version.
 
 use super::lane::ConnectionClass;
 use super::node_id::NodeId;
@@ -44,8 +45,8 @@ pub struct Hello {
     pub from: NodeId,
     /// The node that the dialler wants to reach.
     pub to: NodeId,
-    /// The disk id that the dialler expects the target to have, or nil if unknown. A node that lost its disk has lost
-    /// its votes and its log, so it must not be mistaken for its former self.
+    /// The disk id that the dialler expects the target to have, or nil if unknown. A node that lost
+    /// its disk has lost its votes and its log, so it must not be mistaken for its former self.
     pub to_disk: Uuid,
     /// The dialler's cluster id, or nil if it has not joined a cluster yet.
     pub cluster: Uuid,
@@ -55,8 +56,8 @@ pub struct Hello {
     pub address: String,
     /// The dialler's process id, generated at each start.
     pub run: Uuid,
-    /// Whether the dialler proved that it knows the cluster secret. This is always true for a received handshake, and
-    /// is ignored when one is sent.
+    /// Whether the dialler proved that it knows the cluster secret. This is always true for a
+    /// received handshake, and is ignored when one is sent.
     #[serde(skip)]
     pub proved: bool,
 }
@@ -125,7 +126,8 @@ pub struct HandshakeRejection {
 }
 
 impl Hello {
-    /// Checks that the handshake is addressed to this node, disk and cluster, before the upper layer is consulted.
+    /// Checks that the handshake is addressed to this node, disk and cluster, before the upper
+    /// layer is consulted.
     ///
     /// | dialler              | acceptor  | result                                               |
     /// |----------------------|-----------|------------------------------------------------------|
@@ -277,8 +279,8 @@ pub(super) async fn initiate(
     }
 }
 
-/// Returns the error for a peer that closed the connection instead of responding, which means that it rejected the
-/// proof.
+/// Returns the error for a peer that closed the connection instead of responding, which means that
+/// it rejected the proof.
 fn proof_rejected(error: &io::Error) -> io::Error {
     let reason = format!(
         "the peer aborted the handshake ({error}), most likely because it has a different cluster \
@@ -287,8 +289,8 @@ fn proof_rejected(error: &io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, reason)
 }
 
-/// Performs the acceptor's side of the handshake, up to the verdict. The dialler's data is not parsed until its proof
-/// has been verified. On error, the connection is closed without a response.
+/// Performs the acceptor's side of the handshake, up to the verdict. The dialler's data is not
+/// parsed until its proof has been verified. On error, the connection is closed without a response.
 pub(super) async fn receive(
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
     secret: &ClusterSecret,

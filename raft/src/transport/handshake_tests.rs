@@ -1,5 +1,5 @@
-//! Tests of the handshake: which diallers are admitted, and what is disclosed to each side and to unauthenticated
-//! peers.
+//! Tests of the handshake: which diallers are admitted, and what is disclosed to each side and to
+//! unauthenticated peers.
 
 use super::*;
 use proptest::prelude::*;
@@ -30,8 +30,8 @@ fn secret() -> ClusterSecret {
 #[test]
 fn handshake_validates_cluster_node_and_disk_ids() {
     use RejectionCode::{NotAdmitted, SelfConnection, WrongCluster, WrongNode};
-    // Columns: the dialler's `Hello`, the cluster of the acceptor (node 2), and the expected rejection with its logged
-    // reason.
+    // Columns: the dialler's `Hello`, the cluster of the acceptor (node 2), and the expected
+    // rejection with its logged reason.
     let rows = [
         (hello(1, 2, A), A, None),
         (hello(1, 2, NIL), A, None),

@@ -1,19 +1,21 @@
-//! Connection classes: a pair of nodes has separate connections, one per traffic class, so that the classes never block each
-//! other.
+//! Connection classes: a pair of nodes has separate connections, one per traffic class, so that the
+//! classes never block each other.
 
-/// The traffic class of a request, which selects its connection. A slow request never delays another class.
+/// The traffic class of a request, which selects its connection. A slow request never delays
+/// another class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ConnectionClass {
     /// Votes, heartbeats, leadership transfer: small and urgent.
     Control,
     /// `AppendEntries` with payload, and snapshot markers.
     Data,
-    /// `AppendEntries` for lagging replicas, so that live records do not queue behind catch-up traffic.
+    /// `AppendEntries` for lagging replicas, so that live records do not queue behind catch-up
+    /// traffic.
     CatchUp,
     /// Calls of the upper layers: forwarded produce requests, changes and status queries.
     Call,
-    /// Read-only calls of the upper layers, which may wait for a long time. They do not use the request slots that
-    /// writes need, and cancelling one also cancels it on the remote node.
+    /// Read-only calls of the upper layers, which may wait for a long time. They do not use the
+    /// request slots that writes need, and cancelling one also cancels it on the remote node.
     Read,
 }
 

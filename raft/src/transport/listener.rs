@@ -25,8 +25,8 @@ const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 /// The maximum number of distinct rejections logged as warnings per period.
 const WARNINGS_MAX: usize = 16;
 
-/// The key of a connection: source node, target node and class. A joining node connects to the same peer both by id and
-/// with the wildcard id, and those connections must not replace each other.
+/// The key of a connection: source node, target node and class. A joining node connects to the same
+/// peer both by id and with the wildcard id, and those connections must not replace each other.
 type ConnectionKey = (NodeId, NodeId, ConnectionClass);
 
 /// The accepting side of a transport.
@@ -150,8 +150,8 @@ impl Listener {
         admitted.map_err(|reason| HandshakeRejection { code: RejectionCode::NotAdmitted, reason })
     }
 
-    /// Rejects a second live process with the same node id. One of the two runs on a copy of the other's data
-    /// directory, so entries acknowledged by one would be missing from the other.
+    /// Rejects a second live process with the same node id. One of the two runs on a copy of the
+    /// other's data directory, so entries acknowledged by one would be missing from the other.
     async fn check_not_duplicate(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
         let Some(peer) = self.peers.get(hello.from) else { return Ok(()) };
         if hello.run.is_nil()
@@ -168,7 +168,8 @@ impl Listener {
         Err(HandshakeRejection { code: RejectionCode::DuplicateNode, reason })
     }
 
-    /// Logs why a peer was rejected. Repeats are logged at debug level, because the peer keeps retrying.
+    /// Logs why a peer was rejected. Repeats are logged at debug level, because the peer keeps
+    /// retrying.
     fn log_rejection(&self, reason: &str) {
         let is_new = {
             let mut logged = self.logged.lock().expect("nothing panics under this lock");

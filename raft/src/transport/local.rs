@@ -21,19 +21,21 @@ use uuid::Uuid;
 pub enum PeerEvent {
     /// This node connected to the peer, for the first time or after it was down.
     Up(NodeId),
-    /// The peer's process has exited: an established connection closed and its port refuses new ones. A peer that is
-    /// slow, suspended or partitioned away is not reported.
+    /// The peer's process has exited: an established connection closed and its port refuses new
+    /// ones. A peer that is slow, suspended or partitioned away is not reported.
     Down(NodeId),
 }
 
-/// The number of events by which a slow subscriber may lag; more than the number of nodes in a cluster.
+/// The number of events by which a slow subscriber may lag; more than the number of nodes in a
+/// cluster.
 const EVENTS_MAX: usize = 256;
 
 /// This node's identity, limits, counters and event channel.
 pub(super) struct LocalNodeContext {
     pub(super) node: NodeId,
     pub(super) disk: Uuid,
-    /// The first peer that expected this node to have a different disk id, with a description of the mismatch.
+    /// The first peer that expected this node to have a different disk id, with a description of
+    /// the mismatch.
     pub(super) disk_mismatch: OnceLock<(NodeId, String)>,
     /// The unique id of this process.
     process_id: Uuid,

@@ -1,6 +1,7 @@
-//! Framed TCP between nodes that authenticate each other with the cluster secret. Each node opens one connection per
-//! class to each peer. That connection carries the dialler's requests and the peer's replies. A frame packs all queued
-//! messages, so the heartbeats of hundreds of groups are sent in one write.
+//! Framed TCP between nodes that authenticate each other with the cluster secret. Each node opens
+//! one connection per class to each peer. That connection carries the dialler's requests and the
+//! peer's replies. A frame packs all queued messages, so the heartbeats of hundreds of groups are
+//! sent in one write.
 //!
 //! ```text
 //! Transport::call ─▶ Calls ─▶ dialler ══ handshake, frames ═▶ listener ─▶ serving ─▶ Handler
@@ -24,8 +25,8 @@
 //! | `local`     | state shared by all tasks: identity, `limits`, `counters`, `tasks`  |
 //! | `memory`    | memory accounting per queue                                         |
 //!
-//! Invariants: every queue is bounded (`limits`); `CallError::NotSent` means that no byte of the request was passed to
-//! a socket; every wait for a peer has a deadline.
+//! Invariants: every queue is bounded (`limits`); `CallError::NotSent` means that no byte of the
+//! request was passed to a socket; every wait for a peer has a deadline.
 
 mod backoff;
 mod call_error;
@@ -133,23 +134,24 @@ impl Transport {
         Ok(Self { local, peers, address })
     }
 
-    /// Sets the primary address (`host:port`) of a peer. Its previous addresses become fallbacks. This node's own id is
-    /// ignored.
+    /// Sets the primary address (`host:port`) of a peer. Its previous addresses become fallbacks.
+    /// This node's own id is ignored.
     pub fn set_peer(&self, node: NodeId, address: &str) {
         if node != self.local.node {
             self.dial(node, address, None);
         }
     }
 
-    /// Sets the primary address and disk id of a peer. From then on, only a node with that disk id is accepted as this
-    /// peer.
+    /// Sets the primary address and disk id of a peer. From then on, only a node with that disk id
+    /// is accepted as this peer.
     pub fn set_peer_with_disk(&self, node: NodeId, address: &str, disk: Uuid) {
         if node != self.local.node {
             self.dial(node, address, Some(disk));
         }
     }
 
-    /// Sets the primary address of a peer and, if the peer is new, starts a connection for every class.
+    /// Sets the primary address of a peer and, if the peer is new, starts a connection for every
+    /// class.
     fn dial(&self, node: NodeId, address: &str, disk: Option<Uuid>) {
         let Some(peer) = self.peers.set(&self.local, node, address, disk) else { return };
         for class in ConnectionClass::ALL {
@@ -170,12 +172,14 @@ impl Transport {
         self.peers.unreachable()
     }
 
-    /// Returns whether this node has peers and all of them have authenticated with the cluster secret since startup.
+    /// Returns whether this node has peers and all of them have authenticated with the cluster
+    /// secret since startup.
     pub fn all_peers_authenticated(&self) -> bool {
         self.peers.all_authenticated()
     }
 
-    /// Checks whether the node at `address` accepts this node. The inner error is its reason for rejecting it.
+    /// Checks whether the node at `address` accepts this node. The inner error is its reason for
+    /// rejecting it.
     pub async fn probe(&self, address: &str) -> io::Result<Result<(), String>> {
         let hello = self.local.hello(NodeId::WHOEVER, Uuid::nil());
         let connecting = dialler::connect(&self.local, NodeId::WHOEVER, address);
@@ -208,12 +212,14 @@ impl Transport {
         self.peers.get(node).is_some_and(|peer| peer.is_connected(class))
     }
 
-    /// Returns when the connection to the peer was last closed or reset, as it is when the peer exits. A timeout does not count.
+    /// Returns when the connection to the peer was last closed or reset, as it is when the peer
+    /// exits. A timeout does not count.
     pub fn last_close(&self, node: NodeId) -> Option<Instant> {
         self.peers.get(node)?.last_close()
     }
 
-    /// Returns when data last arrived from the peer. A running peer sends something every [`Limits::sign_of_life`].
+    /// Returns when data last arrived from the peer. A running peer sends something every
+    /// [`Limits::sign_of_life`].
     pub fn last_contact(&self, node: NodeId) -> Option<Instant> {
         self.peers.get(node)?.last_contact()
     }
@@ -231,13 +237,14 @@ impl Transport {
         self.peers.get(node).is_some_and(|peer| peer.refuses_secret())
     }
 
-    /// Returns the first authenticated peer that expected this node to have a different disk id, if any.
+    /// Returns the first authenticated peer that expected this node to have a different disk id, if
+    /// any.
     pub fn disk_mismatch(&self) -> Option<&(NodeId, String)> {
         self.local.disk_mismatch.get()
     }
 
-    /// Subscribes to peer liveness events. `Down` reports an exited process well before an election timeout. A peer
-    /// that merely stops responding produces no event.
+    /// Subscribes to peer liveness events. `Down` reports an exited process well before an election
+    /// timeout. A peer that merely stops responding produces no event.
     pub fn peer_events(&self) -> broadcast::Receiver<PeerEvent> {
         self.local.events.subscribe()
     }
@@ -247,8 +254,9 @@ impl Transport {
         self.local.traffic.snapshot()
     }
 
-    /// Sends a request and waits for its reply until `deadline`. Dropping the future abandons the call. The peer may
-    /// still process the request, except on a read connection, where it is cancelled.
+    /// Sends a request and waits for its reply until `deadline`. Dropping the future abandons the
+    /// call. The peer may still process the request, except on a read connection, where it is
+    /// cancelled.
     pub async fn call(
         &self,
         to: NodeId,
@@ -266,7 +274,8 @@ impl Transport {
         call.wait(deadline).await
     }
 
-    /// Stops accepting connections and calls, and waits up to `grace_period` for in-flight calls to complete.
+    /// Stops accepting connections and calls, and waits up to `grace_period` for in-flight calls to
+    /// complete.
     pub async fn drain(&self, grace_period: Duration) {
         self.local.draining.cancel();
         self.local.call_connections.close();

@@ -1,5 +1,5 @@
-//! The network on which a node listens and connects: TCP or a simulated network. The client-facing listeners use the
-//! same abstraction.
+//! The network on which a node listens and connects: TCP or a simulated network. The client-facing
+//! listeners use the same abstraction.
 
 use futures::future::BoxFuture;
 use std::fmt;
@@ -26,9 +26,11 @@ impl<S: AsyncBufRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
 pub trait Network: fmt::Debug + Send + Sync + 'static {
     /// Returns the address on which this node listens.
     fn local_addr(&self) -> SocketAddr;
-    /// Connects to `address`. `ConnectionRefused` means that the machine is up but no process is listening.
+    /// Connects to `address`. `ConnectionRefused` means that the machine is up but no process is
+    /// listening.
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>>;
-    /// Waits for the next connection and returns it with its source address. This is cancellation-safe.
+    /// Waits for the next connection and returns it with its source address. This is
+    /// cancellation-safe.
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>>;
 }
 
@@ -63,7 +65,8 @@ impl Endpoint {
         }
     }
 
-    /// Waits for the next connection and returns it with its source address. This is cancellation-safe.
+    /// Waits for the next connection and returns it with its source address. This is
+    /// cancellation-safe.
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         match self {
             Self::Tcp(listener) => {
@@ -110,7 +113,8 @@ impl Socket {
         }
     }
 
-    /// Enables `TCP_NODELAY` and keepalive, so that a vanished peer machine is detected even on an idle connection.
+    /// Enables `TCP_NODELAY` and keepalive, so that a vanished peer machine is detected even on an
+    /// idle connection.
     pub(super) fn configure(&self) -> io::Result<()> {
         self.set_nodelay()?;
         let Self::Tcp(socket) = self else { return Ok(()) };

@@ -18,7 +18,8 @@ use uuid::Uuid;
 
 /// The maximum number of addresses kept per peer.
 const ADDRESSES_MAX: usize = 4;
-/// The number of missed heartbeats after which a process counts as dead, even if its connections are still open.
+/// The number of missed heartbeats after which a process counts as dead, even if its connections
+/// are still open.
 const MISSED_HEARTBEATS_MAX: u32 = 5;
 
 /// All peers by id.
@@ -60,7 +61,8 @@ impl Peers {
         by_id.values().filter_map(failure).collect()
     }
 
-    /// Returns whether there are peers and all of them have authenticated with the cluster secret since startup.
+    /// Returns whether there are peers and all of them have authenticated with the cluster secret
+    /// since startup.
     pub(super) fn all_authenticated(&self) -> bool {
         let by_id = self.by_id.read().expect("nothing panics under this lock");
         !by_id.is_empty() && by_id.values().all(|peer| peer.authenticated.load(Ordering::Relaxed))
@@ -188,8 +190,8 @@ impl Peer {
         self.target.borrow().disk
     }
 
-    /// Records an inbound handshake. The peer is evidently up, so this triggers a connection attempt and adds its
-    /// advertised address.
+    /// Records an inbound handshake. The peer is evidently up, so this triggers a connection
+    /// attempt and adds its advertised address.
     pub(super) fn on_inbound_handshake(&self, hello: &Hello) {
         self.mark_authenticated();
         self.target.send_modify(|target| {
@@ -223,8 +225,9 @@ impl Peer {
         InboundConnectionGuard { peer: Arc::clone(self), process_id }
     }
 
-    /// Returns whether a live process other than `process_id` is connected as this peer. A process counts as live if it sends
-    /// data during the wait. One that has exited closes its connections, and one whose machine is off sends nothing.
+    /// Returns whether a live process other than `process_id` is connected as this peer. A process
+    /// counts as live if it sends data during the wait. One that has exited closes its connections,
+    /// and one whose machine is off sends nothing.
     pub(super) async fn has_other_process(
         &self,
         process_id: Uuid,

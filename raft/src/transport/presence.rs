@@ -4,14 +4,14 @@
 //! Unseen ──connected──▶ Up ──connection refused──▶ Down ──connected──▶ Up
 //! ```
 //!
-//! A peer that is only slow or partitioned away stays `Up`; the election timeout handles that case. `Down` is
-//! definite: the peer's host reports that no process listens on the port.
+//! A peer that is only slow or partitioned away stays `Up`; the election timeout handles that case.
+//! `Down` is definite: the peer's host reports that no process listens on the port.
 
 use super::handshake::HandshakeRejection;
 use super::lane::{ConnectionClass, PerClass};
 
-/// The liveness state of a peer, derived from connection events. It has no side effects; the caller logs and publishes
-/// changes.
+/// The liveness state of a peer, derived from connection events. It has no side effects; the caller
+/// logs and publishes changes.
 #[derive(Debug, Default)]
 pub(super) struct PeerLiveness {
     state: LivenessState,
@@ -83,8 +83,8 @@ impl PeerLiveness {
         is_new
     }
 
-    /// Records that a reconnection attempt was refused by the peer's host. Returns whether the peer was `Up` until
-    /// now.
+    /// Records that a reconnection attempt was refused by the peer's host. Returns whether the peer
+    /// was `Up` until now.
     pub(super) fn on_exited(&mut self) -> bool {
         let was_up = self.state == LivenessState::Up;
         if was_up {
@@ -93,8 +93,8 @@ impl PeerLiveness {
         was_up
     }
 
-    /// Returns `Ok` if the control connection is up, and its last error otherwise. That connection carries the heartbeats,
-    /// so it detects failures first.
+    /// Returns `Ok` if the control connection is up, and its last error otherwise. That connection
+    /// carries the heartbeats, so it detects failures first.
     pub(super) fn reachable(&self) -> Result<(), String> {
         match &self.links.control {
             LinkState::Connected => Ok(()),

@@ -1,5 +1,5 @@
-//! A manually driven peer connection. It is used to identify the node at an address, and by tools and tests that send
-//! messages a transport would never send.
+//! A manually driven peer connection. It is used to identify the node at an address, and by tools
+//! and tests that send messages a transport would never send.
 
 use super::dialler::connect_with;
 use super::frame::{FrameBuilder, FrameDecoder, Message, MessageRole};

@@ -1,5 +1,5 @@
-//! A read-ahead buffer for the socket beneath TLS. rustls reads 4 KiB at a time, which would take 16 system calls for a
-//! 64 KiB batch.
+//! A read-ahead buffer for the socket beneath TLS. rustls reads 4 KiB at a time, which would take
+//! 16 system calls for a 64 KiB batch.
 
 use bytes::{Buf, BytesMut};
 use std::io::{self, IoSlice};
@@ -11,11 +11,13 @@ use tokio_util::io::poll_read_buf;
 /// The maximum number of bytes read ahead.
 const AHEAD_BYTES_MAX: usize = 64 << 10;
 
-/// A socket that allocates a read buffer only under load, so that idle connections use no extra memory.
+/// A socket that allocates a read buffer only under load, so that idle connections use no extra
+/// memory.
 #[derive(Debug)]
 pub struct ReadAhead<S> {
     socket: S,
-    /// Allocated after a read that filled the caller's buffer, and freed when the socket has no more data.
+    /// Allocated after a read that filled the caller's buffer, and freed when the socket has no
+    /// more data.
     ahead: Option<BytesMut>,
 }
 

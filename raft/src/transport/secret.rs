@@ -1,4 +1,5 @@
-//! The secret shared by the nodes of a cluster, and proofs of knowing it. The secret itself is never sent.
+//! The secret shared by the nodes of a cluster, and proofs of knowing it. The secret itself is
+//! never sent.
 
 use hmac::{Hmac, Mac};
 use sha2::Sha256;

@@ -5,14 +5,17 @@
 //!              ╰── waits for a permit: requests in flight, bytes in flight
 //! ```
 //!
-//! On a read connection, a request is aborted and its permits are released when the dialler cancels it.
+//! On a read connection, a request is aborted and its permits are released when the dialler cancels
+//! it.
 //!
-//! When permits run out, the reader stops reading, the socket buffer fills, and the dialler's queue rejects new calls.
-//! A request holds its slot until its reply is written, but holds its byte budget only until its handler finishes. A
-//! peer that does not read its replies therefore blocks only itself, not its whole connection class.
+//! When permits run out, the reader stops reading, the socket buffer fills, and the dialler's queue
+//! rejects new calls. A request holds its slot until its reply is written, but holds its byte
+//! budget only until its handler finishes. A peer that does not read its replies therefore blocks
+//! only itself, not its whole connection class.
 //!
-//! While requests are pending, the writer sends an empty frame whenever it has been idle for a quarter of the idle
-//! timeout, so that the dialler can distinguish a slow handler from a hung process.
+//! While requests are pending, the writer sends an empty frame whenever it has been idle for a
+//! quarter of the idle timeout, so that the dialler can distinguish a slow handler from a hung
+//! process.
 
 use super::frame::{FrameBuilder, MESSAGE_BYTES_MAX, Message, MessageRole, body_bytes};
 use super::handler::{Handler, Request};
@@ -223,10 +226,12 @@ impl RequestReceiver {
         let reply_bytes = Arc::clone(&self.reply_bytes);
         let reply_bytes_max = self.local.limits.reply_bytes_max;
         let replies = self.replies.clone();
-        // The panic hook has already reported a panic. Catch it only so that the caller gets a response.
+        // The panic hook has already reported a panic. Catch it only so that the caller gets a
+        // response.
         let serving = AssertUnwindSafe(async move { handler.handle(request).await }).catch_unwind();
         let mut serving = serving.map(|result| result.map_err(drop)).boxed();
-        // Tasks start in any order, so pipelined entries are passed to their group before the task is spawned.
+        // Tasks start in any order, so pipelined entries are passed to their group before the task
+        // is spawned.
         let is_ordered = matches!(self.class, ConnectionClass::Data | ConnectionClass::CatchUp);
         let finished = is_ordered.then(|| unconstrained(&mut serving).now_or_never()).flatten();
         let serving = finished.map_or(serving.left_future(), |result| ready(result).right_future());
@@ -242,7 +247,8 @@ impl RequestReceiver {
             let (role, body) = match result {
                 Ok(Ok(body)) => limit_reply_size(body, || name_source.name_of(group)),
                 Ok(Err(violation)) => {
-                    // The send fails only if a violation is already queued or the connection has already closed.
+                    // The send fails only if a violation is already queued or the connection has
+                    // already closed.
                     drop(violations.try_send(violation.0));
                     return;
                 }
@@ -257,7 +263,8 @@ impl RequestReceiver {
     }
 }
 
-/// Returns the reply, or a failure message if it exceeds the size limit. `name` provides the group name for the log.
+/// Returns the reply, or a failure message if it exceeds the size limit. `name` provides the group
+/// name for the log.
 fn limit_reply_size(body: Vec<Bytes>, name: impl FnOnce() -> String) -> (MessageRole, Vec<Bytes>) {
     let bytes = body_bytes(&body);
     if bytes <= MESSAGE_BYTES_MAX {
@@ -283,7 +290,8 @@ async fn write_replies(
         } else {
             tokio::select! {
                 reply = queue.recv() => {
-                    // One disk flush completes the requests of many groups. Yield so that their replies share a frame.
+                    // One disk flush completes the requests of many groups. Yield so that their
+                    // replies share a frame.
                     if pending.load(Ordering::Relaxed) > queue.len() + 1 {
                         tokio::task::yield_now().await;
                     }

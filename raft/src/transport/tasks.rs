@@ -20,7 +20,8 @@ impl Tasks {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        // Box it first: each wrapping future would otherwise hold a copy, and there is one task per request.
+        // Box it first: each wrapping future would otherwise hold a copy, and there is one task per
+        // request.
         let task: BoxFuture<'static, ()> = Box::pin(task);
         let task = self.stop.clone().run_until_cancelled_owned(task);
         self.tracker.spawn(task.instrument(tracing::debug_span!("transport", task = name)));

@@ -1,5 +1,5 @@
-//! Connections that may be encrypted. Between nodes both sides show a certificate, and each checks that it belongs to
-//! the node that the peer claims to be.
+//! Connections that may be encrypted. Between nodes both sides show a certificate, and each checks
+//! that it belongs to the node that the peer claims to be.
 
 use super::network::Socket;
 use super::node_id::NodeId;
@@ -16,26 +16,29 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-/// The name that every node certificate carries in addition to its own. The node id is checked after the TLS handshake.
+/// The name that every node certificate carries in addition to its own. The node id is checked
+/// after the TLS handshake.
 pub const NODE_NAME: &str = "node.ottla.internal";
 /// The first byte of a TLS connection: the handshake record type (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD_TYPE: u8 = 22;
-/// The client's TLS send buffer limit. With the 64 KiB default of rustls, a large batch takes several writes, each of
-/// which wakes the server.
+/// The client's TLS send buffer limit. With the 64 KiB default of rustls, a large batch takes
+/// several writes, each of which wakes the server.
 const WRITE_BYTES_MAX: usize = 256 << 10;
 
-/// The TLS configuration for peer connections. It may change at any time; new connections use the latest one.
+/// The TLS configuration for peer connections. It may change at any time; new connections use the
+/// latest one.
 pub trait PeerTls: fmt::Debug + Send + Sync + 'static {
     /// Returns the acceptor for inbound connections.
     fn acceptor(&self) -> TlsAcceptor;
     /// Returns the connector for outbound connections.
     fn connector(&self) -> TlsConnector;
-    /// Returns the node that `certificate` identifies, or the reason why it does not belong to a node of this cluster.
+    /// Returns the node that `certificate` identifies, or the reason why it does not belong to a
+    /// node of this cluster.
     fn node_of(&self, certificate: &CertificateDer<'_>) -> Result<NodeId, String>;
     /// Returns whether plaintext peers are also accepted, while the cluster migrates to TLS.
     fn takes_plain(&self) -> bool;
-    /// Waits until a peer's certificate chain is no longer valid, and returns the reason. The default implementation
-    /// never completes.
+    /// Waits until a peer's certificate chain is no longer valid, and returns the reason. The
+    /// default implementation never completes.
     fn until_invalid(&self, _chain: Vec<CertificateDer<'static>>) -> BoxFuture<'_, String> {
         Box::pin(pending())
     }
@@ -97,13 +100,14 @@ pub async fn begins_with_tls(socket: &mut Socket) -> io::Result<bool> {
     })
 }
 
-/// Returns the secret for the handshake proofs. With TLS it is empty, because the certificates have authenticated both
-/// sides.
+/// Returns the secret for the handshake proofs. With TLS it is empty, because the certificates have
+/// authenticated both sides.
 pub(super) fn handshake_secret(socket: &Secured<Socket>, secret: &ClusterSecret) -> ClusterSecret {
     if socket.is_encrypted() { ClusterSecret::new(&[]) } else { secret.clone() }
 }
 
-/// Accepts a peer connection. With TLS, also returns the node that the peer's certificate identifies.
+/// Accepts a peer connection. With TLS, also returns the node that the peer's certificate
+/// identifies.
 pub(super) async fn accept(
     mut socket: Socket,
     tls: Option<&Arc<dyn PeerTls>>,
@@ -139,7 +143,8 @@ pub(super) async fn connect(
     Ok(stream)
 }
 
-/// Waits until the peer's certificate is no longer valid, and returns the error with which to close the connection.
+/// Waits until the peer's certificate is no longer valid, and returns the error with which to close
+/// the connection.
 pub(super) fn until_invalid<'a>(
     tls: Option<&'a Arc<dyn PeerTls>>,
     socket: &Secured<Socket>,
@@ -157,8 +162,8 @@ fn certificate_node(tls: &Arc<dyn PeerTls>, stream: &Secured<Socket>) -> io::Res
     node.map_err(|reason| io::Error::new(io::ErrorKind::PermissionDenied, reason))
 }
 
-/// Maps a TLS validation failure to `PermissionDenied` so that it is logged as a warning. Interrupted handshakes are
-/// left unchanged.
+/// Maps a TLS validation failure to `PermissionDenied` so that it is logged as a warning.
+/// Interrupted handshakes are left unchanged.
 fn to_permission_denied(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::InvalidData {
         return io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS: {error}"));
@@ -175,8 +180,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<S> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
             Self::Tls(stream) => match Pin::new(stream).poll_read(cx, buf) {
-                // Treat a close without `close_notify` as a normal end of stream: messages carry their length, so
-                // truncation is still detected.
+                // Treat a close without `close_notify` as a normal end of stream: messages carry
+                // their length, so truncation is still detected.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     Poll::Ready(Ok(()))
                 }

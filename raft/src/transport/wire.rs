@@ -37,7 +37,8 @@ pub(super) struct FrameReader {
     limits: Option<InboundLimits>,
 }
 
-/// The limits of an inbound connection: the shared memory budget for partial frames, and read timeouts.
+/// The limits of an inbound connection: the shared memory budget for partial frames, and read
+/// timeouts.
 struct InboundLimits {
     budget: Arc<Semaphore>,
     budget_max: usize,
@@ -53,8 +54,8 @@ impl FrameReader {
         Self { socket, decoder: FrameDecoder::default(), traffic, limits: None }
     }
 
-    /// Applies the limits for inbound connections. A large frame waits for the memory budget before it is read, and a
-    /// slow frame or a long silence closes the connection.
+    /// Applies the limits for inbound connections. A large frame waits for the memory budget before
+    /// it is read, and a slow frame or a long silence closes the connection.
     pub(super) fn with_limits(self, budget: &Arc<Semaphore>, limits: &Limits) -> Self {
         let inbound = InboundLimits {
             budget: Arc::clone(budget),
@@ -154,8 +155,8 @@ pub(super) struct FrameWriter {
 }
 
 impl FrameWriter {
-    /// Creates a writer. A write that makes no progress for `stall_timeout` fails, because the peer has stopped
-    /// reading.
+    /// Creates a writer. A write that makes no progress for `stall_timeout` fails, because the peer
+    /// has stopped reading.
     pub(super) fn new(
         socket: Box<dyn AsyncWrite + Send + Unpin>,
         stall_timeout: Duration,

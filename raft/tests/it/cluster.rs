@@ -1,4 +1,5 @@
-//! Tests of Raft groups in a multi-node cluster: elections, proposals, stops, restarts and leadership transfers.
+//! Tests of Raft groups in a multi-node cluster: elections, proposals, stops, restarts and
+//! leadership transfers.
 
 use crate::harness::{Cluster, test_deadline, wait_until};
 use futures::future::join_all;
@@ -133,7 +134,8 @@ async fn stopping_leader_transfers_leadership_without_data_loss() {
     check_all(&cluster, &before, &outcomes).await;
 }
 
-/// The first leader is killed before or just after it wins the election, possibly before replicating any entry.
+/// The first leader is killed before or just after it wins the election, possibly before
+/// replicating any entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_groups_elect_another_leader_if_the_first_dies_immediately() {
     let mut cluster = Cluster::new(3);

@@ -123,8 +123,8 @@ async fn overwritten_committed_entries_are_reported_as_permanently_lost() {
     assert!(message.contains("are lost"), "{message}");
 }
 
-/// With the `os` flush policy, a follower can lose its unflushed tail in a power failure. It must recover those entries
-/// from the leader.
+/// With the `os` flush policy, a follower can lose its unflushed tail in a power failure. It must
+/// recover those entries from the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_recovers_its_lost_unflushed_tail() {
     let mut cluster = Cluster::new(3);

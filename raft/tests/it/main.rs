@@ -1,5 +1,5 @@
-//! The integration tests of the `raft` crate. They form one binary, because each test binary compiles its own copy of
-//! openraft's generic code.
+//! The integration tests of the `raft` crate. They form one binary, because each test binary
+//! compiles its own copy of openraft's generic code.
 
 #![allow(
     clippy::unwrap_used,

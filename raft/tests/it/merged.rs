@@ -20,7 +20,8 @@ async fn propose(group: &Group, [a, b]: &[String; 2], merged_bytes_max: usize) -
     group.propose(Proposal { merged_bytes_max, ..records(&[a, b]) }, test_deadline()).await
 }
 
-/// Runs all proposers concurrently and checks their outcomes. Returns the sizes of the batches in the log.
+/// Runs all proposers concurrently and checks their outcomes. Returns the sizes of the batches in
+/// the log.
 async fn stored_sizes(merged_bytes_max: usize) -> Vec<usize> {
     let cluster = Cluster::three_nodes().await;
     cluster.produce(1, &["first"]).await;
@@ -40,8 +41,8 @@ async fn stored_sizes(merged_bytes_max: usize) -> Vec<usize> {
     batches.iter().map(|batch| batch.bytes().len()).collect()
 }
 
-/// Retries until some batches are merged, and returns the stored sizes. Nothing is merged if the leader's lease happens
-/// to have expired.
+/// Retries until some batches are merged, and returns the stored sizes. Nothing is merged if the
+/// leader's lease happens to have expired.
 async fn merged_sizes(merged_bytes_max: usize) -> Vec<usize> {
     let check =
         async || Some(stored_sizes(merged_bytes_max).await).filter(|it| it.len() < PROPOSERS);

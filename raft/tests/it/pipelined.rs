@@ -13,7 +13,8 @@ const DELAY: Duration = Duration::from_millis(40);
 /// The number of proposals that are made without waiting for an outcome.
 const BURST: usize = 16;
 
-/// Proposes each value as soon as the previous one is in the leader's log. Returns the acknowledged values.
+/// Proposes each value as soon as the previous one is in the leader's log. Returns the acknowledged
+/// values.
 async fn propose_burst(leader: &Group, values: Vec<String>) -> Vec<String> {
     let mut proposals = Vec::new();
     for value in values {

@@ -1,4 +1,5 @@
-//! Tests of trims, purges and snapshot markers, including replicas that were offline during a purge.
+//! Tests of trims, purges and snapshot markers, including replicas that were offline during a
+//! purge.
 
 use crate::harness::{Cluster, test_deadline, wait_until};
 use raft::{FlushPolicy, Group, GroupHealth, Index, Member, Membership, NodeId, Offset, Outcome};

@@ -1,4 +1,5 @@
-//! Tests of calls between nodes over loopback: delivery, frame packing, and exact reporting of each call's outcome.
+//! Tests of calls between nodes over loopback: delivery, frame packing, and exact reporting of each
+//! call's outcome.
 
 use crate::transport_bench::{
     HandlerMode, KIND, TIMEOUT, TestNode, loopback, test_deadline, wait_until,
@@ -261,7 +262,8 @@ async fn cancelled_reads_release_their_slots_and_do_not_block_other_calls() {
         wait_until("a call gets its own slot", || two.handler.running() == 5).await;
         reads.iter().for_each(tokio::task::JoinHandle::abort);
         change.abort();
-        // The request on the call connection runs to completion, while those on the read connection are cancelled.
+        // The request on the call connection runs to completion, while those on the read connection
+        // are cancelled.
         wait_until("the slots are free", || two.handler.running() == 1).await;
         two.handler.open_gate();
         wait_until("the change is done", || two.handler.running() == 0).await;

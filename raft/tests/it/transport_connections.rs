@@ -1,4 +1,5 @@
-//! Tests of connections between nodes: admission, peer liveness events, and the conditions that close a connection.
+//! Tests of connections between nodes: admission, peer liveness events, and the conditions that
+//! close a connection.
 
 use crate::transport_bench::{HandlerMode, SECRET, TIMEOUT, TestNode, loopback, wait_until};
 use bytes::Bytes;

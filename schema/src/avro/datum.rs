@@ -1,4 +1,5 @@
-//! Converts Avro's binary encoding to JSON. Counts and lengths in the data never determine the size of an allocation.
+//! Converts Avro's binary encoding to JSON. Counts and lengths in the data never determine the size
+//! of an allocation.
 
 use super::types::{DURATION_UNITS, Field, Type, TypeId, Types};
 use crate::dialect::Dialect;
@@ -13,7 +14,8 @@ struct Reader<'a> {
     input: Input<'a>,
     output: Output,
     dialect: Dialect,
-    /// Whether the whole schema is `bytes`. Confluent's serializers then write the bytes without their length.
+    /// Whether the whole schema is `bytes`. Confluent's serializers then write the bytes without
+    /// their length.
     is_raw: bool,
 }
 
@@ -35,7 +37,8 @@ pub(super) fn to_json(
 }
 
 impl<'a> Reader<'a> {
-    /// Converts one value. [`Output::open`] limits the recursion, as a union cannot directly contain a union.
+    /// Converts one value. [`Output::open`] limits the recursion, as a union cannot directly
+    /// contain a union.
     fn value(&mut self, id: TypeId) -> Result<(), Error> {
         let kind = self.types.get(id);
         let underlying = kind.underlying().filter(|_| self.dialect == Dialect::Standard);

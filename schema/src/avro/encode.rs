@@ -1,4 +1,5 @@
-//! Converts JSON to Avro's binary encoding: records, collections and unions. `scalar` writes the other types.
+//! Converts JSON to Avro's binary encoding: records, collections and unions. `scalar` writes the
+//! other types.
 
 use super::scalar::{self, Notation};
 use super::types::{Field, Record, Type, TypeId, Types};
@@ -132,8 +133,8 @@ impl Writer<'_> {
         Ok(fit)
     }
 
-    /// Writes the first of the candidates that fit best. A tag counts as a conversion, because a decoded map or record
-    /// can look like a tagged value and must stay what it is.
+    /// Writes the first of the candidates that fit best. A tag counts as a conversion, because a
+    /// decoded map or record can look like a tagged value and must stay what it is.
     fn union(
         &mut self,
         branches: &[TypeId],

@@ -1,7 +1,8 @@
 //! Avro schemas and data.
 //!
-//! `apache-avro` parses and validates the schema. Its datum reader is not used, because its limits are global to the
-//! process and are fixed by whichever code uses them first. `datum` writes JSON directly from the bytes instead.
+//! `apache-avro` parses and validates the schema. Its datum reader is not used, because its limits
+//! are global to the process and are fixed by whichever code uses them first. `datum` writes JSON
+//! directly from the bytes instead.
 
 mod datum;
 mod encode;
@@ -31,8 +32,8 @@ pub(crate) struct AvroSchema {
 
 impl AvroSchema {
     pub(crate) fn compile(text: &str, references: &[Reference]) -> Result<Self, Error> {
-        // As fields of one record, the schemas are parsed in order. Given a list, the parser would recurse from one
-        // schema into the next, and their depths would add up.
+        // As fields of one record, the schemas are parsed in order. Given a list, the parser would
+        // recurse from one schema into the next, and their depths would add up.
         let mut pruner = prune::Pruner::default();
         let mut fields = Vec::new();
         for text in references.iter().map(|reference| reference.text.as_str()).chain([text]) {

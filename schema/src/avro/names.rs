@@ -1,5 +1,5 @@
-//! Escapes the names that Avro's specification forbids, such as `my-server`. Registries and writers accept them, and the
-//! parser does not.
+//! Escapes the names that Avro's specification forbids, such as `my-server`. Registries and writers
+//! accept them, and the parser does not.
 
 use std::fmt::Write;
 
@@ -20,7 +20,8 @@ pub(super) fn escape(name: &str) -> String {
     escaped
 }
 
-/// Escapes each part of a namespace or a full name. An empty part stands for the null namespace, and stays empty.
+/// Escapes each part of a namespace or a full name. An empty part stands for the null namespace,
+/// and stays empty.
 pub(super) fn escape_dotted(name: &str) -> String {
     let escape_part = |part: &str| if part.is_empty() { String::new() } else { escape(part) };
     name.split('.').map(escape_part).collect::<Vec<_>>().join(".")

@@ -1,8 +1,10 @@
-//! Reduces an Avro schema to the attributes that determine how its data is read, and checks its limits.
+//! Reduces an Avro schema to the attributes that determine how its data is read, and checks its
+//! limits.
 //!
-//! The parser copies a type for each of its aliases and expands defaults recursively, so a short schema could exhaust
-//! memory. It also rejects invalid defaults, which registries and writers accept. Defaults are therefore set aside
-//! for the encoder, and a field's `doc` carries the position of its default through the parser.
+//! The parser copies a type for each of its aliases and expands defaults recursively, so a short
+//! schema could exhaust memory. It also rejects invalid defaults, which registries and writers
+//! accept. Defaults are therefore set aside for the encoder, and a field's `doc` carries the
+//! position of its default through the parser.
 
 use super::names::{escape, escape_dotted};
 use crate::error::Error;
@@ -10,7 +12,8 @@ use crate::limits::{DEFINITIONS_MAX, DEPTH_MAX, NAME_BYTES_MAX};
 use apache_avro::schema::RecordField;
 use serde_json::{Map, Value};
 
-/// The maximum sum of the depths of all definitions. The parser copies a definition once for each enclosing record.
+/// The maximum sum of the depths of all definitions. The parser copies a definition once for each
+/// enclosing record.
 const TOTAL_DEPTH_MAX: usize = 10 * DEFINITIONS_MAX;
 
 /// The running totals of a schema and its references.
@@ -22,7 +25,8 @@ pub(super) struct Pruner {
 }
 
 impl Pruner {
-    /// Prunes a type that is nested `depth` levels deep. Invalid syntax is left for the parser to report.
+    /// Prunes a type that is nested `depth` levels deep. Invalid syntax is left for the parser to
+    /// report.
     pub(super) fn prune(&mut self, schema: Value, depth: usize) -> Result<Value, Error> {
         self.count(depth)?;
         match schema {

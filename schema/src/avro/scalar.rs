@@ -118,7 +118,8 @@ fn whole<T: FromStr + Into<i64>>(payload: &mut Payload, json: &Json<'_>) -> Resu
     Ok(fit)
 }
 
-/// A default with too many digits stands for the nearest float, as it does for every reader of the schema.
+/// A default with too many digits stands for the nearest float, as it does for every reader of the
+/// schema.
 fn rounded_default<T: FromStr>(json: &Json<'_>, notation: Notation) -> Option<(T, Fit)> {
     let text = json.text().filter(|_| notation == Notation::Default)?;
     Some((text.parse().ok()?, Fit::Converted))
@@ -178,8 +179,8 @@ fn big_decimal(payload: &mut Payload, json: &Json<'_>) -> Result<Fit, Rejection>
     Ok(decimal.fit(json))
 }
 
-/// Writes a binary UUID. Only the hyphenated form is read as one, because 32 hexadecimal digits are also base64, in
-/// which the decoder shows bytes of another length.
+/// Writes a binary UUID. Only the hyphenated form is read as one, because 32 hexadecimal digits are
+/// also base64, in which the decoder shows bytes of another length.
 fn uuid(payload: &mut Payload, json: &Json<'_>, size: Option<usize>) -> Result<Fit, Rejection> {
     let text = json.string()?;
     if let Some(uuid) = Uuid::try_parse(text).ok().filter(|_| text.contains('-')) {

@@ -72,8 +72,8 @@ impl fmt::Display for Temporal {
     }
 }
 
-/// Returns the date and time that is `units` after the Unix epoch. A `jiff::Timestamp` would not do: its range ends a day
-/// before 9999-12-31, which databases use for "never".
+/// Returns the date and time that is `units` after the Unix epoch. A `jiff::Timestamp` would not
+/// do: its range ends a day before 9999-12-31, which databases use for "never".
 fn after_epoch(units: i64, units_per_second: i64) -> Option<DateTime> {
     let nanos = units.rem_euclid(units_per_second) * (NANOS / units_per_second);
     let elapsed =

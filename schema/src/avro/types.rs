@@ -87,7 +87,8 @@ impl Types {
         self.entries.get(index).expect("ids are created only for entries of the table")
     }
 
-    /// Returns the name that tags the type in a union. A logical type has that of its underlying type.
+    /// Returns the name that tags the type in a union. A logical type has that of its underlying
+    /// type.
     pub(super) fn name(&self, id: TypeId) -> &str {
         match self.get(id) {
             Type::Null => "null",

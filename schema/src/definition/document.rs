@@ -15,7 +15,8 @@ pub(super) fn parse(text: &str) -> Result<Value, Error> {
     })
 }
 
-/// Removes the whitespace from valid JSON, and keeps the order of its keys and the digits of its numbers.
+/// Removes the whitespace from valid JSON, and keeps the order of its keys and the digits of its
+/// numbers.
 pub(super) fn compact(text: &str) -> Result<String, Error> {
     Ok(canonical::canonicalize(text).map_err(Error::new)?.into_owned())
 }

@@ -1,4 +1,5 @@
-//! A schema as a registry sees it: the text to store, its identity, and its compatibility with other schemas.
+//! A schema as a registry sees it: the text to store, its identity, and its compatibility with
+//! other schemas.
 //!
 //! ```text
 //!   avro, protobuf, json   the parser and the rules of each format
@@ -38,8 +39,9 @@ enum Model {
 }
 
 impl Definition {
-    /// Validates a schema. Each of the `references` must come after those that it depends on. A Protobuf schema is
-    /// source text or a descriptor in base64. Nothing is fetched from a URL or a file. This call blocks.
+    /// Validates a schema. Each of the `references` must come after those that it depends on. A
+    /// Protobuf schema is source text or a descriptor in base64. Nothing is fetched from a URL or a
+    /// file. This call blocks.
     pub fn parse(format: Format, text: &str, references: &[Reference]) -> Result<Self, Error> {
         let total: usize = references.iter().map(|reference| reference.text.len()).sum();
         check_size(text.len() + total, references.len())?;
@@ -78,7 +80,8 @@ impl Definition {
         }
     }
 
-    /// Returns the text to store and to serve: compact JSON, or formatted Protobuf source without comments.
+    /// Returns the text to store and to serve: compact JSON, or formatted Protobuf source without
+    /// comments.
     pub fn text(&self) -> &str {
         &self.text
     }
@@ -89,8 +92,9 @@ impl Definition {
         Some(file.serialized())
     }
 
-    /// Returns a coarser identity than [`fingerprint`], which also leaves out the references. For Protobuf, it ignores
-    /// how types and options are spelled, and the order of everything but messages and enum values.
+    /// Returns a coarser identity than [`fingerprint`], which also leaves out the references. For
+    /// Protobuf, it ignores how types and options are spelled, and the order of everything but
+    /// messages and enum values.
     pub fn normalized_fingerprint(&self) -> [u8; 32] {
         match &self.model {
             Model::Protobuf(file) => file.normalized_fingerprint,
@@ -98,7 +102,8 @@ impl Definition {
         }
     }
 
-    /// Returns the reasons why this schema cannot read data that was written with `writer`. This call blocks.
+    /// Returns the reasons why this schema cannot read data that was written with `writer`. This
+    /// call blocks.
     ///
     /// # Errors
     ///
@@ -131,9 +136,9 @@ impl Definition {
     }
 }
 
-/// Returns the identity of a stored text, without its references. Whitespace, comments and the order of keys do not
-/// count, and neither does anything else that clients change when they print a schema that they have parsed. Text that
-/// does not parse is hashed as it is.
+/// Returns the identity of a stored text, without its references. Whitespace, comments and the
+/// order of keys do not count, and neither does anything else that clients change when they print a
+/// schema that they have parsed. Text that does not parse is hashed as it is.
 ///
 /// A later version may compute other values, so they must not be stored.
 pub fn fingerprint(format: Format, text: &str) -> [u8; 32] {

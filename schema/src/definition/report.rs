@@ -7,7 +7,8 @@ use std::fmt::{self, Display};
 /// The amount of text that one step may compare or copy.
 const STEP_BYTES: usize = 16;
 
-/// The work that the comparisons of one request may still do. It starts at [`COMPARISON_STEPS_MAX`].
+/// The work that the comparisons of one request may still do. It starts at
+/// [`COMPARISON_STEPS_MAX`].
 #[derive(Debug)]
 pub struct Budget {
     steps: usize,
@@ -17,7 +18,8 @@ pub struct Budget {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Incompatibility {
-    /// The field, such as `Order.lines[].price`. A root without a name is `$`, and any key of a map is `*`.
+    /// The field, such as `Order.lines[].price`. A root without a name is `$`, and any key of a map
+    /// is `*`.
     pub path: String,
     /// The name of the rule, such as `READER_FIELD_MISSING_DEFAULT_VALUE`.
     pub rule: &'static str,

@@ -1,4 +1,5 @@
-//! Bounds the work on one record. Unions, defaults and `anyOf` can each make it exponential in the record's size.
+//! Bounds the work on one record. Unions, defaults and `anyOf` can each make it exponential in the
+//! record's size.
 
 use super::Rejection;
 use crate::limits::{ENCODE_STEPS_BASE, ENCODE_STEPS_MAX, ENCODE_STEPS_PER_BYTE};

@@ -30,7 +30,8 @@ impl Decimal {
         let mut decimal = Self::from_parts(json)?;
         if decimal.is_none() {
             let digits = digits(json)?;
-            // The decoders spell out a negative scale as zeros, which may not fit in the unscaled value.
+            // The decoders spell out a negative scale as zeros, which may not fit in the unscaled
+            // value.
             let zeros = digits.exponent.min(i64::try_from(DECIMAL_SCALE_MAX).unwrap_or(i64::MAX));
             decimal = Self::from_digits(&digits, digits.scale)
                 .filter(|it| it.scale != 0 || it.unscaled.len() <= DECIMAL_BYTES_MAX)

@@ -1,4 +1,5 @@
-//! The JSON that is encoded. A `serde_json::Value` would round long numbers, reorder maps and hide duplicate fields.
+//! The JSON that is encoded. A `serde_json::Value` would round long numbers, reorder maps and hide
+//! duplicate fields.
 
 use super::Rejection;
 use crate::error::Error;

@@ -1,4 +1,5 @@
-//! Converts decimal text to integers and floats. The functions also read a number that is written as a string.
+//! Converts decimal text to integers and floats. The functions also read a number that is written
+//! as a string.
 
 use super::{Json, Rejection};
 use crate::limits::{DECIMAL_BYTES_MAX, DECIMAL_SCALE_MAX};
@@ -6,7 +7,8 @@ use serde::Serialize;
 use std::fmt::LowerExp;
 use std::str::FromStr;
 
-/// The maximum number of digits in a number. It covers every decimal that a decoder writes as digits.
+/// The maximum number of digits in a number. It covers every decimal that a decoder writes as
+/// digits.
 const DIGITS_MAX: usize = 3 * DECIMAL_BYTES_MAX + DECIMAL_SCALE_MAX;
 
 /// How well a type holds a value, best first. It decides between the branches of a union.
@@ -14,9 +16,11 @@ const DIGITS_MAX: usize = 3 * DECIMAL_BYTES_MAX + DECIMAL_SCALE_MAX;
 pub(crate) enum Fit {
     /// Decoding returns the same JSON.
     Exact,
-    /// Decoding returns the same JSON, but a `double` would be closer to the number than this `float` is.
+    /// Decoding returns the same JSON, but a `double` would be closer to the number than this
+    /// `float` is.
     Narrow,
-    /// Decoding returns the value in another form, such as `5.0` for `5`, or with defaults filled in.
+    /// Decoding returns the value in another form, such as `5.0` for `5`, or with defaults filled
+    /// in.
     Converted,
 }
 

@@ -20,7 +20,8 @@ impl Rejection {
         Self { reason: reason.to_string(), path: Vec::new(), is_limit: false }
     }
 
-    /// Reports an exceeded limit. It concerns the whole record, so no other reading of the value is tried.
+    /// Reports an exceeded limit. It concerns the whole record, so no other reading of the value is
+    /// tried.
     pub(crate) fn limit(reason: impl Display) -> Self {
         Self { is_limit: true, ..Self::new(reason) }
     }

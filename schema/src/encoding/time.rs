@@ -1,6 +1,8 @@
-//! Reads dates and times in the forms of RFC 3339, as nanoseconds since the Unix epoch or since midnight.
+//! Reads dates and times in the forms of RFC 3339, as nanoseconds since the Unix epoch or since
+//! midnight.
 //!
-//! The `FromStr` implementations of `jiff` would not do, because they ignore the parts that their type lacks.
+//! The `FromStr` implementations of `jiff` would not do, because they ignore the parts that their
+//! type lacks.
 
 use jiff::civil::{self, Time};
 use jiff::fmt::temporal::Pieces;

@@ -1,7 +1,8 @@
 //! Stops a validation that takes too many steps or too much stack.
 //!
-//! The validator has no limits of its own, and its callbacks can neither fail nor carry state. The meter therefore
-//! belongs to the thread, and stops the validator by unwinding. `resume_unwind` does not call the panic hook.
+//! The validator has no limits of its own, and its callbacks can neither fail nor carry state. The
+//! meter therefore belongs to the thread, and stops the validator by unwinding. `resume_unwind`
+//! does not call the panic hook.
 
 use super::survey::Weights;
 use crate::encoding::{Budget, Rejection};
@@ -58,7 +59,8 @@ pub(super) fn scan(text: &str) {
     charge(|meter| meter.budget.scan(text.len()));
 }
 
-/// Pays in advance for matching a string against a `pattern`, because a match cannot be interrupted.
+/// Pays in advance for matching a string against a `pattern`, because a match cannot be
+/// interrupted.
 pub(super) fn match_string(text: &str) {
     charge(|meter| meter.budget.scan(match_cost(text, meter.weights.string)));
 }

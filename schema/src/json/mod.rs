@@ -1,4 +1,5 @@
-//! JSON Schema. A record is JSON already, so decoding only compacts it, and encoding also validates it.
+//! JSON Schema. A record is JSON already, so decoding only compacts it, and encoding also validates
+//! it.
 
 mod meter;
 mod metered;
@@ -15,12 +16,14 @@ use std::panic::AssertUnwindSafe;
 use std::sync::OnceLock;
 use validator::Validator;
 
-/// A JSON Schema. Its validator is built at the first use, so that decoding neither pays for it nor fails with it.
+/// A JSON Schema. Its validator is built at the first use, so that decoding neither pays for it nor
+/// fails with it.
 #[derive(Debug)]
 pub(crate) struct JsonSchema {
     text: String,
     references: Vec<Reference>,
-    /// `Schema` is unwind safe in the public API. A panic leaves this cell either empty or complete.
+    /// `Schema` is unwind safe in the public API. A panic leaves this cell either empty or
+    /// complete.
     validator: AssertUnwindSafe<OnceLock<Result<Box<Validator>, Error>>>,
 }
 
@@ -39,7 +42,8 @@ impl JsonSchema {
         let validator = validator.map_err(|error| {
             Error::new(format_args!("the schema cannot validate records: {error}"))
         })?;
-        // This checks the limits, and rejects duplicate fields, of which the validator would see only one.
+        // This checks the limits, and rejects duplicate fields, of which the validator would see
+        // only one.
         Json::parse(json)?;
         validator.validate(json)?;
         Ok(canonical::canonicalize(json).map_err(Error::new)?.into_owned().into_bytes())

@@ -94,7 +94,8 @@ impl Survey {
     }
 }
 
-/// Estimates the length of a pattern whose counted repetitions are written out. A class counts as one character.
+/// Estimates the length of a pattern whose counted repetitions are written out. A class counts as
+/// one character.
 fn expanded_length(pattern: &str) -> usize {
     let mut chars = pattern.chars();
     let mut group_starts = Vec::new();

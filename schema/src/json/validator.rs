@@ -14,8 +14,8 @@ use serde_json::Value;
 
 /// The URI against which a schema without an `$id` resolves its references.
 const BASE_URI: &str = "schema:///";
-/// The most links that a schema may have to run on the caller's stack. The validator can follow a chain of links
-/// without looking at the value, and so without reaching the meter.
+/// The most links that a schema may have to run on the caller's stack. The validator can follow a
+/// chain of links without looking at the value, and so without reaching the meter.
 const SHALLOW_LINKS_MAX: usize = 128;
 /// The stack size for the longest possible chain of links. Only the part that is used takes memory.
 const DEEP_STACK_BYTES: usize = 128 << 20;
@@ -60,7 +60,8 @@ impl Validator {
             {
                 return Ok(());
             }
-            // Finding the reason can take far more steps than finding the verdict, and an `anyOf` keeps all its errors.
+            // Finding the reason can take far more steps than finding the verdict, and an `anyOf`
+            // keeps all its errors.
             let errors_max = 1 + JSON_MEMORY_MAX / self.weights.schema_bytes;
             let explain = || compiled.validate(Metered(&value)).err().map(|it| locate(&it, &value));
             let reason = meter::run(budget, self.weights, errors_max, explain).ok().flatten();
@@ -128,8 +129,8 @@ fn locate(error: &ValidationError<'_>, record: &Value) -> Rejection {
 }
 
 impl Retrieve for Documents {
-    /// A reference is named as its `$ref` is written, but `uri` is already resolved against an `$id`. The longest name
-    /// that ends the URI wins, and the first among equals.
+    /// A reference is named as its `$ref` is written, but `uri` is already resolved against an
+    /// `$id`. The longest name that ends the URI wins, and the first among equals.
     fn retrieve(
         &self,
         uri: &Uri<String>,

@@ -1,6 +1,8 @@
-//! Converts JSON to a Protobuf message. Each value is visited once, so the size of the JSON bounds the work.
+//! Converts JSON to a Protobuf message. Each value is visited once, so the size of the JSON bounds
+//! the work.
 //!
-//! The deserializer of `prost-reflect` is not used, because it reads only the standard mapping and rounds numbers.
+//! The deserializer of `prost-reflect` is not used, because it reads only the standard mapping and
+//! rounds numbers.
 
 use super::fields::FieldIndex;
 use super::form::{Form, is_null_value, wrapped_field};
@@ -156,8 +158,8 @@ impl<'a> Writer<'a> {
         if field.supports_presence() {
             return self.tagged(payload, field, json);
         }
-        // A default is left out, as other serializers do, so that equal keys go to the same partition. Only defaults
-        // are encoded as zeros.
+        // A default is left out, as other serializers do, so that equal keys go to the same
+        // partition. Only defaults are encoded as zeros.
         let mut value = Payload::default();
         scalar(&mut value, field, json)?;
         if value.0.iter().any(|byte| *byte != 0) {
@@ -239,7 +241,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Returns whether the JSON sets the field. `null` leaves it unset, unless its type can hold a null.
+/// Returns whether the JSON sets the field. `null` leaves it unset, unless its type can hold a
+/// null.
 fn sets(field: &FieldDescriptor, json: &Json<'_>) -> bool {
     let holds_null = |kind: Kind| {
         kind.as_enum().is_some_and(is_null_value)

@@ -1,8 +1,8 @@
 //! Converts a Protobuf message to JSON.
 //!
-//! The serializer of `prost-reflect` is used only for the well-known types that become text. For other messages it would
-//! follow nested `Any` values without a depth limit, fail on an `Any` of an unknown type, write maps in random order, and
-//! turn NaN into `null`.
+//! The serializer of `prost-reflect` is used only for the well-known types that become text. For
+//! other messages it would follow nested `Any` values without a depth limit, fail on an `Any` of an
+//! unknown type, write maps in random order, and turn NaN into `null`.
 
 use super::form::{Form, is_null_value, wrapped_field};
 use super::measure::MemoryEstimate;
@@ -47,8 +47,8 @@ impl Writer {
         DynamicMessage::decode(descriptor, bytes).map_err(Error::new)
     }
 
-    /// Writes a message that is nested `depth` messages deep. A value that does not fit the form of its type, such as a
-    /// timestamp after the year 9999, is written as its fields.
+    /// Writes a message that is nested `depth` messages deep. A value that does not fit the form of
+    /// its type, such as a timestamp after the year 9999, is written as its fields.
     fn message(&mut self, message: &DynamicMessage, depth: usize) -> Result<(), Error> {
         let descriptor = message.descriptor();
         let form = Form::of(&descriptor, self.dialect);
@@ -87,7 +87,8 @@ impl Writer {
         self.output.close(b'}')
     }
 
-    /// Writes the fields that are set, and those without presence even if they have their default value.
+    /// Writes the fields that are set, and those without presence even if they have their default
+    /// value.
     fn fields(&mut self, message: &DynamicMessage, depth: usize) -> Result<(), Error> {
         let descriptor = message.descriptor();
         self.memory.add_visits(descriptor.fields().len())?;
@@ -103,8 +104,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the fields of an `Any`. Its content stays in base64 if the schema does not define its type, or if
-    /// it is not a message of that type.
+    /// Writes the fields of an `Any`. Its content stays in base64 if the schema does not define its
+    /// type, or if it is not a message of that type.
     fn any(&mut self, any: &DynamicMessage, depth: usize) -> Result<(), Error> {
         let url = any.get_field_by_number(1);
         let bytes = any.get_field_by_number(2);

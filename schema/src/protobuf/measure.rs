@@ -1,5 +1,5 @@
-//! Checks the depth and the memory needs of an encoded message before it is parsed. A few bytes of nested messages take
-//! hundreds of times as much memory once parsed.
+//! Checks the depth and the memory needs of an encoded message before it is parsed. A few bytes of
+//! nested messages take hundreds of times as much memory once parsed.
 
 use super::wire::{END_GROUP, FIXED_32, FIXED_64, LENGTH_DELIMITED, START_GROUP, VARINT};
 use crate::error::Error;
@@ -11,7 +11,8 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 const MESSAGE_BYTES: usize = 768;
 /// The estimated memory of a parsed value, including the spare capacity of its container.
 const VALUE_BYTES: usize = 128;
-/// The charge for visiting a field that the data does not contain, which takes time instead of memory.
+/// The charge for visiting a field that the data does not contain, which takes time instead of
+/// memory.
 const VISIT_BYTES: usize = 8;
 
 /// The estimated memory of the messages of one record.
@@ -22,7 +23,8 @@ pub(super) struct MemoryEstimate {
 }
 
 impl MemoryEstimate {
-    /// Adds a message of the type `descriptor`, or an unknown group. Reads to the end of the input or of the group.
+    /// Adds a message of the type `descriptor`, or an unknown group. Reads to the end of the input
+    /// or of the group.
     pub(super) fn add_message(
         &mut self,
         descriptor: Option<&MessageDescriptor>,

@@ -1,4 +1,5 @@
-//! Protobuf schemas and messages. `protox` parses the schema, and `prost-reflect` links it and parses the messages.
+//! Protobuf schemas and messages. `protox` parses the schema, and `prost-reflect` links it and
+//! parses the messages.
 
 pub(crate) mod builtin;
 mod encode;
@@ -111,8 +112,8 @@ impl ProtobufSchema {
         Ok((message, payload.0))
     }
 
-    /// Reads the message indexes: a count, then the position of the message at each level of nesting. A count of zero
-    /// stands for the first message of the file.
+    /// Reads the message indexes: a count, then the position of the message at each level of
+    /// nesting. A count of zero stands for the first message of the file.
     fn find_message(&self, input: &mut Input<'_>) -> Result<MessageDescriptor, Error> {
         let unknown = || Error::new("the message indexes name no message of the schema");
         let count = u64::try_from(input.zigzag()?).map_err(|_negative| unknown())?;
@@ -128,8 +129,8 @@ impl ProtobufSchema {
 }
 
 impl Linker {
-    /// Adds a file and the built-in files that it imports. Other missing imports are ignored, because they often define
-    /// only options. A type from such a file is reported as undefined.
+    /// Adds a file and the built-in files that it imports. Other missing imports are ignored,
+    /// because they often define only options. A type from such a file is reported as undefined.
     fn add(&mut self, mut file: FileDescriptorProto) -> Result<(), Error> {
         let re_exported = only_public_import(&file).cloned();
         self.pruner.prune(&mut file)?;
@@ -144,7 +145,8 @@ impl Linker {
         if let Some(target) = re_exported.and_then(|name| self.resolve(&name)) {
             self.re_exports.insert(file.name().to_owned(), target);
         }
-        // Every earlier file is visible, which covers public imports without the linker's exponential search for them.
+        // Every earlier file is visible, which covers public imports without the linker's
+        // exponential search for them.
         file.dependency = self.pool.files().map(|file| file.name().to_owned()).collect();
         self.pool.add_file_descriptor_proto(file).map_err(Error::new)
     }
@@ -192,12 +194,13 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Error
     Ok(file)
 }
 
-/// Message indexes count only the messages that a schema declares. In source text, these exclude the messages that the
-/// parser adds for maps and groups.
+/// Message indexes count only the messages that a schema declares. In source text, these exclude
+/// the messages that the parser adds for maps and groups.
 fn move_implicit_messages_last(message: &mut DescriptorProto) {
     let groups = message.field.iter().filter(|field| field.r#type() == Type::Group);
     let groups: HashSet<&str> = groups.map(FieldDescriptorProto::type_name).collect();
-    // An explicit `option map_entry` is still uninterpreted here, so such a message keeps its place.
+    // An explicit `option map_entry` is still uninterpreted here, so such a message keeps its
+    // place.
     message.nested_type.sort_by_key(|nested| {
         nested.options.as_ref().is_some_and(MessageOptions::map_entry)
             || groups.contains(nested.name())

@@ -1,11 +1,13 @@
-//! Reduces a Protobuf file to the definitions that determine how its messages are read, and checks its limits.
+//! Reduces a Protobuf file to the definitions that determine how its messages are read, and checks
+//! its limits.
 //!
-//! Most options, defaults, extensions and reserved ranges are removed. The linker parses option values recursively without a
-//! limit, and compares every field with every range.
+//! Most options, defaults, extensions and reserved ranges are removed. The linker parses option
+//! values recursively without a limit, and compares every field with every range.
 //!
-//! The linker is also stricter than writers are. It rejects fields whose names differ only in case and underscores, so each
-//! field is named after its number, and its declared name becomes its JSON name. The message parser rejects invalid UTF-8,
-//! which proto2 allows, so such strings are read as bytes. A field's name in the standard JSON mapping follows its number.
+//! The linker is also stricter than writers are. It rejects fields whose names differ only in case
+//! and underscores, so each field is named after its number, and its declared name becomes its JSON
+//! name. The message parser rejects invalid UTF-8, which proto2 allows, so such strings are read as
+//! bytes. A field's name in the standard JSON mapping follows its number.
 
 use crate::error::Error;
 use crate::limits::{DEFINITIONS_MAX, NAME_BYTES_MAX};
@@ -52,7 +54,8 @@ impl Pruner {
         file.message_type.iter_mut().try_for_each(|it| self.prune_message(it, scope))
     }
 
-    /// Counts a definition, and returns the length of its full name, given that of the enclosing scope.
+    /// Counts a definition, and returns the length of its full name, given that of the enclosing
+    /// scope.
     fn count(&mut self, scope: usize, name: &str) -> Result<usize, Error> {
         self.definitions += 1;
         if self.definitions > DEFINITIONS_MAX {
@@ -110,8 +113,8 @@ impl Pruner {
     }
 }
 
-/// Returns whether a message is marked as the entry of a map and has the shape of one. The message parser panics on an
-/// entry of any other shape.
+/// Returns whether a message is marked as the entry of a map and has the shape of one. The message
+/// parser panics on an entry of any other shape.
 pub(crate) fn is_map_entry(message: &DescriptorProto) -> bool {
     // Some registries print the entry as an ordinary message with this option.
     let sets_map_entry = |option: &UninterpretedOption| {
@@ -146,7 +149,8 @@ fn only_packed(options: &FieldOptions) -> Option<FieldOptions> {
     Some(FieldOptions { packed: Some(packed), ..FieldOptions::default() })
 }
 
-/// Returns each field's `json_name`, or else its name in camel case. Fields that would share a name keep their own.
+/// Returns each field's `json_name`, or else its name in camel case. Fields that would share a name
+/// keep their own.
 fn standard_names(fields: &[FieldDescriptorProto]) -> Vec<String> {
     let preferred = |field: &FieldDescriptorProto| {
         field.json_name.clone().unwrap_or_else(|| camel_case(field.name()))

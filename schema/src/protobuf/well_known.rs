@@ -16,8 +16,8 @@ const DURATION_SECONDS: RangeInclusive<i128> = -315_576_000_000..=315_576_000_00
 
 type Members = Vec<Member<'static>>;
 
-/// Returns the text of a message, unless it would stand for other fields. The serializer drops empty paths, and merges
-/// seconds and nanoseconds that have different signs.
+/// Returns the text of a message, unless it would stand for other fields. The serializer drops
+/// empty paths, and merges seconds and nanoseconds that have different signs.
 pub(super) fn to_text(message: &DynamicMessage) -> Option<serde_json::Value> {
     let text = serde_json::to_value(message).ok()?;
     let members =

@@ -8,8 +8,8 @@
 //! | too many lookups failed recently | an error |
 //! | otherwise | a request |
 //!
-//! Failures of likely and unlikely ids are limited separately, so that a topic of random bytes does not keep other topics
-//! from being decoded.
+//! Failures of likely and unlikely ids are limited separately, so that a topic of random bytes does
+//! not keep other topics from being decoded.
 
 use super::Lookup;
 use crate::compile::Schema;
@@ -26,13 +26,15 @@ const SCHEMAS_MAX: usize = 4096;
 const TEXT_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of cached failures.
 const FAILURES_MAX: usize = 1024;
-/// The age at which a schema is fetched again. An id changes its meaning if the registry's data is replaced.
+/// The age at which a schema is fetched again. An id changes its meaning if the registry's data is
+/// replaced.
 const REFRESH_AFTER: Duration = Duration::from_mins(5);
 /// How long a rejected request, such as one for an unknown id, is not repeated.
 const REJECTION_TTL: Duration = Duration::from_secs(10);
 /// The minimum pause after the registry was unreachable.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The pause as a multiple of the time that the failed lookup took, which bounds the share of time that readers wait.
+/// The pause as a multiple of the time that the failed lookup took, which bounds the share of time
+/// that readers wait.
 const PAUSE_FACTOR: u32 = 5;
 /// The number of lookups that may fail in quick succession.
 const FAILURE_BURST: u32 = 20;

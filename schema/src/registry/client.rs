@@ -1,7 +1,8 @@
 //! The HTTP requests to a registry.
 //!
-//! The errors of a lookup reach whoever reads the topic, so they contain neither the registry's address nor the text of
-//! its error responses. Redirects are not followed, so the credentials go to the configured address only.
+//! The errors of a lookup reach whoever reads the topic, so they contain neither the registry's
+//! address nor the text of its error responses. Redirects are not followed, so the credentials go
+//! to the configured address only.
 
 use crate::compile::{Format, check_size};
 use crate::error::Error;
@@ -135,8 +136,8 @@ impl Client {
         Ok(source)
     }
 
-    /// Fetches the references depth first. Only the first reference of each name counts, as in Confluent's serializers: a
-    /// later one may name another version of the same type.
+    /// Fetches the references depth first. Only the first reference of each name counts, as in
+    /// Confluent's serializers: a later one may name another version of the same type.
     async fn fetch_references(
         &self,
         direct: Vec<ReferenceResponse>,

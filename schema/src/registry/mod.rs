@@ -1,7 +1,7 @@
 //! A client of a schema registry, with a cache of compiled schemas.
 //!
-//! One lookup runs at a time, so concurrent readers of a topic cause one request per schema. [`cache`] decides when a
-//! lookup fails without a request.
+//! One lookup runs at a time, so concurrent readers of a topic cause one request per schema.
+//! [`cache`] decides when a lookup fails without a request.
 
 mod cache;
 mod client;
@@ -35,8 +35,9 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Creates a client without contacting the registry. The file `credentials` holds `USER:PASSWORD` for basic
-    /// authentication. The PEM file `ca` replaces the system's root certificates.
+    /// Creates a client without contacting the registry. The file `credentials` holds
+    /// `USER:PASSWORD` for basic authentication. The PEM file `ca` replaces the system's root
+    /// certificates.
     ///
     /// # Panics
     /// If the program has not installed a default crypto provider for `rustls`.

@@ -1,5 +1,6 @@
-//! The broker: one node's share of the cluster, and the single interface to the whole cluster. Any node accepts any
-//! request. A request for remote data is forwarded in one hop, or in two around a cut link, and never loops.
+//! The broker: one node's share of the cluster, and the single interface to the whole cluster. Any
+//! node accepts any request. A request for remote data is forwarded in one hop, or in two around a
+//! cut link, and never loops.
 //!
 //! ```text
 //!   Broker ── wires the components; each depends only on those above it
@@ -21,7 +22,8 @@
 //!   metrics, memory ── this node's counters and memory accounting
 //! ```
 //!
-//! This crate is private to the workspace; the `server` crate describes which of its items are public.
+//! This crate is private to the workspace; the `server` crate describes which of its items are
+//! public.
 
 #![allow(missing_docs, reason = "`.ci/semver` checks the items that `server` makes public")]
 

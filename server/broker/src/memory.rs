@@ -1,4 +1,5 @@
-//! Memory accounting for this node: every cache and bounded queue, except those of the HTTP interface.
+//! Memory accounting for this node: every cache and bounded queue, except those of the HTTP
+//! interface.
 //!
 //! The operations manual describes each part and the setting that changes its limit.
 
@@ -7,18 +8,19 @@ use raft::Group;
 use server_core::producers::ProducerMemoryUsage;
 use storage::MemoryPart;
 
-/// The memory use of a new replica: its Raft core and queues, its tasks, and its log's metadata. Measured with `ottla
-/// bench idle`, from 500 to 3000 partitions.
+/// The memory use of a new replica: its Raft core and queues, its tasks, and its log's metadata.
+/// Measured with `ottla bench idle`, from 500 to 3000 partitions.
 const REPLICA_BYTES_MIN: usize = 192 << 10;
-/// The growth of a replica with each append. openraft reserves ring buffers for each core, whose pages become resident as
-/// its commands pass through them. Measured with single records on 48 partitions.
+/// The growth of a replica with each append. openraft reserves ring buffers for each core, whose
+/// pages become resident as its commands pass through them. Measured with single records on 48
+/// partitions.
 const APPEND_BYTES: usize = 400;
 /// The memory use of a replica once those buffers are resident.
 const REPLICA_BYTES_MAX: usize = 1 << 20;
 
 impl Broker {
-    /// Returns the memory use of each cache and queue of this node. It is cheap enough to call on every scrape, because
-    /// it visits each replica once and reads no log entries.
+    /// Returns the memory use of each cache and queue of this node. It is cheap enough to call on
+    /// every scrape, because it visits each replica once and reads no log entries.
     pub fn memory(&self) -> Vec<MemoryPart> {
         let BrokerComponents { router, replicas, groups, compaction, replicas_max, .. } =
             &*self.components;
@@ -47,7 +49,8 @@ fn replica_bytes(group: &Group) -> usize {
         + appends.saturating_mul(APPEND_BYTES).min(REPLICA_BYTES_MAX - REPLICA_BYTES_MIN)
 }
 
-/// Returns the memory that the local partitions use for idempotent producer state and idempotency keys.
+/// Returns the memory that the local partitions use for idempotent producer state and idempotency
+/// keys.
 fn producer_state_memory(replicas: &Replicas) -> [MemoryPart; 2] {
     let replicated = replicas.all_replicated();
     let mut producers = 0;

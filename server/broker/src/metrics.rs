@@ -1,4 +1,5 @@
-//! The counters and gauges of this node, its logs, its peer connections and its Raft groups, collected for `/metrics`.
+//! The counters and gauges of this node, its logs, its peer connections and its Raft groups,
+//! collected for `/metrics`.
 
 use super::{Broker, BrokerComponents};
 use raft::{GroupHealth, Role};

@@ -1,5 +1,5 @@
-//! Serves calls from other brokers: admits the peer, decodes the call, and dispatches it to the component that handles
-//! it.
+//! Serves calls from other brokers: admits the peer, decodes the call, and dispatches it to the
+//! component that handles it.
 
 use super::BrokerComponents;
 use super::cluster::{
@@ -77,8 +77,8 @@ impl PeerService {
         let queues = &*components.queues;
         let Request { from, disk, kind, group, body, .. } = request;
         if kind != Register::KIND && !self.peers.contains(from) {
-            // Every broker informs a removed node of its removal, because that node's own metadata may be stale. The
-            // error lets its client move to another broker.
+            // Every broker informs a removed node of its removal, because that node's own metadata
+            // may be stale. The error lets its client move to another broker.
             let removed =
                 |it: Error| NotServed::Removed(Error::new(ErrorKind::ShuttingDown, it.message));
             components.router.image().check_not_removed(from).map_err(removed)?;
@@ -209,7 +209,8 @@ impl PeerService {
             GetRevision::KIND => raw.serve::<GetRevision>(replicas).await,
             ChangeSchemas::KIND => raw.serve::<ChangeSchemas>(&components.schemas).await,
             _ => {
-                // The call comes from a newer version during a rolling upgrade, so the error is retriable.
+                // The call comes from a newer version during a rolling upgrade, so the error is
+                // retriable.
                 let message = format!("call of kind {kind} is not known to this version of Ottla");
                 Err(Error::new(ErrorKind::NotReady, message).into())
             }
@@ -238,13 +239,15 @@ impl RawPeerCall<'_> {
     /// Decodes the call, serves it with `component`, and encodes the reply.
     async fn serve<C: Call>(&self, component: &impl Serve<C>) -> Result<Vec<Bytes>, NotServed> {
         let (call, deadline) = self.decode::<C>()?;
-        // Boxed, because every request's future would otherwise be as large as that of the largest call.
+        // Boxed, because every request's future would otherwise be as large as that of the largest
+        // call.
         let reply = Box::pin(component.serve(&self.target, call, deadline)).await?;
         Ok(encode_reply(reply))
     }
 }
 
-/// Checks that a broker registers only itself, because other nodes dial the address that it provides.
+/// Checks that a broker registers only itself, because other nodes dial the address that it
+/// provides.
 fn check_self_registration(call: &Register, from: NodeId, disk: Uuid) -> Result<(), Error> {
     if (call.broker.id, call.broker.disk) == (from, disk) {
         return Ok(());
@@ -264,7 +267,8 @@ impl Handler for PeerService {
 
     fn may_replicate(&self, group: GroupId, node: NodeId) -> bool {
         if group == METADATA_GROUP {
-            // Every broker replicates the metadata, and one may have joined while this node was down.
+            // Every broker replicates the metadata, and one may have joined while this node was
+            // down.
             return true;
         }
         let image = self.components().map(|components| components.router.image());

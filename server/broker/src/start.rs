@@ -46,7 +46,8 @@ pub struct BrokerLimits {
     pub produce_bytes_max: usize,
     /// The maximum size of the payloads that are waiting to be committed, in bytes.
     pub proposal_bytes_max: usize,
-    /// The maximum number of replicas per broker, which this node enforces while it is the controller.
+    /// The maximum number of replicas per broker, which this node enforces while it is the
+    /// controller.
     pub replicas_max: usize,
 }
 
@@ -92,8 +93,9 @@ pub struct BrokerOptions {
 }
 
 impl Broker {
-    /// Starts the broker: loads its identity and peers, opens the metadata, and starts the background tasks. The broker
-    /// can serve requests once [`Cluster::ready`](super::cluster::Cluster::ready) succeeds.
+    /// Starts the broker: loads its identity and peers, opens the metadata, and starts the
+    /// background tasks. The broker can serve requests once
+    /// [`Cluster::ready`](super::cluster::Cluster::ready) succeeds.
     #[expect(deprecated, reason = "`NodeOptions` must be given its deprecated field")]
     pub async fn start(options: BrokerOptions, listener: impl Into<Endpoint>) -> io::Result<Self> {
         let BrokerOptions { id, store, timing, http, peer, rack, bootstrap, limits, .. } = options;
@@ -174,8 +176,8 @@ impl Broker {
         self.components.router.node().force_pacing();
     }
 
-    /// Marks the broker as not ready, and keeps transferring its leaderships away for at least `at_least`. Clients move
-    /// to other brokers, but requests that still arrive are served.
+    /// Marks the broker as not ready, and keeps transferring its leaderships away for at least
+    /// `at_least`. Clients move to other brokers, but requests that still arrive are served.
     pub async fn drain(&self, at_least: Duration) {
         self.components.cluster.begin_shutdown();
         let deadline = Instant::now() + at_least;
@@ -189,7 +191,8 @@ impl Broker {
         }
     }
 
-    /// Stops the broker's tasks, transfers its leaderships, and stops every Raft group. The store stays open.
+    /// Stops the broker's tasks, transfers its leaderships, and stops every Raft group. The store
+    /// stays open.
     pub async fn shutdown(&self) {
         self.components.cluster.begin_shutdown();
         self.components.tasks.close(TASKS_STOP_TIMEOUT).await;
@@ -198,7 +201,8 @@ impl Broker {
 }
 
 impl BrokerComponents {
-    /// Creates the components that depend on the cluster: access control, consumer groups, transactions and monitoring.
+    /// Creates the components that depend on the cluster: access control, consumer groups,
+    /// transactions and monitoring.
     #[expect(clippy::too_many_arguments, reason = "this is where all parts of a broker meet")]
     fn new(
         router: Arc<Router>,
@@ -353,8 +357,9 @@ fn metadata_spec(store: &Store, voters: Vec<NodeId>) -> GroupSpec {
     }
 }
 
-/// Passes the addresses of known peers and initial members to the transport. A persisted address takes precedence over
-/// a configured one. The configured one is kept as a fallback, in case all nodes have moved.
+/// Passes the addresses of known peers and initial members to the transport. A persisted address
+/// takes precedence over a configured one. The configured one is kept as a fallback, in case all
+/// nodes have moved.
 fn set_peer_addresses(node: &Node, known: &[Registration], initial_members: &[InitialMember]) {
     for peer in known {
         node.set_peer_with_disk(peer.id, &peer.peer, peer.disk);
@@ -369,8 +374,8 @@ fn set_peer_addresses(node: &Node, known: &[Registration], initial_members: &[In
     }
 }
 
-/// Returns the initial members (none if this node joins) and the addresses to join. At most the first [`VOTERS_MAX`]
-/// nodes bootstrap the metadata group, and the others join them.
+/// Returns the initial members (none if this node joins) and the addresses to join. At most the
+/// first [`VOTERS_MAX`] nodes bootstrap the metadata group, and the others join them.
 fn resolve_bootstrap(id: NodeId, bootstrap: Bootstrap) -> (Vec<InitialMember>, Vec<String>) {
     let mut members = match bootstrap {
         Bootstrap::Join(addresses) => return (Vec::new(), addresses),

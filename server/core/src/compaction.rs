@@ -1,5 +1,5 @@
-//! Log compaction, which keeps the latest record of each key. The partition leader decides how far to compact and
-//! replicates the decision. Each replica then rewrites its own files.
+//! Log compaction, which keeps the latest record of each key. The partition leader decides how far
+//! to compact and replicates the decision. Each replica then rewrites its own files.
 //!
 //! ```text
 //!   Cleaning ── the topic's settings ─────┐
@@ -8,10 +8,11 @@
 //!                                      pass ── on each replica: its sealed segments up to the goal ◀──┘
 //! ```
 //!
-//! A pass towards a goal removes a record below `upto` if a later record below `upto` has the same key. It also removes
-//! every tombstone (a key without a value) below `tombstones_below`. The result therefore depends only on the log and
-//! the goal, not on when, how often or in how many steps a replica ran, so all replicas converge on the same records.
-//! Existing records without a key are kept, but a compacted topic rejects new ones.
+//! A pass towards a goal removes a record below `upto` if a later record below `upto` has the same
+//! key. It also removes every tombstone (a key without a value) below `tombstones_below`. The
+//! result therefore depends only on the log and the goal, not on when, how often or in how many
+//! steps a replica ran, so all replicas converge on the same records. Existing records without a
+//! key are kept, but a compacted topic rejects new ones.
 //!
 //! | sealed segments up to the high watermark | tombstones of earlier compactions | decision |
 //! |---|---|---|
@@ -19,11 +20,13 @@
 //! | below that ratio | some are older than `delete.retention.ms` | keep `upto`, remove those tombstones |
 //! | below that ratio | none has expired | do nothing |
 //!
-//! Segments that `min.compaction.lag.ms` still protects do not count. Records that `max.compaction.lag.ms` makes
-//! overdue are compacted regardless of this table, even in the active segment, which each replica then seals.
+//! Segments that `min.compaction.lag.ms` still protects do not count. Records that
+//! `max.compaction.lag.ms` makes overdue are compacted regardless of this table, even in the active
+//! segment, which each replica then seals.
 //!
-//! Offsets never change. A batch keeps its offset range, and a batch that loses all its records is reduced to its
-//! header. Once most of a prefix consists of such headers and of commands, the leader repacks it.
+//! Offsets never change. A batch keeps its offset range, and a batch that loses all its records is
+//! reduced to its header. Once most of a prefix consists of such headers and of commands, the
+//! leader repacks it.
 
 mod keys;
 mod lag;
@@ -42,8 +45,8 @@ use raft::Offset;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The maximum number of tracked compactions whose tombstones have not expired. At the limit, a new compaction replaces
-/// the most recent one, so that the older ones still expire.
+/// The maximum number of tracked compactions whose tombstones have not expired. At the limit, a new
+/// compaction replaces the most recent one, so that the older ones still expire.
 const PENDING_EXPIRIES_MAX: usize = 16;
 
 /// The compaction settings of a topic.
@@ -77,7 +80,8 @@ pub struct Compact {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Compactions {
     goal: Goal,
-    /// The end offset and time of each compaction whose tombstones are still retained, in ascending order.
+    /// The end offset and time of each compaction whose tombstones are still retained, in ascending
+    /// order.
     waiting: Vec<(Offset, i64)>,
 }
 
@@ -87,7 +91,8 @@ impl Compactions {
         self.goal
     }
 
-    /// Applies a decision. The goal never moves backwards, even if a stale decision of a former leader arrives late.
+    /// Applies a decision. The goal never moves backwards, even if a stale decision of a former
+    /// leader arrives late.
     pub fn apply(&mut self, compact: Compact) {
         let Goal { upto, tombstones_below } = compact.goal;
         let grows = upto > self.goal.upto;
@@ -116,8 +121,8 @@ impl CompactionPolicy {
         self.due_with_lag(log, decided, CompactionLag::default(), None, now_ms)
     }
 
-    /// Returns the next decision for a log, if one is due. The goal reaches at least `overdue`, which comes from
-    /// [`AppendTimes::overdue`].
+    /// Returns the next decision for a log, if one is due. The goal reaches at least `overdue`,
+    /// which comes from [`AppendTimes::overdue`].
     #[doc(hidden)]
     pub fn due_with_lag(
         &self,
@@ -187,7 +192,8 @@ mod tests {
         compactions
     }
 
-    /// Returns the goal that is due for sealed segments `(next offset, KiB)` in a log with high watermark `high`.
+    /// Returns the goal that is due for sealed segments `(next offset, KiB)` in a log with high
+    /// watermark `high`.
     fn due(
         policy: CompactionPolicy,
         sealed: &[(u64, u64)],

@@ -1,6 +1,8 @@
-//! Node configuration: structs whose fields are flags, environment variables and configuration file keys.
+//! Node configuration: structs whose fields are flags, environment variables and configuration file
+//! keys.
 //!
-//! In order of precedence, a value comes from a flag, an `OTTLA_*` variable, the `--config` file or the default.
+//! In order of precedence, a value comes from a flag, an `OTTLA_*` variable, the `--config` file or
+//! the default.
 
 mod explain;
 mod file;
@@ -68,14 +70,15 @@ pub struct InitialMember {
 /// How a node finds its cluster on first start. Later starts use the state in the data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Bootstrap {
-    /// Bootstraps a cluster of these nodes, which include this one. An empty list means a single-node cluster.
+    /// Bootstraps a cluster of these nodes, which include this one. An empty list means a
+    /// single-node cluster.
     Found(Vec<InitialMember>),
     /// Joins an existing cluster through one of these peer addresses.
     Join(Vec<String>),
 }
 
-/// The settings of one node. Each field defines a flag with its help and default, an `OTTLA_*` environment variable,
-/// and a key of the `--config` file.
+/// The settings of one node. Each field defines a flag with its help and default, an `OTTLA_*`
+/// environment variable, and a key of the `--config` file.
 #[derive(Debug, Clone, PartialEq, Eq, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is an independent flag")]
 pub struct Config {
@@ -142,7 +145,8 @@ pub struct Config {
     /// Require TLS and authentication, using this node's directory from `ottla security init`
     #[arg(long, env = "OTTLA_SECURE", value_name = "DIR")]
     pub secure: Option<PathBuf>,
-    /// With --secure: also accept plaintext connections, with full permissions, while migrating a cluster to TLS
+    /// With --secure: also accept plaintext connections, with full permissions, while migrating a
+    /// cluster to TLS
     #[arg(long, env = "OTTLA_ALLOW_PLAINTEXT", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", default_value = "false", hide_default_value = true)]
     #[arg(action = clap::ArgAction::Set, value_name = "BOOL", hide_short_help = true)]
@@ -152,7 +156,8 @@ pub struct Config {
     #[arg(default_missing_value = "true", default_value = "false", hide_default_value = true)]
     #[arg(action = clap::ArgAction::Set, value_name = "BOOL", hide_short_help = true)]
     pub require_client_certificates: bool,
-    /// With --secure: serve /metrics without authentication; metrics reveal topic and consumer group names
+    /// With --secure: serve /metrics without authentication; metrics reveal topic and consumer
+    /// group names
     #[arg(long, env = "OTTLA_PUBLIC_METRICS", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", default_value = "false", hide_default_value = true)]
     #[arg(action = clap::ArgAction::Set, value_name = "BOOL", hide_short_help = true)]
@@ -173,28 +178,33 @@ pub struct Config {
     #[arg(long, env = "OTTLA_OIDC_USER_CLAIM", value_name = "CLAIM", default_value = "sub")]
     #[arg(hide_short_help = true)]
     pub oidc_user_claim: String,
-    /// Prefix for the identity provider's user names, such as sso:, to keep them apart from local users
+    /// Prefix for the identity provider's user names, such as sso:, to keep them apart from local
+    /// users
     #[arg(long, env = "OTTLA_OIDC_USER_PREFIX", value_name = "PREFIX", hide_short_help = true)]
     pub oidc_user_prefix: Option<String>,
     /// Identity provider user to treat as an administrator; repeatable [default: none]
     #[arg(long = "oidc-admin", env = "OTTLA_OIDC_ADMIN", value_name = "USER")]
     #[arg(value_delimiter = ',', hide_short_help = true)]
     pub oidc_admins: Vec<String>,
-    /// File for the audit log of changes and denied requests, with user and source address, as JSON lines
+    /// File for the audit log of changes and denied requests, with user and source address, as JSON
+    /// lines
     #[arg(long, env = "OTTLA_AUDIT_FILE", value_name = "PATH", hide_short_help = true)]
     pub audit_file: Option<PathBuf>,
     /// Topic for the audit log, such as `__audit`; created if it does not exist
     #[arg(long, env = "OTTLA_AUDIT_TOPIC", value_name = "TOPIC", hide_short_help = true)]
     #[arg(value_parser = |name: &str| TopicName::new(name).map_err(|invalid| invalid.message))]
     pub audit_topic: Option<TopicName>,
-    /// File with the secret shared by all nodes of the cluster [default: one for each user and machine]
+    /// File with the secret shared by all nodes of the cluster [default: one for each user and
+    /// machine]
     #[arg(long, env = "OTTLA_CLUSTER_SECRET_FILE", value_name = "PATH")]
     pub cluster_secret_file: Option<PathBuf>,
-    /// Time after which the replicas of an unreachable node are reassigned, in milliseconds; 0 disables repair
+    /// Time after which the replicas of an unreachable node are reassigned, in milliseconds; 0
+    /// disables repair
     #[arg(long = "repair-after-ms", env = "OTTLA_REPAIR_AFTER_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "900000", hide_short_help = true)]
     pub repair_after: Duration,
-    /// Period in which every segment is read once to detect corruption, in milliseconds; 0 disables scrubbing
+    /// Period in which every segment is read once to detect corruption, in milliseconds; 0 disables
+    /// scrubbing
     #[arg(long = "scrub-every-ms", env = "OTTLA_SCRUB_EVERY_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "604800000", hide_short_help = true)]
     pub scrub_every: Duration,
@@ -202,16 +212,19 @@ pub struct Config {
     #[arg(long = "balance-every-ms", env = "OTTLA_BALANCE_EVERY_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "60000", hide_short_help = true)]
     pub balance_every: Duration,
-    /// Rate limit for sending and for receiving data of new replicas, in bytes per second; 0 means unlimited
+    /// Rate limit for sending and for receiving data of new replicas, in bytes per second; 0 means
+    /// unlimited
     #[arg(long, env = "OTTLA_MOVE_BYTES_PER_SECOND", value_name = "BYTES", hide_short_help = true)]
     #[arg(default_value = "67108864")]
     #[arg(value_parser = units::bytes::<u64>)]
     pub move_bytes_per_second: u64,
-    /// Time to keep serving after SIGTERM while /readyz returns 503 to load balancers, in milliseconds
+    /// Time to keep serving after SIGTERM while /readyz returns 503 to load balancers, in
+    /// milliseconds
     #[arg(long = "drain-ms", env = "OTTLA_DRAIN_MS", value_name = "MS", default_value = "0")]
     #[arg(value_parser = milliseconds, hide_short_help = true)]
     pub drain: Duration,
-    /// Maximum time to wait after SIGTERM until every partition has a quorum without this node, in milliseconds
+    /// Maximum time to wait after SIGTERM until every partition has a quorum without this node, in
+    /// milliseconds
     #[arg(long = "safe-stop-wait-ms", env = "OTTLA_SAFE_STOP_WAIT_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "0", hide_short_help = true)]
     pub safe_stop_wait: Duration,
@@ -236,7 +249,8 @@ pub struct Config {
     /// Log level: error, warn, info, debug, or a filter such as raft=debug,info
     #[arg(long, env = "OTTLA_LOG_LEVEL", value_name = "FILTER", default_value = "info")]
     pub log_level: String,
-    /// Log requests slower than this, with a breakdown of their time, in milliseconds; 0 disables it
+    /// Log requests slower than this, with a breakdown of their time, in milliseconds; 0 disables
+    /// it
     #[arg(long = "slow-request-ms", env = "OTTLA_SLOW_REQUEST_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "1000", hide_short_help = true)]
     pub slow_request: Duration,
@@ -248,7 +262,8 @@ pub struct Config {
     #[arg(long, env = "OTTLA_TRACE_EVERY", value_name = "N", default_value = "1000")]
     #[arg(hide_short_help = true)]
     pub trace_every: u32,
-    /// URL of a Confluent-compatible schema registry, to show Avro, Protobuf and JSON Schema records as JSON
+    /// URL of a Confluent-compatible schema registry, to show Avro, Protobuf and JSON Schema
+    /// records as JSON
     #[arg(long, env = "OTTLA_SCHEMA_REGISTRY", value_name = "URL", hide_env_values = true)]
     pub schema_registry: Option<String>,
     /// File with USER:PASSWORD for the schema registry
@@ -275,7 +290,8 @@ pub struct Config {
     #[arg(long = "rebalance-delay-ms", env = "OTTLA_REBALANCE_DELAY_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "50", hide_short_help = true)]
     pub rebalance_delay: Duration,
-    /// Time a consumer group retains committed offsets of topics it no longer reads, in milliseconds
+    /// Time a consumer group retains committed offsets of topics it no longer reads, in
+    /// milliseconds
     #[arg(long = "offset-retention-ms", env = "OTTLA_OFFSET_RETENTION_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "604800000", hide_short_help = true)]
     pub offset_retention: Duration,
@@ -304,7 +320,8 @@ pub struct Config {
     #[arg(hide_short_help = true)]
     #[arg(value_parser = units::bytes::<usize>)]
     pub tail_cache_bytes: usize,
-    /// Free disk space below which the disk is reported as low, in bytes [default: 5 %, at most 10 GiB]
+    /// Free disk space below which the disk is reported as low, in bytes [default: 5 %, at most
+    /// 10 GiB]
     #[arg(long, env = "OTTLA_DISK_LOW_BYTES", value_name = "BYTES", hide_short_help = true)]
     #[arg(value_parser = units::bytes::<u64>)]
     pub disk_low_bytes: Option<u64>,
@@ -312,11 +329,13 @@ pub struct Config {
     #[arg(long, env = "OTTLA_DISK_FULL_BYTES", value_name = "BYTES", hide_short_help = true)]
     #[arg(value_parser = units::bytes::<u64>)]
     pub disk_full_bytes: Option<u64>,
-    /// Disk space reserved for trimming and starting on a full disk, in bytes [default: 1 %, 4 to 16 MiB]
+    /// Disk space reserved for trimming and starting on a full disk, in bytes [default: 1 %, 4 to
+    /// 16 MiB]
     #[arg(long, env = "OTTLA_DISK_RESERVE_BYTES", value_name = "BYTES", hide_short_help = true)]
     #[arg(value_parser = units::bytes::<u64>)]
     pub disk_reserve_bytes: Option<u64>,
-    /// Interval between heartbeat rounds, which the node's partitions share in rotation, in milliseconds
+    /// Interval between heartbeat rounds, which the node's partitions share in rotation, in
+    /// milliseconds
     #[arg(long = "heartbeat-ms", env = "OTTLA_HEARTBEAT_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "150", hide_short_help = true)]
     pub heartbeat: Duration,
@@ -328,7 +347,8 @@ pub struct Config {
     #[arg(long = "election-max-ms", env = "OTTLA_ELECTION_MAX_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "1000", hide_short_help = true)]
     pub election_max: Duration,
-    /// Maximum replicas per broker, each of which uses up to about 1 MiB of memory; set the same value on all nodes
+    /// Maximum replicas per broker, each of which uses up to about 1 MiB of memory; set the same
+    /// value on all nodes
     #[arg(long, env = "OTTLA_REPLICAS_MAX", value_name = "N", default_value = "4000")]
     #[arg(hide_short_help = true)]
     pub replicas_max: usize,
@@ -404,11 +424,12 @@ const DRAIN_MAX: Duration = Duration::from_mins(10);
 const SAFE_STOP_WAIT_MAX: Duration = Duration::from_hours(1);
 /// The minimum interval between retention checks, each of which examines every segment of the node.
 const RETENTION_CHECK_MIN: Duration = Duration::from_millis(10);
-/// The minimum time after which offsets, transactions and transactional ids expire. Zero is rejected because it means
-/// "never" in other settings.
+/// The minimum time after which offsets, transactions and transactional ids expire. Zero is
+/// rejected because it means "never" in other settings.
 const EXPIRATION_MIN: Duration = Duration::from_secs(1);
 
-/// An invalid configuration that prevents a node from starting. The message names the settings involved.
+/// An invalid configuration that prevents a node from starting. The message names the settings
+/// involved.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub String);
@@ -538,7 +559,8 @@ impl Config {
     }
 
     fn check_log_level(&self) -> Result<(), ConfigError> {
-        // A bare word that is not a level would be parsed as a module name and enable all of that module's output.
+        // A bare word that is not a level would be parsed as a module name and enable all of that
+        // module's output.
         let is_level = |part: &str| {
             let level = part.split_once('=').map_or(part, |(_, level)| level).trim();
             !level.is_empty() && level.parse::<LevelFilter>().is_ok()

@@ -1,4 +1,5 @@
-//! The error returned to clients: a kind from the shared error table, with the details of the failure.
+//! The error returned to clients: a kind from the shared error table, with the details of the
+//! failure.
 
 pub use protocol::{ErrorKind, ErrorProperties, WriteOutcome};
 
@@ -17,7 +18,8 @@ pub struct Error {
     pub kind: ErrorKind,
     /// A description that names the object and the limit involved.
     pub message: String,
-    /// The valid offset range for [`ErrorKind::OffsetOutOfRange`], or the current end of the log for `EndMoved`.
+    /// The valid offset range for [`ErrorKind::OffsetOutOfRange`], or the current end of the log
+    /// for `EndMoved`.
     pub range: Option<(u64, u64)>,
     /// How long the client should wait before it retries.
     pub retry_after: Option<Duration>,
@@ -67,7 +69,8 @@ impl Error {
     }
 }
 
-/// The response has no body yet. It carries the error to the HTTP middleware, which knows the format that the client accepts.
+/// The response has no body yet. It carries the error to the HTTP middleware, which knows the
+/// format that the client accepts.
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.row().status)

@@ -1,11 +1,12 @@
 //! Runs the invariant checks of the replicated state machines in tests and simulations.
 //!
-//! Each machine lists its invariants in its module documentation, and its `check_invariants` checks all of them. That
-//! check follows every restore, and every apply while the state [is small](is_small). For a larger state, an apply checks
-//! only what its entry has touched, so that filling a machine to its limits does not take quadratic time.
+//! Each machine lists its invariants in its module documentation, and its `check_invariants` checks
+//! all of them. That check follows every restore, and every apply while the state [is
+//! small](is_small). For a larger state, an apply checks only what its entry has touched, so that
+//! filling a machine to its limits does not take quadratic time.
 
-/// Whether this build checks invariants. Fuzz targets are exempt, because they make up checkpoints and entries that no
-/// node writes.
+/// Whether this build checks invariants. Fuzz targets are exempt, because they make up checkpoints
+/// and entries that no node writes.
 const ENABLED: bool = cfg!(debug_assertions) && !cfg!(fuzzing);
 
 /// The number of items up to which a state is checked in full after each apply.
@@ -35,7 +36,8 @@ fn are_enabled() -> bool {
     ENABLED
 }
 
-/// Returns whether a state with this number of items is cheap enough to check in full after each apply.
+/// Returns whether a state with this number of items is cheap enough to check in full after each
+/// apply.
 pub(crate) fn is_small(items: usize) -> bool {
     items <= SMALL_ITEMS_MAX
 }

@@ -1,4 +1,5 @@
-//! The parts of a node that involve no other broker: the replicated state machines, the settings, and security.
+//! The parts of a node that involve no other broker: the replicated state machines, the settings,
+//! and security.
 //!
 //! ```text
 //!   metadata               topics, brokers, users and the placement of replicas
@@ -15,7 +16,8 @@
 //!   config error process records tasks
 //! ```
 //!
-//! This crate is private to the workspace; the `server` crate describes which of its items are public.
+//! This crate is private to the workspace; the `server` crate describes which of its items are
+//! public.
 
 #![allow(missing_docs, reason = "`.ci/semver` checks the items that `server` makes public")]
 

@@ -8,16 +8,17 @@
 //!   copied_append        ── ends them
 //!   follower             ── reads from a follower, under a lease from its leader
 //!   isolation            ── hides markers and aborted batches from readers
-//!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records are available
+//!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records
+//!                           are available
 //!   remote_reads         ── reads the records that were evicted to the tier
 //!   tiering              ── builds the objects of the tier, and checks them
 //!   machine, state       ── the replicated state other than records, and its checkpoints
 //!   transactions, aborts ── the open transactions, and the index of aborted ones
 //! ```
 //!
-//! Invariants: no record at or above the high watermark is ever returned. Only a replica in the `Leading` role serves
-//! requests, so the high watermark that it reports covers every acknowledged record. The exception is a read
-//! under a follower's lease, which may be stale.
+//! Invariants: no record at or above the high watermark is ever returned. Only a replica in the
+//! `Leading` role serves requests, so the high watermark that it reports covers every acknowledged
+//! record. The exception is a read under a follower's lease, which may be stale.
 
 mod aborts;
 mod append;
@@ -86,9 +87,10 @@ pub enum FetchFrom {
 /// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Freshness {
-    /// Reads the records that the leader knows to be committed, and never an uncommitted record. An isolated leader
-    /// keeps serving reads until its lease expires, even if a new leader has been elected. The read can therefore miss
-    /// records acknowledged during the last five sixths of `election-min-ms`.
+    /// Reads the records that the leader knows to be committed, and never an uncommitted record. An
+    /// isolated leader keeps serving reads until its lease expires, even if a new leader has been
+    /// elected. The read can therefore miss records acknowledged during the last five sixths of
+    /// `election-min-ms`.
     #[default]
     Leader,
     /// Reads every record that was acknowledged before the request began (ReadIndex).
@@ -159,7 +161,8 @@ impl From<io::Error> for PartitionReadError {
 pub struct PartitionFetchParams {
     /// The start position of the fetch.
     pub from: FetchFrom,
-    /// The size at which no more batches are added. The first batch is returned even if it is larger.
+    /// The size at which no more batches are added. The first batch is returned even if it is
+    /// larger.
     pub bytes_max: usize,
     /// The minimum number of bytes to wait for.
     pub bytes_min: usize,
@@ -169,8 +172,9 @@ pub struct PartitionFetchParams {
     pub freshness: Freshness,
     /// The deadline for confirming leadership, if that is required.
     pub deadline: Instant,
-    /// Whether an offset below the log start offset is moved up to it instead of being rejected. In a topic that is
-    /// only compacted, a fetch of a removed offset returns the next available record.
+    /// Whether an offset below the log start offset is moved up to it instead of being rejected. In
+    /// a topic that is only compacted, a fetch of a removed offset returns the next available
+    /// record.
     pub skips_removed: bool,
 }
 
@@ -191,7 +195,8 @@ pub struct Partition {
     group: Group,
     node: NodeId,
     state: Arc<PartitionState>,
-    /// The lease under which this handle reads from a follower. Without one, only a leader serves reads.
+    /// The lease under which this handle reads from a follower. Without one, only a leader serves
+    /// reads.
     follower_lease: Option<Arc<FollowerLease>>,
 }
 
@@ -206,7 +211,8 @@ impl Partition {
         self.leader_term().is_ok()
     }
 
-    /// Returns the number of in-sync replicas including the leader, or `None` if this replica is not the leader.
+    /// Returns the number of in-sync replicas including the leader, or `None` if this replica is
+    /// not the leader.
     pub fn in_sync(&self) -> Option<usize> {
         let followers = self.group.replicas()?;
         Some(1 + followers.iter().filter(|follower| follower.voter && follower.in_sync).count())
@@ -258,8 +264,8 @@ impl Partition {
         Ok(stable)
     }
 
-    /// Reads committed batches, waiting until `wait_until` for at least `bytes_min` bytes. Stops at the last stable
-    /// offset, and returns markers and aborted batches as holes.
+    /// Reads committed batches, waiting until `wait_until` for at least `bytes_min` bytes. Stops at
+    /// the last stable offset, and returns markers and aborted batches as holes.
     pub async fn fetch(
         &self,
         params: PartitionFetchParams,
@@ -308,7 +314,8 @@ impl Partition {
                 continue;
             }
             if has_enough || Instant::now() >= params.wait_until {
-                // During the wait, a new leader may have accepted records that this one does not know about.
+                // During the wait, a new leader may have accepted records that this one does not
+                // know about.
                 let _confirm_stage = stages::begin(Stage::Confirm, Some(self.group.id()));
                 self.confirm_lease(params.deadline).await?;
                 break ends;
@@ -357,8 +364,8 @@ impl Partition {
         read.aborted.extend(aborted);
         for batch in batches {
             read.next = end_offset(&batch);
-            // A batch without requested records only marks how far the log was read. It does not count towards
-            // `bytes_min`, and the next batch replaces it.
+            // A batch without requested records only marks how far the log was read. It does not
+            // count towards `bytes_min`, and the next batch replaces it.
             if !read.has_records {
                 read.batches.pop();
             }
@@ -403,7 +410,8 @@ impl Partition {
         Ok(stored.batches.into_iter().next())
     }
 
-    /// Returns the first batch that ends after `from` and whose latest timestamp is at least `timestamp`.
+    /// Returns the first batch that ends after `from` and whose latest timestamp is at least
+    /// `timestamp`.
     async fn first_batch_since(
         &self,
         timestamp: i64,
@@ -432,7 +440,8 @@ impl Partition {
         params: &PartitionFetchParams,
         isolation: Isolation,
     ) -> Result<Offset, PartitionReadError> {
-        // `latest` must follow every previously acknowledged record, whichever leader acknowledged it.
+        // `latest` must follow every previously acknowledged record, whichever leader acknowledged
+        // it.
         let freshness = match params.from {
             FetchFrom::Latest => Freshness::Linearizable,
             FetchFrom::Offset(_)
@@ -458,8 +467,9 @@ impl Partition {
             }
         };
         let ends = if offset > ends.high_watermark {
-            // An isolated leader may not know that it was deposed, so an offset above its high watermark may have been
-            // acknowledged by a new leader. "Out of range" is a definitive error, so confirm first.
+            // An isolated leader may not know that it was deposed, so an offset above its high
+            // watermark may have been acknowledged by a new leader. "Out of range" is a definitive
+            // error, so confirm first.
             self.log_ends(Freshness::Linearizable, params.deadline).await?
         } else {
             ends
@@ -473,7 +483,8 @@ impl Partition {
         Ok(Offset::new(offset))
     }
 
-    /// Returns the offset of the first record at or after `from` whose timestamp is at least `timestamp`.
+    /// Returns the offset of the first record at or after `from` whose timestamp is at least
+    /// `timestamp`.
     pub async fn first_since(
         &self,
         timestamp: i64,
@@ -551,7 +562,8 @@ struct ReadProgress {
     has_records: bool,
 }
 
-/// Returns whether, under `policy`, a quorum acknowledgement means that the write has been flushed to disk.
+/// Returns whether, under `policy`, a quorum acknowledgement means that the write has been flushed
+/// to disk.
 pub fn is_durable(policy: FlushPolicy) -> bool {
     match policy {
         FlushPolicy::Always => true,

@@ -1,13 +1,15 @@
-//! The per-partition state of idempotent producers, which ensures that a retried batch is not appended twice.
+//! The per-partition state of idempotent producers, which ensures that a retried batch is not
+//! appended twice.
 //!
 //! ```text
 //!   id        ── producer ids: allocated, named, or one-shot for an Idempotency-Key
 //!   table     ── the bounded, replicated state derived from committed batches
-//!   sequencer ── the table plus this leader's uncommitted proposals; decides which batch is proposed next
+//!   sequencer ── the table plus this leader's uncommitted proposals; decides which batch is
+//!                proposed next
 //! ```
 //!
-//! The rules follow Kafka (`ProducerAppendInfo`, KIP-98, KIP-360), extended with one-shot producers.
-//! Sequence numbers count records, from 0, and wrap from `i32::MAX` to 0.
+//! The rules follow Kafka (`ProducerAppendInfo`, KIP-98, KIP-360), extended with one-shot
+//! producers. Sequence numbers count records, from 0, and wrap from `i32::MAX` to 0.
 
 mod apply_limits;
 mod id;

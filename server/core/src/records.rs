@@ -4,7 +4,8 @@ use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use protocol::batch::RecordBatch;
 use std::ops::Range;
 
-/// Returns the number of records that a batch has in `range`. A marker has none. It may decompress the batch.
+/// Returns the number of records that a batch has in `range`. A marker has none. It may decompress
+/// the batch.
 pub(crate) fn records_within(batch: &RecordBatch, range: &Range<u64>) -> u64 {
     let records = if batch.is_control() { 0 } else { u64::from(batch.record_count()) };
     let span = u64::from(batch.span());

@@ -1,8 +1,9 @@
-//! Retention by age and size. The partition leader decides with a pure function, and the decision takes effect as a
-//! replicated trim.
+//! Retention by age and size. The partition leader decides with a pure function, and the decision
+//! takes effect as a replicated trim.
 //!
-//! Only whole segments are deleted, oldest first, and never a record at or above the high watermark. Starting at the
-//! log start offset, the first matching row applies to each segment, until a segment is kept:
+//! Only whole segments are deleted, oldest first, and never a record at or above the high
+//! watermark. Starting at the log start offset, the first matching row applies to each segment,
+//! until a segment is kept:
 //!
 //! | segment | action |
 //! |---|---|
@@ -12,14 +13,16 @@
 //! | is sealed, and at least `retention.bytes` remain without it | delete |
 //! | any other | keep |
 //!
-//! These are Kafka's rules (`UnifiedLog.deleteOldSegments`). `retention.bytes` is the minimum that remains, and
-//! counts only record batches. A [pack](storage::pack) is treated like a segment. The age
-//! limit also applies to the active segment, so that an idle topic does not keep its last records forever. Trimming the
-//! whole log starts a new segment (see [`storage::EntryKind::Trim`]), which allows the last one to be deleted.
+//! These are Kafka's rules (`UnifiedLog.deleteOldSegments`). `retention.bytes` is the minimum that
+//! remains, and counts only record batches. A [pack](storage::pack) is treated like a segment. The
+//! age limit also applies to the active segment, so that an idle topic does not keep its last
+//! records forever. Trimming the whole log starts a new segment (see [`storage::EntryKind::Trim`]),
+//! which allows the last one to be deleted.
 //!
-//! Unlike in Kafka, a record's age is measured from its append time, not from the producer's timestamp. Records
-//! imported with old timestamps are therefore retained as long as any others, and a timestamp in the future cannot
-//! block deletion. Record timestamps are used only for segments that were sealed without a recorded append time.
+//! Unlike in Kafka, a record's age is measured from its append time, not from the producer's
+//! timestamp. Records imported with old timestamps are therefore retained as long as any others,
+//! and a timestamp in the future cannot block deletion. Record timestamps are used only for
+//! segments that were sealed without a recorded append time.
 
 use storage::{Offset, SealedEnd, planted};
 
@@ -98,7 +101,8 @@ mod tests {
         SealedEnd { marker, max_timestamp, appended_ms: None, bytes: 100 }
     }
 
-    /// Returns the trim offset for a log with offsets `start` to `high` whose last segment is active.
+    /// Returns the trim offset for a log with offsets `start` to `high` whose last segment is
+    /// active.
     fn trim(retention: Retention, segments: &[(u64, i64)], start: u64, high: u64) -> Option<u64> {
         let mut sealed: Vec<SealedEnd> =
             segments.iter().map(|&(end, timestamp)| segment(end, timestamp)).collect();

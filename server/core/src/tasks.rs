@@ -1,7 +1,8 @@
-//! The owner of all spawned tasks. Each task has a name, and at shutdown all are cancelled by one token and joined.
-//! Tasks that are still running after the deadline are logged by name.
+//! The owner of all spawned tasks. Each task has a name, and at shutdown all are cancelled by one
+//! token and joined. Tasks that are still running after the deadline are logged by name.
 //!
-//! Work is boxed before it is passed to tokio, which would otherwise instantiate its task machinery for every type.
+//! Work is boxed before it is passed to tokio, which would otherwise instantiate its task machinery
+//! for every type.
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
@@ -17,14 +18,16 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-/// The nice value of background threads. When competing with a busy thread, they get about a tenth of a core.
+/// The nice value of background threads. When competing with a busy thread, they get about a tenth
+/// of a core.
 const BACKGROUND_NICE: i32 = 10;
 
 /// The type-erased result of blocking work.
 type AnyResult = Box<dyn Any + Send>;
 
-/// Runs CPU-heavy or disk-bound work off the async threads. On a current-thread runtime, which tests and simulations
-/// use, it runs as an ordinary task, because extra threads would make a simulation nondeterministic.
+/// Runs CPU-heavy or disk-bound work off the async threads. On a current-thread runtime, which
+/// tests and simulations use, it runs as an ordinary task, because extra threads would make a
+/// simulation nondeterministic.
 pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
@@ -41,8 +44,8 @@ fn spawn_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<Any
     tokio::task::spawn_blocking(work)
 }
 
-/// Runs a future on low-priority threads, which are started on first use. Dropping the handle aborts the work. A
-/// current-thread runtime runs the future itself, as with [`blocking`].
+/// Runs a future on low-priority threads, which are started on first use. Dropping the handle
+/// aborts the work. A current-thread runtime runs the future itself, as with [`blocking`].
 pub fn in_background<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> AbortOnDropHandle<T> {
@@ -59,7 +62,8 @@ pub fn in_background<T: Send + 'static>(
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return AbortOnDropHandle::new(Handle::current().spawn(work));
     }
-    // If the background runtime could not be created, for lack of file descriptors, use the current one.
+    // If the background runtime could not be created, for lack of file descriptors, use the current
+    // one.
     let threads = THREADS.as_ref().map_or_else(Handle::current, |it| it.handle().clone());
     AbortOnDropHandle::new(threads.spawn(work))
 }
@@ -89,14 +93,16 @@ impl Tasks {
         &self.stop
     }
 
-    /// Spawns a task that runs until it completes, or until its next await point after shutdown begins.
+    /// Spawns a task that runs until it completes, or until its next await point after shutdown
+    /// begins.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let task: BoxFuture<'static, ()> = Box::pin(task);
         let until_stop = self.stop.clone().run_until_cancelled_owned(task);
         self.spawn_to_end(name, until_stop.map(drop));
     }
 
-    /// Spawns a task that is not cancelled at shutdown. It must watch [`Tasks::stopping`] itself or be short.
+    /// Spawns a task that is not cancelled at shutdown. It must watch [`Tasks::stopping`] itself or
+    /// be short.
     pub fn spawn_to_end(
         &self,
         name: &'static str,
@@ -114,8 +120,8 @@ impl Tasks {
         }));
     }
 
-    /// Signals every task to stop and waits up to `timeout` for them. Logs the names of the tasks that are still
-    /// running.
+    /// Signals every task to stop and waits up to `timeout` for them. Logs the names of the tasks
+    /// that are still running.
     pub async fn close(&self, timeout: Duration) {
         self.stop.cancel();
         self.tracker.close();

@@ -1,7 +1,8 @@
 //! The identities of transactions, which partitions and coordinators share.
 //!
-//! A transaction is identified by its producer id and its *serial*: the index of the entry that began it in its
-//! coordinator's log. Serials grow, so a delayed message about one transaction never affects the next.
+//! A transaction is identified by its producer id and its *serial*: the index of the entry that
+//! began it in its coordinator's log. Serials grow, so a delayed message about one transaction
+//! never affects the next.
 
 mod aborted;
 mod gate;
@@ -16,13 +17,14 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// The maximum length of a transactional id in bytes. Replicas check it when they decode an entry, so a change needs a
-/// feature level.
+/// The maximum length of a transactional id in bytes. Replicas check it when they decode an entry,
+/// so a change needs a feature level.
 pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 1024;
 /// The prefix of the ids under which brokers run the transactions of HTTP requests.
 const INTERNAL_PREFIX: &str = "__http-";
 
-/// The name under which a producer runs transactions. A new producer with the same id fences the previous one.
+/// The name under which a producer runs transactions. A new producer with the same id fences the
+/// previous one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TransactionalId(Arc<str>);

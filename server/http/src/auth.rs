@@ -1,4 +1,5 @@
-//! Authentication of a request: by the certificate of its connection, or by a name and a password (RFC 7617).
+//! Authentication of a request: by the certificate of its connection, or by a name and a password
+//! (RFC 7617).
 
 use super::connection::attributes::ConnectionInfo;
 use super::extract::NamedPathParams;
@@ -30,7 +31,8 @@ const BASIC_PREFIX: &str = "basic ";
 /// The prefix of a bearer token in `Authorization` (RFC 6750).
 const BEARER_PREFIX: &str = "bearer ";
 
-/// The authenticated principal of a request. The broker's [`Principal`] makes the authorization decisions.
+/// The authenticated principal of a request. The broker's [`Principal`] makes the authorization
+/// decisions.
 #[derive(Debug, Clone)]
 pub(super) struct RequestPrincipal(Principal);
 
@@ -82,7 +84,8 @@ impl RequestPrincipal {
         self.describe_queue_with_details(state, queue).await.0
     }
 
-    /// Describes a queue as [`Self::describe_queue`] does, and returns the details of all its partitions.
+    /// Describes a queue as [`Self::describe_queue`] does, and returns the details of all its
+    /// partitions.
     pub(super) async fn describe_queue_with_details(
         &self,
         state: &HttpState,
@@ -119,8 +122,9 @@ impl RequestPrincipal {
         self.check_subscription(&state.broker.cluster().metadata(), subscription)
     }
 
-    /// Checks against the current ACLs that the caller may read all topics of a polled member. The check at join time
-    /// is not enough: ACLs change, a pattern can match denied topics, and other users may poll for the member.
+    /// Checks against the current ACLs that the caller may read all topics of a polled member. The
+    /// check at join time is not enough: ACLs change, a pattern can match denied topics, and other
+    /// users may poll for the member.
     pub(super) fn check_polled(&self, state: &HttpState, polled: &Polled) -> Result<(), Error> {
         let fetched = polled.partitions.iter().map(|partition| &partition.at);
         let partitions = fetched.chain(&polled.assignment.assigned);
@@ -187,7 +191,8 @@ impl FromRequestParts<HttpState> for RequestPrincipal {
     }
 }
 
-/// Authenticates a request. `Authorization` takes precedence over the client certificate, which may identify only a host.
+/// Authenticates a request. `Authorization` takes precedence over the client certificate, which may
+/// identify only a host.
 pub(super) async fn authenticate(
     state: &HttpState,
     headers: &HeaderMap,

@@ -1,5 +1,5 @@
-//! A minimal HTTP server, the baseline of `ottla bench`. It uses the same HTTP libraries as the broker's server, and is
-//! part of this crate's public API.
+//! A minimal HTTP server, the baseline of `ottla bench`. It uses the same HTTP libraries as the
+//! broker's server, and is part of this crate's public API.
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -13,8 +13,8 @@ use std::io;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-/// Serves HTTP/1.1, responding to each `POST` with the request body and to each `GET` with `page`. Runs until the
-/// future is dropped or accepting a connection fails.
+/// Serves HTTP/1.1, responding to each `POST` with the request body and to each `GET` with `page`.
+/// Runs until the future is dropped or accepting a connection fails.
 pub fn serve(listener: TcpListener, page: Bytes) -> BoxFuture<'static, io::Error> {
     let handlers = post(async |body: Bytes| body).get(async move || page.clone());
     let router = Router::new().fallback(handlers).layer(DefaultBodyLimit::disable());

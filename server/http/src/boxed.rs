@@ -1,6 +1,6 @@
-//! Type erasure for handlers. axum wraps each handler in about six generic layers. With a distinct type per handler,
-//! those layers would be instantiated for each one, which doubles the time that the compiler spends collecting
-//! instantiations.
+//! Type erasure for handlers. axum wraps each handler in about six generic layers. With a distinct
+//! type per handler, those layers would be instantiated for each one, which doubles the time that
+//! the compiler spends collecting instantiations.
 
 use super::state::HttpState;
 use axum::extract::Request;
@@ -12,7 +12,8 @@ use std::sync::Arc;
 /// Registers handlers with their descriptions, like `utoipa_axum::routes!`.
 macro_rules! routes {
     ($($handler:path),+) => {{
-        // That macro resolves `axum` at the call site, where it finds a router that boxes each handler.
+        // That macro resolves `axum` at the call site, where it finds a router that boxes each
+        // handler.
         use $crate::boxed as axum;
         let (schemas, paths, table) = utoipa_axum::routes!($($handler),+);
         (schemas, paths, table.0)

@@ -1,4 +1,5 @@
-//! Cross-origin requests from browsers: which are accepted, and which origins may read the responses (CORS).
+//! Cross-origin requests from browsers: which are accepted, and which origins may read the
+//! responses (CORS).
 //!
 //! | request | read-only | with side effects |
 //! |---|---|---|
@@ -8,8 +9,9 @@
 //! | neither header, and a foreign `Referer` | accepted, but unreadable by the page | 403 |
 //! | an `BaseUrl` listed in `--cors-origin` | accepted | accepted |
 //!
-//! Every method except GET, HEAD and OPTIONS has side effects, as do the GETs that advance a consumer. Browsers send
-//! `Sec-Fetch-Site` only over HTTPS and to localhost. Elsewhere the check falls back to `BaseUrl` and `Referer`.
+//! Every method except GET, HEAD and OPTIONS has side effects, as do the GETs that advance a
+//! consumer. Browsers send `Sec-Fetch-Site` only over HTTPS and to localhost. Elsewhere the check
+//! falls back to `BaseUrl` and `Referer`.
 
 use super::host::HostPolicy;
 use super::origin::BaseUrl;
@@ -44,7 +46,8 @@ const VARY_ON_PREFLIGHT: HeaderValue = HeaderValue::from_static(
     "origin, access-control-request-method, access-control-request-headers, \
      access-control-request-private-network",
 );
-/// The console's content security policy: only its own scripts, no framing, and no connections to other hosts.
+/// The console's content security policy: only its own scripts, no framing, and no connections to
+/// other hosts.
 const CONSOLE_POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
@@ -102,7 +105,8 @@ impl BrowserRequest {
         }
     }
 
-    /// Returns the response to a CORS preflight request, or `None` if the request is not one or CORS is off.
+    /// Returns the response to a CORS preflight request, or `None` if the request is not one or
+    /// CORS is off.
     pub(super) fn preflight(&self, request: &Request) -> Option<Result<Response, Error>> {
         let headers = request.headers();
         if matches!(self.origin, CorsMatch::Off)

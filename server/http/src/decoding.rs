@@ -27,7 +27,8 @@ pub(super) enum Decode {
     Json,
     /// A key or value in the wire format of a schema registry is also returned as JSON.
     Schema,
-    /// The same, in the JSON form of the REST Proxy. The format of a v2 consumer selects this, not the parameter.
+    /// The same, in the JSON form of the REST Proxy. The format of a v2 consumer selects this, not
+    /// the parameter.
     #[serde(skip)]
     RestProxy,
 }
@@ -81,8 +82,8 @@ impl SchemaDecoder {
         self.has_external() || self.broker.schemas().owner().is_some()
     }
 
-    /// Returns the registry whose ids the records have. The flag for an external one may outlive a switch to the
-    /// built-in one, because removing it needs a restart.
+    /// Returns the registry whose ids the records have. The flag for an external one may outlive a
+    /// switch to the built-in one, because removing it needs a restart.
     pub(super) fn source(&self) -> SchemaSource {
         let schemas = self.broker.schemas();
         match &self.external {
@@ -109,7 +110,8 @@ impl SchemaDecoder {
 }
 
 impl SchemaSource {
-    /// Returns the schema of a key or value, or `None` if [`Self::fetch`] must be called first. This call blocks.
+    /// Returns the schema of a key or value, or `None` if [`Self::fetch`] must be called first.
+    /// This call blocks.
     pub(super) fn get(&self, frame: &Frame<'_>) -> Option<Lookup> {
         let (broker, catalog, caught_up) = match self {
             Self::External(registry) => return registry.cached(frame),
@@ -124,7 +126,8 @@ impl SchemaSource {
         }))
     }
 
-    /// Asks the registry for a schema. Returns the result unless [`Self::get`] is sure to have it afterwards.
+    /// Asks the registry for a schema. Returns the result unless [`Self::get`] is sure to have it
+    /// afterwards.
     pub(super) async fn fetch(&mut self, frame: &Frame<'_>) -> Option<Lookup> {
         match self {
             Self::External(registry) => Some(registry.lookup(frame).await),

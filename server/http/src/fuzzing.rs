@@ -72,8 +72,9 @@ pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
     Ok(records)
 }
 
-/// Scans the bytes of a connection in chunks of `step` bytes. Returns the number (below 100) of the first request whose
-/// headers contain a bare line feed, if any, and whether the last request is incomplete.
+/// Scans the bytes of a connection in chunks of `step` bytes. Returns the number (below 100) of the
+/// first request whose headers contain a bare line feed, if any, and whether the last request is
+/// incomplete.
 pub fn heads(bytes: &[u8], step: usize) -> (Option<u64>, bool) {
     let findings = Arc::new(HeaderScanFindings::default());
     let mut scanner = RequestHeaderScanner::new(Arc::clone(&findings));

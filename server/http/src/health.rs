@@ -1,5 +1,6 @@
-//! Operational endpoints: `/livez`, `/readyz`, `/healthz`, `/metrics` and `/openapi.json`. For compatibility, also the
-//! probes of other HTTP proxies: `/status/ready` (Redpanda), `/healthy` and `/ready` (Strimzi).
+//! Operational endpoints: `/livez`, `/readyz`, `/healthz`, `/metrics` and `/openapi.json`. For
+//! compatibility, also the probes of other HTTP proxies: `/status/ready` (Redpanda), `/healthy` and
+//! `/ready` (Strimzi).
 
 use super::boxed::routes;
 use super::response::{json, with_content_type};
@@ -65,8 +66,9 @@ async fn readyz(State(state): State<HttpState>) -> (StatusCode, Json<Readiness>)
 
 /// Reports whether this node is ready, and its replicas have caught up since it started.
 ///
-/// Use this as the readiness probe if an orchestrator restarts the next node as soon as this one is ready. Once the replicas
-/// have been in sync, the response is that of `/readyz` until the node restarts.
+/// Use this as the readiness probe if an orchestrator restarts the next node as soon as this one is
+/// ready. Once the replicas have been in sync, the response is that of `/readyz` until the node
+/// restarts.
 #[utoipa::path(
     get, path = "/readyz/caught-up", tag = "health",
     responses(

@@ -6,9 +6,9 @@
 //! | an IP address, `localhost` or one of its subdomains, a host name of the node | accepted |
 //! | any other name | 421 |
 //!
-//! This check defends against DNS rebinding. If `evil.example` resolves to this machine, the browser treats requests
-//! from its pages as same-origin, and only the host name identifies them. The port is ignored because port forwarding
-//! changes it.
+//! This check defends against DNS rebinding. If `evil.example` resolves to this machine, the
+//! browser treats requests from its pages as same-origin, and only the host name identifies them.
+//! The port is ignored because port forwarding changes it.
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Uri, Version, header};
@@ -16,8 +16,8 @@ use server_core::config::{Config, HostName, WebOrigin};
 use server_core::error::{Error, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr};
 
-/// The host names that a node's HTTP interface accepts, and the web origins that may use it. By default it accepts IP
-/// addresses and `localhost`, and allows no cross-origin requests.
+/// The host names that a node's HTTP interface accepts, and the web origins that may use it. By
+/// default it accepts IP addresses and `localhost`, and allows no cross-origin requests.
 #[derive(Debug, Clone, Default)]
 pub struct HostPolicy {
     /// Additional host names that the node accepts.
@@ -27,8 +27,8 @@ pub struct HostPolicy {
 }
 
 impl HostPolicy {
-    /// Builds the rules from a node's configuration. The accepted hosts are the listen address, the advertised address,
-    /// the machine's host name and the names given with `--http-host`.
+    /// Builds the rules from a node's configuration. The accepted hosts are the listen address, the
+    /// advertised address, the machine's host name and the names given with `--http-host`.
     pub fn of(config: &Config) -> Self {
         let addresses = [Some(config.http.as_str()), config.advertise_http.as_deref()];
         let from_addresses = addresses.into_iter().flatten().filter_map(HostName::of_address);

@@ -1,5 +1,5 @@
-//! The HTTP interface. It translates requests into calls to [`Broker`] and results into responses, and leaves all
-//! decisions about records to the broker.
+//! The HTTP interface. It translates requests into calls to [`Broker`] and results into responses,
+//! and leaves all decisions about records to the broker.
 //!
 //! ```text
 //!   listener ── HTTP/1.1 and HTTP/2, shutdown
@@ -10,7 +10,8 @@
 //!           ├── registry /subjects…, …    the schema registry
 //!           ├── health   /livez, /readyz, /metrics, /openapi.json
 //!           └── console  /                the web console
-//!   connection           the socket, client address and certificate of a connection, and delivery tracking
+//!   connection           the socket, client address and certificate of a connection, and delivery
+//!                        tracking
 //!   auth, permissions    the caller's identity, and the permission that a route requires
 //!   host, origin, cors   the `Host` check, the client's base URL, and cross-origin requests
 //!   extract              path and query parameters, and request bodies
@@ -25,10 +26,11 @@
 //!   bare                 a server without a broker, as a benchmark baseline
 //! ```
 //!
-//! Any node can serve any request, because the broker forwards to other nodes as needed. Routes are registered with
-//! `routes!`, so that each one appears in the OpenAPI description.
+//! Any node can serve any request, because the broker forwards to other nodes as needed. Routes are
+//! registered with `routes!`, so that each one appears in the OpenAPI description.
 //!
-//! This crate is private to the workspace; the `server` crate describes which of its items are public.
+//! This crate is private to the workspace; the `server` crate describes which of its items are
+//! public.
 
 #![expect(unused_qualifications, reason = "utoipa's macros qualify the names they are given")]
 
@@ -83,7 +85,8 @@ pub use options::{HttpOptions, OtherMetrics};
 /// How long shutdown waits for background tasks to finish.
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves HTTP until `shutdown` is cancelled, then until the requests in flight complete or the grace period ends.
+/// Serves HTTP until `shutdown` is cancelled, then until the requests in flight complete or the
+/// grace period ends.
 pub async fn serve(
     listener: impl Into<Endpoint>,
     broker: Broker,

@@ -1,9 +1,11 @@
-//! The limits of the HTTP interface. Each has a name, a default and a defined behaviour when it is exceeded.
+//! The limits of the HTTP interface. Each has a name, a default and a defined behaviour when it is
+//! exceeded.
 
 use server_core::client_limits::CallerLimits;
 use std::time::Duration;
 
-/// The limits of the HTTP interface. A status code in parentheses is the response when the limit is exceeded.
+/// The limits of the HTTP interface. A status code in parentheses is the response when the limit is
+/// exceeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// Maximum size of a request body as sent, in bytes (413).
@@ -16,14 +18,15 @@ pub struct Limits {
     pub bodies_bytes_per_address_max: usize,
     /// Maximum bytes of request bodies in flight per connection (429).
     pub bodies_bytes_per_connection_max: usize,
-    /// Maximum total bytes of record responses that clients have not read yet, including batches decompressed for them.
-    /// At the limit, the page ends early or the request fails with 429.
+    /// Maximum total bytes of record responses that clients have not read yet, including batches
+    /// decompressed for them. At the limit, the page ends early or the request fails with 429.
     pub answers_bytes_max: usize,
     /// Maximum bytes of buffered record responses per client address.
     pub answers_bytes_per_address_max: usize,
     /// Maximum bytes of buffered record responses per connection.
     pub answers_bytes_per_connection_max: usize,
-    /// Maximum number of bodies and batches above 1 MiB that are decompressed concurrently. Others wait.
+    /// Maximum number of bodies and batches above 1 MiB that are decompressed concurrently. Others
+    /// wait.
     pub inflations_max: usize,
     /// Maximum time to wait for a decompression permit (429).
     pub inflation_wait_max: Duration,
@@ -35,23 +38,27 @@ pub struct Limits {
     pub headers_max: usize,
     /// Maximum total size of a request's header names and values, in bytes (431).
     pub header_bytes_max: usize,
-    /// Maximum time that a connection may be idle or spend sending request headers before it is closed.
+    /// Maximum time that a connection may be idle or spend sending request headers before it is
+    /// closed.
     pub head_time_max: Duration,
     /// Maximum pause between two chunks of a request body (408).
     pub body_pause_max: Duration,
     /// Maximum total time to receive a request body (408).
     pub body_time_max: Duration,
-    /// Time within which a client must read `answer_progress_bytes` of a pending response, or be disconnected.
+    /// Time within which a client must read `answer_progress_bytes` of a pending response, or be
+    /// disconnected.
     pub answer_pause_max: Duration,
     /// Minimum number of response bytes that a client must read per `answer_pause_max`.
     pub answer_progress_bytes: usize,
-    /// Maximum request bytes that are discarded after an early response, so that the client can read the response.
+    /// Maximum request bytes that are discarded after an early response, so that the client can
+    /// read the response.
     pub linger_bytes_max: usize,
     /// Maximum total time spent discarding request bytes after an early response.
     pub linger_time_max: Duration,
     /// Maximum time to wait for more request bytes to discard after an early response.
     pub linger_pause_max: Duration,
-    /// Maximum number of connections. Further ones wait in the kernel's accept queue until one closes.
+    /// Maximum number of connections. Further ones wait in the kernel's accept queue until one
+    /// closes.
     pub connections_max: usize,
     /// Maximum number of connections per client address. Further ones are closed immediately.
     pub connections_per_address_max: usize,

@@ -1,5 +1,5 @@
-//! The HTTP listener. It accepts connections up to a limit, detects HTTP/1.1 or HTTP/2 from their first bytes, and
-//! closes them gracefully at shutdown.
+//! The HTTP listener. It accepts connections up to a limit, detects HTTP/1.1 or HTTP/2 from their
+//! first bytes, and closes them gracefully at shutdown.
 
 use super::connection::attributes::ConnectionInfo;
 use super::connection::delivery::{DeliveryTracker, TrackedSocket};
@@ -31,24 +31,29 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tower::ServiceExt;
 
-/// The delay before retrying after `accept` fails, for example because no file descriptors are left.
+/// The delay before retrying after `accept` fails, for example because no file descriptors are
+/// left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-/// How long connections stay open after shutdown begins, so that an active client receives a response that announces
-/// the close. If the connection closed during a request, the client would not know the request's outcome.
+/// How long connections stay open after shutdown begins, so that an active client receives a
+/// response that announces the close. If the connection closed during a request, the client would
+/// not know the request's outcome.
 const DRAIN_PERIOD: Duration = Duration::from_millis(250);
 /// The timeout of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum delay before closing a connection that exceeds the connection rate quota. It slows the client's retries.
+/// The maximum delay before closing a connection that exceeds the connection rate quota. It slows
+/// the client's retries.
 const REJECTION_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The response body for a plaintext request to a TLS-only port.
 const PLAINTEXT_REJECTION: &str = "this port requires HTTPS\n";
-/// The number of HTTP/2 streams that a connection may open beyond its request limit. These streams get a 429.
+/// The number of HTTP/2 streams that a connection may open beyond its request limit. These streams
+/// get a 429.
 const EXTRA_STREAMS: usize = 32;
-/// The factor by which hyper's header limits exceed ours. A request between the two limits gets our error response. A
-/// request above hyper's limit gets hyper's response, which has no body.
+/// The factor by which hyper's header limits exceed ours. A request between the two limits gets our
+/// error response. A request above hyper's limit gets hyper's response, which has no body.
 const HEADER_LIMIT_FACTOR: usize = 4;
 
-/// Serves until the node starts to shut down, then until all requests have completed or the grace period ends.
+/// Serves until the node starts to shut down, then until all requests have completed or the grace
+/// period ends.
 pub(super) async fn listen(listener: Endpoint, state: HttpState, router: Router) -> io::Result<()> {
     let graceful = GracefulShutdown::new();
     let permits = Arc::new(Semaphore::new(state.limits.connections_max));
@@ -214,8 +219,8 @@ fn connection_builder(limits: &Limits) -> auto::Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .header_read_timeout(limits.head_time_max)
         .max_headers(limits.headers_max.saturating_mul(HEADER_LIMIT_FACTOR))
-        // This also bounds how much of a response hyper buffers. (`pipeline_flush` would remove that bound, so a stream
-        // that the client does not read would grow until memory runs out.)
+        // This also bounds how much of a response hyper buffers. (`pipeline_flush` would remove
+        // that bound, so a stream that the client does not read would grow until memory runs out.)
         .max_buf_size(header_bytes.max(64 * 1024));
     let streams = limits.requests_per_connection_max.saturating_add(EXTRA_STREAMS);
     builder

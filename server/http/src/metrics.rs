@@ -37,7 +37,8 @@ pub(super) struct HttpMetrics {
 struct RequestDurationLabels {
     /// The route template, never the actual path.
     route: String,
-    /// A known method, or `other`, so that clients cannot create permanent series with arbitrary method names.
+    /// A known method, or `other`, so that clients cannot create permanent series with arbitrary
+    /// method names.
     method: &'static str,
     /// The status class, such as `2xx`.
     status: String,
@@ -60,7 +61,8 @@ impl Drop for GaugeGuard {
 }
 
 impl HttpMetrics {
-    /// Creates the registry with all counters at zero. Broker metrics and budget usage are read at each scrape.
+    /// Creates the registry with all counters at zero. Broker metrics and budget usage are read at
+    /// each scrape.
     pub(super) fn new(
         broker: &Broker,
         request_budget: &Budget,

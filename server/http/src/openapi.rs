@@ -1,5 +1,5 @@
-//! The OpenAPI description: the handlers' own annotations, plus headers, logins and the errors that any operation can
-//! return.
+//! The OpenAPI description: the handlers' own annotations, plus headers, logins and the errors that
+//! any operation can return.
 
 mod headers;
 
@@ -76,6 +76,8 @@ pub(super) fn finalize(mut api: OpenApi) -> OpenApi {
         for (method, operation) in operations {
             if let Some(operation) = operation {
                 operation.operation_id = Some(operation_id(method, path));
+                // A summary is one line of plain text, but the doc comment behind it is wrapped.
+                operation.summary = operation.summary.take().map(|text| text.replace('\n', " "));
                 if operation.tags.iter().flatten().any(|tag| tag == "schemas") {
                     describe_registry(operation);
                 }
@@ -87,7 +89,8 @@ pub(super) fn finalize(mut api: OpenApi) -> OpenApi {
     api
 }
 
-/// Returns an operation id, such as `get_v1_topics_topic_records` for `GET /v1/topics/{topic}/records`.
+/// Returns an operation id, such as `get_v1_topics_topic_records` for
+/// `GET /v1/topics/{topic}/records`.
 fn operation_id(method: &str, path: &str) -> String {
     let segments =
         path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|segment| !segment.is_empty());

@@ -1,5 +1,5 @@
-//! The base URL that the client used: its scheme, host and path prefix, including those reported by reverse proxies.
-//! Links in responses are built from it.
+//! The base URL that the client used: its scheme, host and path prefix, including those reported by
+//! reverse proxies. Links in responses are built from it.
 //!
 //! | source | headers |
 //! |---|---|
@@ -7,8 +7,8 @@
 //! | most proxies | `X-Forwarded-Host`, `-Proto`, `-Port`, and `-Prefix` or `-Path`, the first of a list |
 //! | no proxy | `Host`, the scheme of the connection, no prefix |
 //!
-//! Any client can send these headers, so they affect only the handling of that client's own request. A value that is
-//! not a valid host, scheme, port or plain path is ignored.
+//! Any client can send these headers, so they affect only the handling of that client's own
+//! request. A value that is not a valid host, scheme, port or plain path is ignored.
 
 use super::connection::attributes::ConnectionInfo;
 use super::host;
@@ -62,8 +62,8 @@ fn request_host(uri: &Uri, headers: &HeaderMap) -> Option<String> {
     uri.authority().map(ToString::to_string).or_else(field)
 }
 
-/// Returns the first element of a header's list. With several proxies, it comes from the one that the client connected
-/// to.
+/// Returns the first element of a header's list. With several proxies, it comes from the one that
+/// the client connected to.
 fn first_element<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let value = headers.get(name)?.to_str().ok()?;
     Some(value.split(',').next()?.trim())

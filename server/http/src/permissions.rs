@@ -1,5 +1,5 @@
-//! The permission that each route requires of its caller. A route without a row is rejected. `docs/reference/permissions.md` repeats
-//! this table.
+//! The permission that each route requires of its caller. A route without a row is rejected.
+//! `docs/reference/permissions.md` repeats this table.
 
 use super::cors::CONSOLE_PREFIX;
 use axum::http::{Method, Uri};
@@ -14,31 +14,35 @@ use server_core::security::quota::QuotaKind;
 pub(super) enum RequiredPermission {
     /// No permission and no authentication.
     Public,
-    /// Authentication only. The handler omits resources that the user may not see, and authorizes those named in the
-    /// body.
+    /// Authentication only. The handler omits resources that the user may not see, and authorizes
+    /// those named in the body.
     Authenticated,
     /// This operation on the topic in the path.
     Topic(Operation),
-    /// `Alter` on the topic in the path, for each request of a copy. These requests are too frequent to audit.
+    /// `Alter` on the topic in the path, for each request of a copy. These requests are too
+    /// frequent to audit.
     Copy,
     /// Permission to create the topic in the path.
     CreateTopic,
     /// This operation on the consumer group in the path.
     Group(Operation),
-    /// This operation on the group with the name of the queue in the path. The handler authorizes the queue's topics.
+    /// This operation on the group with the name of the queue in the path. The handler authorizes
+    /// the queue's topics.
     Queue(Operation),
-    /// `Queue(Read)` for a receive, which counts toward the fetch quota and is too frequent to audit.
+    /// `Queue(Read)` for a receive, which counts toward the fetch quota and is too frequent to
+    /// audit.
     Receive,
     /// `Queue(Read)` for a worker's decision, which is too frequent to audit.
     Settle,
     /// This operation on the transactional id in the path.
     TransactionalId(Operation),
-    /// Authentication only. The handler authorizes the topics and the group that the body names. These requests count
-    /// toward the produce quota, and are too frequent to audit.
+    /// Authentication only. The handler authorizes the topics and the group that the body names.
+    /// These requests count toward the produce quota, and are too frequent to audit.
     AtomicWrite,
     /// This operation on the topic that the subject in the path is named after.
     Subject(Operation),
-    /// Authentication only, but never with stale ACLs. The handler authorizes the subjects of the schemas that it returns.
+    /// Authentication only, but never with stale ACLs. The handler authorizes the subjects of the
+    /// schemas that it returns.
     Schemas,
     /// This operation on the cluster.
     Cluster(Operation),
@@ -101,7 +105,8 @@ pub(super) fn unsupported_method(uri: &Uri, method: &Method) -> Error {
     Error::new(ErrorKind::MethodNotAllowed, message)
 }
 
-/// Returns the permission that a method and route require, or `None` if the table has no row for them.
+/// Returns the permission that a method and route require, or `None` if the table has no row for
+/// them.
 pub(super) fn for_route(method: &Method, route: &str) -> Option<RequiredPermission> {
     // HEAD and OPTIONS require the same permission as GET.
     let method = match method.as_str() {
@@ -118,8 +123,8 @@ pub(super) fn for_route(method: &Method, route: &str) -> Option<RequiredPermissi
     row.map(|(.., permission)| *permission)
 }
 
-/// The permission table: methods, a route or a prefix ending in `*`, and the permission. The first matching row
-/// applies.
+/// The permission table: methods, a route or a prefix ending in `*`, and the permission. The first
+/// matching row applies.
 const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("GET POST", "/", RequiredPermission::Public),
     ("GET", "/livez", RequiredPermission::Public),

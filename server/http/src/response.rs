@@ -1,6 +1,6 @@
-//! Error responses. A handler returns an [`Error`], and the guard middleware, which knows the request, renders it. The
-//! body is the REST Proxy v2 error format with additional fields, or `application/problem+json` if the client asks for
-//! that.
+//! Error responses. A handler returns an [`Error`], and the guard middleware, which knows the
+//! request, renders it. The body is the REST Proxy v2 error format with additional fields, or
+//! `application/problem+json` if the client asks for that.
 
 use super::codec::media;
 use axum::body::Body;
@@ -33,8 +33,8 @@ const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(1);
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Error)]
 pub(super) struct ErrorBody<'a> {
-    /// The error code, as in REST Proxy v2: the HTTP status, followed by two more digits where the status alone is
-    /// ambiguous.
+    /// The error code, as in REST Proxy v2: the HTTP status, followed by two more digits where the
+    /// status alone is ambiguous.
     #[schema(example = 40401)]
     pub(super) error_code: u32,
     /// A description of the error that names the affected object and any limit.
@@ -53,10 +53,12 @@ pub(super) struct ErrorBody<'a> {
     /// For an offset that is out of range, the first offset that can be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) log_start_offset: Option<u64>,
-    /// For an offset that is out of range or a failed precondition, the offset after the last record.
+    /// For an offset that is out of range or a failed precondition, the offset after the last
+    /// record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) high_watermark: Option<u64>,
-    /// For an out-of-order sequence number, the expected one, as in the `Producer-Expected-Seq` header.
+    /// For an out-of-order sequence number, the expected one, as in the `Producer-Expected-Seq`
+    /// header.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) expected_seq: Option<i32>,
     /// For a fenced producer, the epoch that fenced it, as in the `Producer-Epoch` header.
@@ -198,7 +200,8 @@ impl ErrorRenderContext {
     }
 }
 
-/// Returns whether this error leaves the request body unread, so that the connection cannot be reused.
+/// Returns whether this error leaves the request body unread, so that the connection cannot be
+/// reused.
 const fn leaves_body_unread(kind: ErrorKind) -> bool {
     matches!(
         kind,
@@ -209,7 +212,8 @@ const fn leaves_body_unread(kind: ErrorKind) -> bool {
     )
 }
 
-/// Returns the client's request id if it is valid (1 to 128 visible ASCII characters), otherwise a new one.
+/// Returns the client's request id if it is valid (1 to 128 visible ASCII characters), otherwise a
+/// new one.
 fn request_id(headers: &HeaderMap) -> HeaderValue {
     const ID_BYTES_MAX: usize = 128;
     let supplied = headers.get(REQUEST_ID).or_else(|| headers.get("x-request-id")).filter(|id| {
@@ -222,8 +226,8 @@ fn request_id(headers: &HeaderMap) -> HeaderValue {
     })
 }
 
-/// Reports an unknown setting in the request body as invalid settings, because 404 is reserved for resources in the
-/// path.
+/// Reports an unknown setting in the request body as invalid settings, because 404 is reserved for
+/// resources in the path.
 pub(super) fn as_body_error(error: Error) -> Error {
     if error.kind == ErrorKind::UnknownSetting {
         return Error { kind: ErrorKind::InvalidSettings, ..error };

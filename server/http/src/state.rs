@@ -124,8 +124,9 @@ impl HttpState {
         }))
     }
 
-    /// Acquires a permit for a request in flight. Reads, receives and heartbeats, which may long-poll, have a separate pool so
-    /// that they cannot starve other requests. Each client address may use only part of a pool.
+    /// Acquires a permit for a request in flight. Reads, receives and heartbeats, which may
+    /// long-poll, have a separate pool so that they cannot starve other requests. Each client
+    /// address may use only part of a pool.
     pub(super) fn admit(&self, request: &Request) -> Result<ConcurrencyPermit, Error> {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD)
             || request.uri().path().ends_with("/heartbeat")
@@ -200,7 +201,8 @@ impl HttpState {
         Err(Error::new(ErrorKind::PolicyViolation, message))
     }
 
-    /// Adds the `Leader` and `Leader-Epoch` headers, so that the client can contact the leader directly next time.
+    /// Adds the `Leader` and `Leader-Epoch` headers, so that the client can contact the leader
+    /// directly next time.
     pub(super) fn add_leader_headers(&self, headers: &mut HeaderMap, leader: NodeId, epoch: u64) {
         let text = match self.broker.cluster().http_address(leader) {
             Some(address) => format!("{leader}; url=\"{}://{address}\"", self.scheme()),
@@ -212,7 +214,8 @@ impl HttpState {
         headers.insert(LEADER_EPOCH, epoch.into());
     }
 
-    /// Keeps a TLS client on TLS when it follows the `Leader` header of a node that also accepts plain connections.
+    /// Keeps a TLS client on TLS when it follows the `Leader` header of a node that also accepts
+    /// plain connections.
     pub(super) fn upgrade_leader_url(&self, headers: &mut HeaderMap) {
         if self.scheme() == "http"
             && let Some(leader) = headers.get_mut(LEADER)
@@ -223,7 +226,8 @@ impl HttpState {
         }
     }
 
-    /// Adds the headers for a partition's log start offset, high watermark, last stable offset and leader.
+    /// Adds the headers for a partition's log start offset, high watermark, last stable offset and
+    /// leader.
     pub(super) fn add_partition_headers(
         &self,
         headers: &mut HeaderMap,

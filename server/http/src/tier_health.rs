@@ -1,6 +1,7 @@
 //! The part of the health report that is about tiered storage.
 //!
-//! It is not part of `Cluster::health_report`, because replicas must be balanced and brokers stopped while a bucket is down.
+//! It is not part of `Cluster::health_report`, because replicas must be balanced and brokers
+//! stopped while a bucket is down.
 
 use protocol::api::{HealthProblemKind, HealthReport};
 use server_broker::{PartitionTierStatus, TierStatus};

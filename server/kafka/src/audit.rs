@@ -1,4 +1,5 @@
-//! Audit log entries for the Kafka protocol: logins, administrative requests, and all denied requests.
+//! Audit log entries for the Kafka protocol: logins, administrative requests, and all denied
+//! requests.
 
 use super::state::Client;
 use protocol::kafka::{self as api, Request};
@@ -28,7 +29,8 @@ const ADMIN_APIS: [i16; 17] = [
 ];
 
 impl Client {
-    /// Audits an authorization decision for the current request if necessary, and returns the decision.
+    /// Audits an authorization decision for the current request if necessary, and returns the
+    /// decision.
     pub(super) fn audit_decision(
         &self,
         operation: Operation,

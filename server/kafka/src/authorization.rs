@@ -1,4 +1,5 @@
-//! Authorization checks. A client without permission gets the same error whether or not the resource exists.
+//! Authorization checks. A client without permission gets the same error whether or not the
+//! resource exists.
 
 use super::lookup::{self, ResolvedTopic};
 use super::state::Client;
@@ -22,7 +23,8 @@ impl Client {
         permissions.unwrap_or_else(|| access.permissions(&UserName::anonymous(), self.ip))
     }
 
-    /// Waits until the ACLs differ from those in `image` and no longer let the client read all of `topics`.
+    /// Waits until the ACLs differ from those in `image` and no longer let the client read all of
+    /// `topics`.
     pub(super) async fn until_unreadable(&self, image: &Image, topics: &[TopicName]) {
         let access = self.broker().access();
         let mut table = Arc::clone(image.access());
@@ -56,7 +58,8 @@ impl Client {
         if is_allowed { Ok(()) } else { Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) }
     }
 
-    /// Returns whether the client may perform `operation` on the topic `name`, which need not exist.
+    /// Returns whether the client may perform `operation` on the topic `name`, which need not
+    /// exist.
     pub(super) fn may_topic(&self, name: &str, operation: Operation) -> bool {
         self.may(operation, ResourceKind::Topic, name)
     }
@@ -82,7 +85,8 @@ impl Client {
         }
     }
 
-    /// Checks that the client may perform `operation` on a group, and returns the validated group name.
+    /// Checks that the client may perform `operation` on a group, and returns the validated group
+    /// name.
     pub(super) fn authorize_group(
         &self,
         name: &str,
@@ -94,7 +98,8 @@ impl Client {
         GroupName::new(name).map_err(|_invalid| ErrorCode::INVALID_GROUP_ID)
     }
 
-    /// Checks that the client may perform `operation` on a transactional id, and returns the validated id.
+    /// Checks that the client may perform `operation` on a transactional id, and returns the
+    /// validated id.
     pub(super) fn authorize_transactional_id(
         &self,
         id: &str,

@@ -1,8 +1,10 @@
-//! The error codes that Kafka clients retry, for each API, and tests that temporary conditions map to them.
+//! The error codes that Kafka clients retry, for each API, and tests that temporary conditions map
+//! to them.
 //!
-//! A client *retries* a code if it sends the request again, possibly after it has looked up the leader or the coordinator
-//! again, and the application sees no failure. The table lists only codes that describe a temporary condition. It was compiled
-//! from the response handlers of the Java client, librdkafka and franz-go; `jepsen clients` checks it with the real clients.
+//! A client *retries* a code if it sends the request again, possibly after it has looked up the
+//! leader or the coordinator again, and the application sees no failure. The table lists only codes
+//! that describe a temporary condition. It was compiled from the response handlers of the Java
+//! client, librdkafka and franz-go; `jepsen clients` checks it with the real clients.
 
 use super::api::versions::SUPPORTED_APIS;
 use super::errors::{self, TransactionApi};
@@ -28,7 +30,8 @@ const THROTTLED: ErrorCode = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
 /// A request version that knows every code.
 const NEWEST: i16 = i16::MAX;
 
-/// The codes whose Java exception extends `RetriableException`. `BROKER_NOT_AVAILABLE` is not among them.
+/// The codes whose Java exception extends `RetriableException`. `BROKER_NOT_AVAILABLE` is not among
+/// them.
 #[rustfmt::skip]
 const JAVA_RETRIABLE: &[ErrorCode] = &[
     UNKNOWN_TOPIC, NO_LEADER, NOT_LEADER, TIMED_OUT, LOADING, NO_COORDINATOR, NOT_COORDINATOR, NOT_ENOUGH_REPLICAS, STORAGE,
@@ -55,7 +58,8 @@ enum ErrorCodeMapper {
     Partition,
     ShareFetch,
     AutoCreation,
-    /// The request goes to a group's coordinator, and the response can say that this node is not the coordinator.
+    /// The request goes to a group's coordinator, and the response can say that this node is not
+    /// the coordinator.
     Group,
     /// Any node serves the request, so `NOT_COORDINATOR` does not occur.
     Coordinator,
@@ -66,8 +70,8 @@ enum ErrorCodeMapper {
     TransactionList,
 }
 
-/// APIs that the clients handle alike. `None` means that the client never retries these APIs by error code, whatever the
-/// broker returns, or does not send them.
+/// APIs that the clients handle alike. `None` means that the client never retries these APIs by
+/// error code, whatever the broker returns, or does not send them.
 struct ApiRetryRow {
     apis: &'static [&'static str],
     mapping: ErrorCodeMapper,
@@ -173,7 +177,8 @@ const TABLE: &[ApiRetryRow] = &[
         franz_go: Some(FRANZ_RETRIABLE),
     },
     ApiRetryRow {
-        // After a leader change, clients report the acknowledgement as failed and receive its records again.
+        // After a leader change, clients report the acknowledgement as failed and receive its
+        // records again.
         apis: &["ShareAcknowledge"],
         mapping: ErrorCodeMapper::Produce,
         java: Some(JAVA_RETRIABLE),
@@ -244,8 +249,9 @@ const WITH_TRANSACTIONAL_ID: &[ApiRetryRow] = &[
     },
 ];
 
-/// Admin APIs that wait for the controller until the request's timeout. They then return `REQUEST_TIMED_OUT`, as Kafka does.
-/// Clients pass it to the caller as a retriable error of that one call and stay usable.
+/// Admin APIs that wait for the controller until the request's timeout. They then return
+/// `REQUEST_TIMED_OUT`, as Kafka does. Clients pass it to the caller as a retriable error of that
+/// one call and stay usable.
 #[rustfmt::skip]
 const CONTROLLER_APIS: &[&str] = &[
     "CreateTopics", "DeleteTopics", "CreatePartitions", "DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs",
@@ -346,7 +352,8 @@ fn a_temporary_failure_of_the_controller_is_a_timeout() {
 
 #[test]
 fn a_write_with_an_unknown_outcome_is_not_reported_as_rejected() {
-    // librdkafka and franz-go treat `NOT_LEADER_OR_FOLLOWER` as proof that the batch was not appended.
+    // librdkafka and franz-go treat `NOT_LEADER_OR_FOLLOWER` as proof that the batch was not
+    // appended.
     let unknown = Error::new(ErrorKind::OutcomeUnknown, "the deadline passed");
     assert_eq!(errors::of_produce(&unknown.into()), TIMED_OUT);
 }

@@ -19,7 +19,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// The maximum time that a response waits for memory while clients are slow to read earlier responses.
+/// The maximum time that a response waits for memory while clients are slow to read earlier
+/// responses.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between attempts to reserve memory for a response.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -41,8 +42,8 @@ impl EncodedResponse {
     }
 }
 
-/// Decodes a request header and rejects unsupported APIs and versions. `ApiVersions` is accepted in any version,
-/// because its response lists the supported ones.
+/// Decodes a request header and rejects unsupported APIs and versions. `ApiVersions` is accepted in
+/// any version, because its response lists the supported ones.
 pub(super) fn read_header(frame: &Bytes) -> Result<(RequestHeader, Bytes), CloseReason> {
     let (header, body) = RequestHeader::decode(frame.clone())?;
     let is_supported = find_api(header.key).is_some_and(|api| {
@@ -57,9 +58,9 @@ pub(super) fn read_header(frame: &Bytes) -> Result<(RequestHeader, Bytes), Close
 /// The future of a request handler, which resolves to the response body.
 type HandlerFuture<'a> = BoxFuture<'a, Result<Vec<Bytes>, CloseReason>>;
 
-/// Dispatches to handlers that take the client, the version and the request. Handler time counts against the client's
-/// quota, except for the `uncounted` APIs, whose responses have no throttle time. Each handler is boxed separately
-/// because a single combined future is slow to compile.
+/// Dispatches to handlers that take the client, the version and the request. Handler time counts
+/// against the client's quota, except for the `uncounted` APIs, whose responses have no throttle
+/// time. Each handler is boxed separately because a single combined future is slow to compile.
 macro_rules! handlers {
     ($client:ident, $key:ident, $version:ident, $body:ident;
         uncounted { $($other:ident => $uncounted_handler:path,)* } $($api:ident => $handler:path,)*) => {

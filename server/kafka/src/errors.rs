@@ -1,8 +1,8 @@
 //! Maps the broker's errors to Kafka error codes.
 //!
-//! Clients retry a different set of codes for each API, and treat many others as fatal. A temporary condition therefore has
-//! one mapping for each kind of request. `client_retries.rs` lists what clients retry, and its tests
-//! check these mappings against it.
+//! Clients retry a different set of codes for each API, and treat many others as fatal. A temporary
+//! condition therefore has one mapping for each kind of request. `client_retries.rs` lists what
+//! clients retry, and its tests check these mappings against it.
 
 use protocol::kafka::ErrorCode;
 use server_broker::{ClassicError, NotServed};
@@ -11,7 +11,8 @@ use server_core::error::{Error, ErrorKind};
 
 /// The first version of `InitProducerId` that knows `PRODUCER_FENCED` (KIP-588).
 const FENCED_INIT_VERSION_MIN: i16 = 4;
-/// The first version of `AddPartitionsToTxn`, `AddOffsetsToTxn` and `EndTxn` that knows `PRODUCER_FENCED`.
+/// The first version of `AddPartitionsToTxn`, `AddOffsetsToTxn` and `EndTxn` that knows
+/// `PRODUCER_FENCED`.
 const FENCED_ADD_OR_END_VERSION_MIN: i16 = 2;
 /// The first version of `Produce` that knows `TRANSACTION_ABORTABLE` (KIP-890).
 const ABORTABLE_PRODUCE_VERSION_MIN: i16 = 11;
@@ -29,7 +30,8 @@ pub(super) enum TransactionApi {
     Describe,
 }
 
-/// Returns whether an error resolves without user action: an election, a timeout, overload or a full disk.
+/// Returns whether an error resolves without user action: an election, a timeout, overload or a
+/// full disk.
 pub(super) fn is_temporary(kind: ErrorKind) -> bool {
     // HTTP clients may retry `GroupFull`, but it lasts until members leave or groups are deleted.
     kind.row().retriable && kind != ErrorKind::GroupFull
@@ -68,8 +70,8 @@ pub(super) fn of_transactional_produce(failure: &NotServed, version: i16) -> Err
 /// Returns the code of an error of a request to a partition other than `Produce`.
 pub(super) fn of_partition(error: &Error) -> ErrorCode {
     if is_temporary(error.kind) && error.kind != ErrorKind::DiskFull {
-        // The Java consumer throws on `REQUEST_TIMED_OUT` in a fetch response. After this code, clients refresh the metadata
-        // and retry.
+        // The Java consumer throws on `REQUEST_TIMED_OUT` in a fetch response. After this code,
+        // clients refresh the metadata and retry.
         return ErrorCode::NOT_LEADER_OR_FOLLOWER;
     }
     error.kind.into()
@@ -115,8 +117,8 @@ pub(super) fn of_group(error: &ClassicError) -> ErrorCode {
 /// Returns the code of an error of a group's coordinator, or of the attempt to reach it.
 pub(super) fn of_coordinator(error: &Error) -> ErrorCode {
     if is_temporary(error.kind) || error.kind == ErrorKind::PartitionBroken {
-        // `REQUEST_TIMED_OUT` and `KAFKA_STORAGE_ERROR` are fatal to the Java consumer in `JoinGroup`, `SyncGroup` and both
-        // heartbeats.
+        // `REQUEST_TIMED_OUT` and `KAFKA_STORAGE_ERROR` are fatal to the Java consumer in
+        // `JoinGroup`, `SyncGroup` and both heartbeats.
         return ErrorCode::COORDINATOR_NOT_AVAILABLE;
     }
     error.kind.into()
@@ -124,8 +126,8 @@ pub(super) fn of_coordinator(error: &Error) -> ErrorCode {
 
 /// Returns the code of a failed request to a transaction coordinator.
 ///
-/// Every temporary condition gives `COORDINATOR_NOT_AVAILABLE`. For sarama, `CONCURRENT_TRANSACTIONS` is fatal in
-/// `InitProducerId` and `REQUEST_TIMED_OUT` in `EndTxn`.
+/// Every temporary condition gives `COORDINATOR_NOT_AVAILABLE`. For sarama,
+/// `CONCURRENT_TRANSACTIONS` is fatal in `InitProducerId` and `REQUEST_TIMED_OUT` in `EndTxn`.
 pub(super) fn of_transaction(failure: &NotServed, api: TransactionApi, version: i16) -> ErrorCode {
     let (NotServed::Failed(error) | NotServed::Removed(error)) = failure else {
         return ErrorCode::NOT_COORDINATOR;
@@ -144,7 +146,8 @@ pub(super) fn of_transaction(failure: &NotServed, api: TransactionApi, version: 
     of_coordinator(error)
 }
 
-/// Returns the code of a failed `ListTransactions` request, which addresses a node and not one coordinator.
+/// Returns the code of a failed `ListTransactions` request, which addresses a node and not one
+/// coordinator.
 pub(super) fn of_transaction_list(failure: &NotServed) -> ErrorCode {
     // The Java admin client retries only this code.
     let retry = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;

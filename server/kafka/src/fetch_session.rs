@@ -1,4 +1,5 @@
-//! Fetch sessions (KIP-227): the partitions that a consumer reads, so that requests and responses list only changes.
+//! Fetch sessions (KIP-227): the partitions that a consumer reads, so that requests and responses
+//! list only changes.
 //!
 //! ```text
 //!   epoch  0     lists all partitions, and opens a session
@@ -6,11 +7,13 @@
 //!   epoch -1     lists all partitions, without a session
 //! ```
 //!
-//! A connection has at most one session, which ends with it. No client can therefore use or evict the session of another.
+//! A connection has at most one session, which ends with it. No client can therefore use or evict
+//! the session of another.
 //!
 //! Invariants:
-//! - A partition is either *active*, and read by every request, or *parked*, and skipped. It is parked only while this
-//!   node leads it, the consumer is at its end, and a watcher waits for any change of its offsets or its leader.
+//! - A partition is either *active*, and read by every request, or *parked*, and skipped. It is
+//!   parked only while this node leads it, the consumer is at its end, and a watcher waits for any
+//!   change of its offsets or its leader.
 //! - The session caches no permission. Every read is authorized like one without a session.
 
 use futures::future::BoxFuture;
@@ -33,7 +36,8 @@ const CLOSE_EPOCH: i32 = -1;
 const TOPIC_ID_VERSION: i16 = 13;
 /// The estimated memory of a partition with its watchers, in addition to its topic's name.
 const PARTITION_BYTES: usize = 1024;
-/// The interval at which parked partitions are read too. No watcher fires on a leader that has lost its quorum.
+/// The interval at which parked partitions are read too. No watcher fires on a leader that has lost
+/// its quorum.
 const FULL_READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Completes when a parked partition may have changed.
@@ -49,7 +53,8 @@ struct PartitionKey {
 
 struct SessionPartition {
     request: Partition,
-    /// The log start offset, the last stable offset and the high watermark that the client has last received.
+    /// The log start offset, the last stable offset and the high watermark that the client has last
+    /// received.
     reported: Option<[i64; 3]>,
     is_parked: bool,
 }
@@ -68,7 +73,8 @@ pub(super) struct FetchSession {
     partitions: BTreeMap<PartitionKey, SessionPartition>,
     /// The partitions that are not parked, in the order in which they are read.
     active: Vec<PartitionKey>,
-    /// A watcher remains if its partition is activated for another reason. It then causes at most one needless read.
+    /// A watcher remains if its partition is activated for another reason. It then causes at most
+    /// one needless read.
     watchers: FuturesUnordered<BoxFuture<'static, PartitionKey>>,
     last_full_read: Option<FullRead>,
     bytes: usize,
@@ -76,8 +82,8 @@ pub(super) struct FetchSession {
 }
 
 impl FetchSession {
-    /// Applies a request to the connection's session, and takes the session out of `slot` until the response is complete.
-    /// Returns `None` if the request is served without one.
+    /// Applies a request to the connection's session, and takes the session out of `slot` until the
+    /// response is complete. Returns `None` if the request is served without one.
     pub(super) fn begin(
         slot: &mut Option<Self>,
         version: i16,
@@ -123,7 +129,8 @@ impl FetchSession {
         }
     }
 
-    /// Adds, changes and removes partitions. Returns `None` if the node has no memory for the result.
+    /// Adds, changes and removes partitions. Returns `None` if the node has no memory for the
+    /// result.
     fn update(mut self, request: &Request) -> Option<Self> {
         for Topic { topic, topic_id, partitions } in &request.topics {
             let topic: Arc<str> = topic.as_str().into();
@@ -218,8 +225,8 @@ impl FetchSession {
         }
     }
 
-    /// Removes the unchanged partitions from the response, and parks those that have a watcher. Both arguments must follow
-    /// the order of the last selection.
+    /// Removes the unchanged partitions from the response, and parks those that have a watcher.
+    /// Both arguments must follow the order of the last selection.
     pub(super) fn finish(&mut self, response: &mut Response, watchers: Vec<Option<Watcher>>) {
         let mut selected = std::mem::take(&mut self.active).into_iter().zip(watchers);
         let mut served = Vec::new();
@@ -244,7 +251,8 @@ impl FetchSession {
         }
         response.responses.retain(|topic| !topic.partitions.is_empty());
         response.session_id = self.id;
-        // The client cannot rotate a list that it does not send, so a partition with a backlog would fill every response.
+        // The client cannot rotate a list that it does not send, so a partition with a backlog
+        // would fill every response.
         self.active.append(&mut served);
     }
 }

@@ -1,5 +1,5 @@
-//! Request framing: a four-byte length prefix followed by the request. Memory is reserved as bytes arrive, not for the
-//! announced length.
+//! Request framing: a four-byte length prefix followed by the request. Memory is reserved as bytes
+//! arrive, not for the announced length.
 
 use super::close_reason::CloseReason;
 use bytes::{Buf, Bytes, BytesMut};
@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 const LENGTH_BYTES: usize = 4;
 /// The initial read size for an incomplete request.
 const READ_STEP_BYTES: usize = 64 << 10;
-/// Requests up to this size are copied out of the buffer, so that records retained by the log do not keep the whole
-/// buffer alive.
+/// Requests up to this size are copied out of the buffer, so that records retained by the log do
+/// not keep the whole buffer alive.
 const COPY_BYTES_MAX: usize = 16 << 10;
-/// The idle timeout, after which a connection is closed cleanly before a firewall can drop it silently.
+/// The idle timeout, after which a connection is closed cleanly before a firewall can drop it
+/// silently.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 /// The maximum pause in the middle of a request.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -55,8 +56,8 @@ impl<R: AsyncRead + Unpin> RequestFrameReader<R> {
         Self { stream, buffer, budget, reservation, bytes_max, last_read_at: now, started_at: now }
     }
 
-    /// Returns the next request, or `None` once the client has closed its side or the idle timeout has elapsed. This
-    /// method is cancel safe.
+    /// Returns the next request, or `None` once the client has closed its side or the idle timeout
+    /// has elapsed. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Frame>, CloseReason> {
         loop {
             let length = self.length()?;

@@ -1,4 +1,5 @@
-//! The Kafka protocol front end, which lets existing Kafka clients use the same broker as the HTTP API.
+//! The Kafka protocol front end, which lets existing Kafka clients use the same broker as the HTTP
+//! API.
 //!
 //! ```text
 //!   connection ── accepts connections; serves requests in order, with pipelined produces
@@ -11,10 +12,12 @@
 //!   share_sessions  the partitions and record locks of share consumers
 //! ```
 //!
-//! Clients discover leaders and coordinators themselves (`Metadata`, `FindCoordinator`), so their requests are not
-//! forwarded. A response instead identifies the new leader and its address (KIP-951). Any node serves admin requests.
+//! Clients discover leaders and coordinators themselves (`Metadata`, `FindCoordinator`), so their
+//! requests are not forwarded. A response instead identifies the new leader and its address
+//! (KIP-951). Any node serves admin requests.
 //!
-//! This crate is private to the workspace; the `server` crate describes which of its items are public.
+//! This crate is private to the workspace; the `server` crate describes which of its items are
+//! public.
 
 mod api;
 mod audit;
@@ -64,7 +67,8 @@ pub struct KafkaOptions {
     pub tls: Option<Arc<Tls>>,
 }
 
-/// Serves the listeners until `stopping` is cancelled, then waits for in-flight requests to complete.
+/// Serves the listeners until `stopping` is cancelled, then waits for in-flight requests to
+/// complete.
 pub async fn serve(
     listeners: Vec<(String, Endpoint)>,
     broker: Broker,

@@ -31,14 +31,16 @@ pub(super) enum SaslStep {
     Scram(Mechanism),
     /// The client will respond to the SCRAM challenge that was generated for this password.
     Challenged(Box<(Exchange, Password)>),
-    /// The login could not be checked. The connection closes without a response, so that the client retries.
+    /// The login could not be checked. The connection closes without a response, so that the client
+    /// retries.
     Postponed,
     /// Authentication failed, and any further request closes the connection.
     Failed,
 }
 
 impl Login {
-    /// Creates the state of a new connection, with the identity from its client certificate, if any.
+    /// Creates the state of a new connection, with the identity from its client certificate, if
+    /// any.
     pub(super) fn new(identity: Option<Identity>) -> Self {
         Self(Mutex::new(State { identity, ..State::default() }))
     }
@@ -64,7 +66,8 @@ impl Login {
         matches!(self.0.lock().step, SaslStep::Postponed)
     }
 
-    /// Records whether the messages of the current SASL exchange come without Kafka request headers.
+    /// Records whether the messages of the current SASL exchange come without Kafka request
+    /// headers.
     pub(super) fn set_unframed(&self, is_unframed: bool) {
         self.0.lock().is_unframed = is_unframed;
     }
@@ -83,7 +86,8 @@ impl Login {
 
     /// Records a successful SASL exchange, and returns whether it is acceptable.
     ///
-    /// SASL replaces the identity of the client certificate, as in Kafka. Re-authentication cannot change the user (KIP-368).
+    /// SASL replaces the identity of the client certificate, as in Kafka. Re-authentication cannot
+    /// change the user (KIP-368).
     pub(super) fn accept_identity(&self, identity: &Identity) -> bool {
         let mut state = self.0.lock();
         let is_acceptable = state.identity.as_ref().is_none_or(|previous| {

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// How long producers and consumers still see a broker that has exited. This is Kafka's `broker.session.timeout.ms`.
+/// How long producers and consumers still see a broker that has exited. This is Kafka's
+/// `broker.session.timeout.ms`.
 const EXITED_BROKER_GRACE: Duration = Duration::from_secs(9);
 
 /// A topic resolved from a request, with its name.
@@ -67,7 +68,8 @@ pub(super) fn offset(offset: u64) -> i64 {
 }
 
 impl Client {
-    /// Returns a broker's address on this client's listener, or `None` if the broker has no such listener.
+    /// Returns a broker's address on this client's listener, or `None` if the broker has no such
+    /// listener.
     pub(super) fn address(&self, image: &Image, node: NodeId) -> Option<Address> {
         let address = image.listeners_of(node)?.get(&*self.listener)?;
         let (host, port) = address.rsplit_once(':')?;
@@ -83,15 +85,17 @@ impl Client {
 
     /// Returns the addresses of the live brokers, and of those that have just exited.
     ///
-    /// A transactional producer of librdkafka looks for a new group coordinator only after it has failed to connect to
-    /// the previous one. It does not connect to a broker that the metadata omits, and waits indefinitely instead.
-    /// A silent broker gets no grace, because each request to it would have to time out.
+    /// A transactional producer of librdkafka looks for a new group coordinator only after it has
+    /// failed to connect to the previous one. It does not connect to a broker that the metadata
+    /// omits, and waits indefinitely instead. A silent broker gets no grace, because each request
+    /// to it would have to time out.
     pub(super) fn recent_brokers(&self, image: &Image) -> Vec<Address> {
         self.brokers_with_grace(image, EXITED_BROKER_GRACE)
     }
 
-    /// A node that reaches only a minority may be the one that is cut off, so it lists all brokers. Clients forget the
-    /// brokers that a response omits, and would otherwise be left with this node alone.
+    /// A node that reaches only a minority may be the one that is cut off, so it lists all brokers.
+    /// Clients forget the brokers that a response omits, and would otherwise be left with this node
+    /// alone.
     fn brokers_with_grace(&self, image: &Image, grace: Duration) -> Vec<Address> {
         let cluster = self.broker().cluster();
         let all: Vec<NodeId> = image.brokers().map(|broker| broker.id).collect();

@@ -13,7 +13,8 @@ pub(super) struct RequestTiming {
     api: &'static str,
     /// The request's correlation id.
     correlation_id: i32,
-    /// The time at which the response became ready. It may then wait for earlier responses before it is written.
+    /// The time at which the response became ready. It may then wait for earlier responses before
+    /// it is written.
     ready_at: Instant,
 }
 

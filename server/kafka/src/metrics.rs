@@ -1,5 +1,5 @@
-//! Prometheus metrics of the Kafka protocol: request latency, errors and bytes by API, and connections by client
-//! software.
+//! Prometheus metrics of the Kafka protocol: request latency, errors and bytes by API, and
+//! connections by client software.
 
 use super::memory::KafkaMemory;
 use parking_lot::Mutex;
@@ -111,8 +111,8 @@ impl KafkaMetrics {
         ConnectionGaugeGuard(self.connections.clone())
     }
 
-    /// Counts a connection under its client software name. Clients choose the names, so their number is capped to bound
-    /// the label cardinality.
+    /// Counts a connection under its client software name. Clients choose the names, so their
+    /// number is capped to bound the label cardinality.
     pub(super) fn track_software(&self, name: &str) -> ConnectionGaugeGuard {
         let mut names = self.software_names.lock();
         let has_own_label = names.contains(name) || names.len() < SOFTWARE_MAX;

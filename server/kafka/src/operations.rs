@@ -1,4 +1,5 @@
-//! The `authorized_operations` fields of responses: a bit mask with one bit per Kafka operation code.
+//! The `authorized_operations` fields of responses: a bit mask with one bit per Kafka operation
+//! code.
 
 use super::state::Client;
 use server_core::security::rule::CLUSTER;
@@ -35,17 +36,20 @@ const CLUSTER_OPERATIONS: &[Operation] = &[
 ];
 
 impl Client {
-    /// Returns the client's authorized operations on a topic, or `i32::MIN` if they were not requested.
+    /// Returns the client's authorized operations on a topic, or `i32::MIN` if they were not
+    /// requested.
     pub(super) fn topic_operations(&self, is_requested: bool, name: &str) -> i32 {
         self.operations(is_requested, ResourceKind::Topic, name, TOPIC_OPERATIONS)
     }
 
-    /// Returns the client's authorized operations on a consumer group, or `i32::MIN` if they were not requested.
+    /// Returns the client's authorized operations on a consumer group, or `i32::MIN` if they were
+    /// not requested.
     pub(super) fn group_operations(&self, is_requested: bool, name: &str) -> i32 {
         self.operations(is_requested, ResourceKind::Group, name, GROUP_OPERATIONS)
     }
 
-    /// Returns the client's authorized operations on the cluster, or `i32::MIN` if they were not requested.
+    /// Returns the client's authorized operations on the cluster, or `i32::MIN` if they were not
+    /// requested.
     pub(super) fn cluster_operations(&self, is_requested: bool) -> i32 {
         self.operations(is_requested, ResourceKind::Cluster, CLUSTER, CLUSTER_OPERATIONS)
     }

@@ -1,9 +1,12 @@
-//! Keeps the batches of an idempotent producer in order after one of them failed with a retriable error.
+//! Keeps the batches of an idempotent producer in order after one of them failed with a retriable
+//! error.
 //!
-//! A producer has up to five batches in flight. If the first one fails temporarily and the condition ends before the second
-//! one is processed, the second one looks like a gap. librdkafka reacts to that sequence error with a new epoch. Worse, a
-//! partition that has no state for the producer would append the batch and then reject the retry of the first one permanently.
-//! The later batches therefore fail with the error of the first one, and the client sends all of them again.
+//! A producer has up to five batches in flight. If the first one fails temporarily and the
+//! condition ends before the second one is processed, the second one looks like a gap. librdkafka
+//! reacts to that sequence error with a new epoch. Worse, a partition that has no state for the
+//! producer would append the batch and then reject the retry of the first one permanently. The
+//! later batches therefore fail with the error of the first one, and the client sends all of them
+//! again.
 
 use super::errors::is_temporary;
 use parking_lot::Mutex;
@@ -13,7 +16,8 @@ use server_broker::NotServed;
 use server_core::producers::{ProducerSummary, RETAINED_BATCHES};
 use std::collections::BTreeMap;
 
-/// The maximum number of failed batches that one connection tracks, one for each partition and producer.
+/// The maximum number of failed batches that one connection tracks, one for each partition and
+/// producer.
 const PENDING_RETRIES_MAX: usize = 4096;
 
 /// The batches that failed temporarily on one connection, by partition and producer id.
@@ -24,7 +28,8 @@ pub(super) struct PendingRetries(Mutex<BTreeMap<(GroupId, i64), FailedBatch>>);
 struct FailedBatch {
     batch: Sequenced,
     failure: NotServed,
-    /// How many more batches fail because of it. The limit ends the block if the client never retries.
+    /// How many more batches fail because of it. The limit ends the block if the client never
+    /// retries.
     blocks_left: usize,
 }
 
@@ -53,8 +58,8 @@ impl PendingRetries {
 
     /// Returns the failure of an earlier batch that the client has to send again before `batch`.
     ///
-    /// `committed` returns the producer's state in the partition. It shows whether the earlier batch has been committed after
-    /// all, or has been sent to another leader in the meantime.
+    /// `committed` returns the producer's state in the partition. It shows whether the earlier
+    /// batch has been committed after all, or has been sent to another leader in the meantime.
     pub(super) fn blocking_failure(
         &self,
         group: GroupId,

@@ -1,5 +1,6 @@
-//! Appends the batches that a connection sends to one partition in the order of their requests. Batches for different
-//! partitions do not wait for each other, so pipelined requests can share replication rounds.
+//! Appends the batches that a connection sends to one partition in the order of their requests.
+//! Batches for different partitions do not wait for each other, so pipelined requests can share
+//! replication rounds.
 
 use parking_lot::Mutex;
 use raft::{GroupId, Offset, ProposalObserver};
@@ -9,7 +10,8 @@ use std::sync::Arc;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::oneshot::{self, Receiver, Sender};
 
-/// For each partition, a channel that closes when the connection's last batch is in the log or has failed.
+/// For each partition, a channel that closes when the connection's last batch is in the log or has
+/// failed.
 #[derive(Default)]
 pub(super) struct ProduceOrder(Mutex<BTreeMap<GroupId, Receiver<()>>>);
 
@@ -28,12 +30,14 @@ struct Successors {
 struct TurnGuard(Mutex<Option<Successors>>);
 
 impl ProduceOrder {
-    /// Removes the finished batches. A call for each request limits the entries to those of the requests in flight.
+    /// Removes the finished batches. A call for each request limits the entries to those of the
+    /// requests in flight.
     pub(super) fn prune(&self) {
         self.0.lock().retain(|_, last| last.try_recv() == Err(TryRecvError::Empty));
     }
 
-    /// Adds a batch to the order of its partition. The batch also holds `next_request` until it is in the log or has failed.
+    /// Adds a batch to the order of its partition. The batch also holds `next_request` until it is
+    /// in the log or has failed.
     pub(super) fn enqueue(&self, group: GroupId, next_request: Option<Arc<Sender<()>>>) -> Turn {
         let (next_batch, finished) = oneshot::channel();
         Turn {
@@ -44,7 +48,8 @@ impl ProduceOrder {
 }
 
 impl Turn {
-    /// Waits for the previous batch. The turn ends when the returned observer is notified of the append, or is dropped.
+    /// Waits for the previous batch. The turn ends when the returned observer is notified of the
+    /// append, or is dropped.
     pub(super) async fn wait(self) -> Arc<dyn ProposalObserver> {
         if let Some(previous) = self.previous {
             let _stage = stages::begin(Stage::Turn, None);

@@ -1,4 +1,5 @@
-//! Share sessions (KIP-932): the partitions that a share consumer reads on this node, and the records that it holds.
+//! Share sessions (KIP-932): the partitions that a share consumer reads on this node, and the
+//! records that it holds.
 //!
 //! ```text
 //!   epoch  0     opens a session, or restarts it with its locks
@@ -6,8 +7,8 @@
 //!   epoch -1     closes it
 //! ```
 //!
-//! A session also ends with the connection that opened it, although any connection of the same user may continue it.
-//! Its records are released once it has ended and its last request has finished.
+//! A session also ends with the connection that opened it, although any connection of the same user
+//! may continue it. Its records are released once it has ended and its last request has finished.
 
 use parking_lot::Mutex;
 use protocol::kafka::ErrorCode;
@@ -43,7 +44,8 @@ pub(super) type PartitionKey = (Uuid, i32);
 /// The error code and message of a rejected request.
 type SessionError = (ErrorCode, String);
 
-/// Identifies a session. With the user in the key, knowing a member id gives no access to another user's records.
+/// Identifies a session. With the user in the key, knowing a member id gives no access to another
+/// user's records.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SessionKey {
     pub(super) group: GroupName,
@@ -127,7 +129,8 @@ impl ShareSessions {
         Self { table: Arc::clone(table), connection, opened: Mutex::default() }
     }
 
-    /// Opens or restarts a session, which then expects [`OPEN_EPOCH`]. Its memory is charged to `budget`.
+    /// Opens or restarts a session, which then expects [`OPEN_EPOCH`]. Its memory is charged to
+    /// `budget`.
     pub(super) fn open(&self, key: &SessionKey, budget: &Budget) -> Result<(), SessionError> {
         let mut sessions = self.table.sessions.lock();
         let mut opened = self.opened.lock();
@@ -153,7 +156,8 @@ impl ShareSessions {
         Ok(())
     }
 
-    /// Checks the epoch of a request and applies its changes to the partitions. A session that exceeds a limit ends.
+    /// Checks the epoch of a request and applies its changes to the partitions. A session that
+    /// exceeds a limit ends.
     pub(super) fn advance(
         &self,
         key: &SessionKey,

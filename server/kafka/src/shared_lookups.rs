@@ -1,8 +1,10 @@
-//! Looks up leaders and in-sync replicas for `Metadata` requests, and lets large requests share that work.
+//! Looks up leaders and in-sync replicas for `Metadata` requests, and lets large requests share
+//! that work.
 //!
-//! After a failover, hundreds of clients may request thousands of partitions at once. Separate lookups would occupy every
-//! broker for so long that its heartbeats were late. Large requests therefore take turns, and all that arrive during one
-//! lookup share the next. Nothing is cached: a request uses only a lookup that started after it arrived.
+//! After a failover, hundreds of clients may request thousands of partitions at once. Separate
+//! lookups would occupy every broker for so long that its heartbeats were late. Large requests
+//! therefore take turns, and all that arrive during one lookup share the next. Nothing is cached: a
+//! request uses only a lookup that started after it arrived.
 
 use parking_lot::Mutex;
 use raft::{GroupId, NodeId};
@@ -14,7 +16,8 @@ use tokio::sync::OnceCell;
 use tokio::task::yield_now;
 use uuid::Uuid;
 
-/// The number of partitions from which a request is large. Smaller ones never wait for the elections of other topics.
+/// The number of partitions from which a request is large. Smaller ones never wait for the
+/// elections of other topics.
 const SHARED_PARTITIONS_MIN: usize = 500;
 
 pub(super) struct PartitionStates {
@@ -51,7 +54,8 @@ impl SharedLookups {
         let lookup = self.join(topics);
         let _turn = self.turn.lock().await;
         let states = lookup.result.get_or_init(|| look_up(broker, self.close(&lookup))).await;
-        // A large response takes milliseconds, so the runtime must poll its sockets and timers between two of them.
+        // A large response takes milliseconds, so the runtime must poll its sockets and timers
+        // between two of them.
         yield_now().await;
         respond(states)
     }
@@ -62,7 +66,8 @@ impl SharedLookups {
         Arc::clone(&next)
     }
 
-    /// Sends later requests to another lookup, and returns the topics. It is repeated if a client disconnects during the lookup.
+    /// Sends later requests to another lookup, and returns the topics. It is repeated if a client
+    /// disconnects during the lookup.
     fn close(&self, lookup: &Arc<Lookup>) -> Vec<Arc<Topic>> {
         let mut next = self.next.lock();
         if Arc::ptr_eq(&next, lookup) {

@@ -82,7 +82,8 @@ impl KafkaState {
 /// The client at the other end of a connection.
 pub(super) struct Client {
     pub(super) state: KafkaState,
-    /// The name of the listener that the client connected to. Responses contain the broker addresses of that listener.
+    /// The name of the listener that the client connected to. Responses contain the broker
+    /// addresses of that listener.
     pub(super) listener: Arc<str>,
     /// The address that the client connects from.
     pub(super) host: String,
@@ -96,7 +97,8 @@ pub(super) struct Client {
     /// The API key of the request being handled. Only produce requests run concurrently.
     pub(super) current_api: AtomicI16,
     pub(super) caller: Caller,
-    /// Identifies the connection to transaction coordinators, which use it to reject a delayed `EndTxn`.
+    /// Identifies the connection to transaction coordinators, which use it to reject a delayed
+    /// `EndTxn`.
     pub(super) connection: Connection,
     /// The idempotent batches that failed on this connection and that the client will send again.
     pub(super) retries: PendingRetries,
@@ -137,10 +139,12 @@ impl Client {
         });
     }
 
-    /// Returns the error code that reports that the feature level of the cluster has no transactions.
+    /// Returns the error code that reports that the feature level of the cluster has no
+    /// transactions.
     ///
-    /// For any code but `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`, librdkafka retries until its caller's timeout, and the
-    /// caller never sees the reason. Other clients get `UNSUPPORTED_VERSION` and display the accompanying message.
+    /// For any code but `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`, librdkafka retries until its
+    /// caller's timeout, and the caller never sees the reason. Other clients get
+    /// `UNSUPPORTED_VERSION` and display the accompanying message.
     pub(super) fn no_transactions_code(&self) -> ErrorCode {
         let is_librdkafka =
             |it: &Software| it.name.contains("rdkafka") || it.version.contains("rdkafka");

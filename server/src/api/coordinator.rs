@@ -87,7 +87,8 @@ pub mod limits {
     };
 }
 
-/// The state machine of a coordinator's Raft group, and the handle through which other tasks read its state.
+/// The state machine of a coordinator's Raft group, and the handle through which other tasks read
+/// its state.
 pub mod machine {
     pub use server_core::coordinator::machine::{
         CoordinatorMachine, GroupsReader, TransactionsReader,
@@ -111,12 +112,14 @@ pub mod offsets {
     };
 }
 
-/// Sets of partitions and their encoding, which groups them by topic so that each name appears once.
+/// Sets of partitions and their encoding, which groups them by topic so that each name appears
+/// once.
 pub mod partitions {
     pub use server_core::coordinator::partitions::Partitions;
 }
 
-/// Offsets that transactions have committed, and that take effect only if their transaction commits.
+/// Offsets that transactions have committed, and that take effect only if their transaction
+/// commits.
 pub mod pending {
     pub use server_core::coordinator::pending::PendingCommit;
 }
@@ -126,7 +129,8 @@ pub mod planner {
     pub use server_core::coordinator::planner::due;
 }
 
-/// Expiry of committed offsets and of unused groups, as Kafka's `offsets.retention.minutes` defines it.
+/// Expiry of committed offsets and of unused groups, as Kafka's `offsets.retention.minutes` defines
+/// it.
 pub mod retention {
     pub use server_core::coordinator::retention::RetentionPolicy;
 }

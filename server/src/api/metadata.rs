@@ -37,12 +37,14 @@ pub mod image {
     pub use server_core::metadata::image::{Image, Move, Placement, Topic, wiped_disk_message};
 }
 
-/// The feature level of the cluster, which determines the metadata commands and formats that all its nodes understand.
+/// The feature level of the cluster, which determines the metadata commands and formats that all
+/// its nodes understand.
 pub mod level {
     pub use server_core::metadata::level::Software;
 }
 
-/// The state machine of the metadata group (group 0), which publishes each image to the rest of the process.
+/// The state machine of the metadata group (group 0), which publishes each image to the rest of the
+/// process.
 pub mod machine {
     pub use server_core::metadata::machine::MetadataMachine;
 }
@@ -64,7 +66,8 @@ pub mod queue {
     pub use server_core::metadata::queue::{Cursor, Queue, QueueTopic};
 }
 
-/// Compares a node's replicas with those that the image assigns to it, and plans the changes, as a pure function.
+/// Compares a node's replicas with those that the image assigns to it, and plans the changes, as a
+/// pure function.
 pub mod reconcile {
     #[doc(hidden)]
     pub use crate::compat::metadata_reconcile::*;

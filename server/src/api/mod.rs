@@ -1,5 +1,5 @@
-//! The public items of the private crates. Each is listed by name, so an item that one of those crates exports for
-//! another does not become public by accident.
+//! The public items of the private crates. Each is listed by name, so an item that one of those
+//! crates exports for another does not become public by accident.
 
 pub mod broker;
 pub mod compaction;

@@ -1,4 +1,5 @@
-//! The per-partition state of idempotent producers, which ensures that a retried batch is not appended twice.
+//! The per-partition state of idempotent producers, which ensures that a retried batch is not
+//! appended twice.
 
 #[doc(hidden)]
 pub use crate::compat::producers::*;

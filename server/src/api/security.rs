@@ -34,7 +34,8 @@ pub mod folder {
 // Unlike the aliases in `compat`, this one was released as a documented path.
 pub use self::jwt as signed;
 
-/// Validates JWTs (RFC 7519) from an external identity provider against its published keys (RFC 7517).
+/// Validates JWTs (RFC 7519) from an external identity provider against its published keys (RFC
+/// 7517).
 pub mod jwt {
     #[doc(hidden)]
     pub use crate::compat::security_jwt::*;
@@ -59,7 +60,8 @@ pub mod rights {
     pub use server_core::security::rights::Permissions;
 }
 
-/// Kafka-compatible ACLs, each of which allows or denies a principal an operation on a resource from a host.
+/// Kafka-compatible ACLs, each of which allows or denies a principal an operation on a resource
+/// from a host.
 pub mod rule {
     #[doc(hidden)]
     pub use crate::compat::security_rule::*;
@@ -68,7 +70,8 @@ pub mod rule {
     };
 }
 
-/// Password verifiers and SCRAM authentication (RFC 5802), with SHA-256 (RFC 7677) and, as in Kafka, SHA-512.
+/// Password verifiers and SCRAM authentication (RFC 5802), with SHA-256 (RFC 7677) and, as in
+/// Kafka, SHA-512.
 pub mod scram {
     pub use server_core::security::scram::{
         Exchange, FirstMessage, ITERATIONS_MAX, Mechanism, Password, Verifier,

@@ -7,15 +7,15 @@ use std::net::SocketAddr;
 use std::path::Path;
 use tokio::net::TcpListener;
 
-/// The range searched for free ports. It is above the privileged and well-known ports, and below the ephemeral ports,
-/// where an outgoing connection could take a port before its node binds it.
+/// The range searched for free ports. It is above the privileged and well-known ports, and below
+/// the ephemeral ports, where an outgoing connection could take a port before its node binds it.
 const FREE_PORTS: std::ops::Range<u16> = 10_240..32_768;
 /// The number of ports to try before asking the operating system for any port.
 const FREE_PORT_TRIES: usize = 100;
 
-/// Reserves a free port on 127.0.0.1 for a node that will be started and possibly restarted. The port is normally
-/// outside the ephemeral range, so no outgoing connection takes it while the node is down. Drop the listener just
-/// before starting the node.
+/// Reserves a free port on 127.0.0.1 for a node that will be started and possibly restarted. The
+/// port is normally outside the ephemeral range, so no outgoing connection takes it while the node
+/// is down. Drop the listener just before starting the node.
 ///
 /// # Errors
 /// Fails if the system has no free port.
@@ -99,7 +99,8 @@ pub(super) fn warn_if_unreachable(http: SocketAddr, kafka: &[SocketAddr]) {
     }
 }
 
-/// Rejects a non-loopback listener on a node that does not require authentication, unless `--insecure` is set.
+/// Rejects a non-loopback listener on a node that does not require authentication, unless
+/// `--insecure` is set.
 pub(super) fn check_exposure<'a>(
     is_unsecured: bool,
     insecure: bool,
@@ -125,7 +126,8 @@ pub(super) fn check_exposure<'a>(
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-/// Returns the address to advertise: the configured one, or else the bound address unless it is a wildcard.
+/// Returns the address to advertise: the configured one, or else the bound address unless it is a
+/// wildcard.
 pub(super) fn advertised_address(
     listener_name: &str,
     configured: Option<&str>,
@@ -144,8 +146,8 @@ pub(super) fn advertised_address(
     }
 }
 
-/// Returns the configured peer address to advertise, if any. An initial member defaults to its entry in `--initial`,
-/// which is rejected as outdated if it does not match the bound address.
+/// Returns the configured peer address to advertise, if any. An initial member defaults to its
+/// entry in `--initial`, which is rejected as outdated if it does not match the bound address.
 pub(super) fn advertised_peer(config: &Config, bound: SocketAddr) -> io::Result<Option<&str>> {
     let own_entry = config.initial.iter().find(|member| member.id == config.node_id);
     let Some(own_entry) = own_entry.filter(|_| config.advertise_peer.is_none()) else {
@@ -169,7 +171,8 @@ pub(super) fn advertised_peer(config: &Config, bound: SocketAddr) -> io::Result<
     Ok(Some(&own_entry.peer))
 }
 
-/// Writes the addresses file through a temporary file and a rename, so that a reader never sees a partial file.
+/// Writes the addresses file through a temporary file and a rename, so that a reader never sees a
+/// partial file.
 pub(super) fn write_addresses(
     path: &Path,
     node: u64,

@@ -1,5 +1,5 @@
-//! Monitors connectivity to the other nodes. Logs the unreachable ones, and persists the cluster secret once every peer
-//! has proved that it knows the secret.
+//! Monitors connectivity to the other nodes. Logs the unreachable ones, and persists the cluster
+//! secret once every peer has proved that it knows the secret.
 
 use super::secret::UnsavedSecret;
 use server_broker::Broker;
@@ -11,8 +11,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum interval between warnings about unreachable nodes.
 const WARN_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Monitors the peers until the future is dropped. `unsaved` is the secret to be saved in a data directory that predates
-/// cluster secrets. `suspicion` is a likely reason for peers to reject this node's secret.
+/// Monitors the peers until the future is dropped. `unsaved` is the secret to be saved in a data
+/// directory that predates cluster secrets. `suspicion` is a likely reason for peers to reject this
+/// node's secret.
 pub(super) async fn watch(
     broker: Broker,
     mut unsaved: Option<UnsavedSecret>,

@@ -80,7 +80,8 @@ impl NodeSecurity {
     }
 }
 
-/// Reloads changed certificate files and warns when a certificate is about to expire. Runs until the node stops.
+/// Reloads changed certificate files and warns when a certificate is about to expire. Runs until
+/// the node stops.
 pub(super) async fn reload_loop(broker: Broker, tls: Arc<Tls>, reload: Arc<Notify>) {
     let mut ticker = interval(RELOAD_INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);

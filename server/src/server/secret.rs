@@ -6,8 +6,8 @@
 //! | `cluster.secret` in the data directory | this node, as a copy of the secret that it first started with |
 //! | `.ottla/cluster.secret` in the home directory | the first node that this user started on this machine |
 //!
-//! By default, all nodes that one user runs on one machine therefore share a secret that no other user has. Nodes on
-//! several machines must be given the same file.
+//! By default, all nodes that one user runs on one machine therefore share a secret that no other
+//! user has. Nodes on several machines must be given the same file.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -31,7 +31,8 @@ pub(super) struct ResolvedClusterSecret {
     pub(super) secret: ClusterSecret,
     /// The secret to save, if the data directory does not have it yet.
     pub(super) unsaved: Option<UnsavedSecret>,
-    /// What to tell the operator if peers reject the secret, because its file seems to have been changed by an editor.
+    /// What to tell the operator if peers reject the secret, because its file seems to have been
+    /// changed by an editor.
     pub(super) suspicion: Option<String>,
 }
 
@@ -57,8 +58,8 @@ pub(super) fn is_saved(data: &Path) -> bool {
 }
 
 impl UnsavedSecret {
-    /// Saves the secret, but only logs a failure, so that a full disk does not prevent startup. The next start reads
-    /// the secret from its original source again.
+    /// Saves the secret, but only logs a failure, so that a full disk does not prevent startup. The
+    /// next start reads the secret from its original source again.
     pub(super) fn save_or_warn(&self) {
         if let Err(error) = self.save() {
             tracing::warn!("cannot save the cluster secret in the data directory: {error}");
@@ -71,7 +72,8 @@ pub(super) fn none() -> ResolvedClusterSecret {
     ResolvedClusterSecret { secret: ClusterSecret::new(&[]), unsaved: None, suspicion: None }
 }
 
-/// Finds the secret for a node with this data directory, and generates one for the current user if there is none.
+/// Finds the secret for a node with this data directory, and generates one for the current user if
+/// there is none.
 pub(super) fn find(explicit: Option<&Path>, data: &Path) -> io::Result<ResolvedClusterSecret> {
     find_with(explicit, data, std::env::home_dir().as_deref())
 }
@@ -152,8 +154,9 @@ fn private_file(directory: &Path, text: &[u8]) -> io::Result<tempfile::NamedTemp
 
 /// Reads a secret without surrounding whitespace, which editors and `echo` add.
 ///
-/// The bytes are not decoded. A secret may be binary, and every version of Ottla must derive the same secret from a file,
-/// or an upgraded node could not authenticate with its peers. A byte order mark is therefore part of the secret.
+/// The bytes are not decoded. A secret may be binary, and every version of Ottla must derive the
+/// same secret from a file, or an upgraded node could not authenticate with its peers. A byte order
+/// mark is therefore part of the secret.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidInput, message);
     let bytes = fs::metadata(path).map_err(|error| with_path(path, &error))?.len();

@@ -1,14 +1,17 @@
-//! Deterministic replacements for the operating system's random numbers and clocks, for use in simulations.
+//! Deterministic replacements for the operating system's random numbers and clocks, for use in
+//! simulations.
 //!
-//! std's `HashMap` keys, tokio's `select!` and the `rand` crate are all seeded from the C library's `getrandom`.
-//! Linking this crate overrides `getrandom`: after [`seed`] is called, every thread reads the same sequence in every
-//! run. Before that, it returns random bytes from the operating system. TLS key generation invokes the same system call
-//! by number, so this crate overrides `syscall` too.
+//! std's `HashMap` keys, tokio's `select!` and the `rand` crate are all seeded from the C library's
+//! `getrandom`. Linking this crate overrides `getrandom`: after [`seed`] is called, every thread
+//! reads the same sequence in every run. Before that, it returns random bytes from the operating
+//! system. TLS key generation invokes the same system call by number, so this crate overrides
+//! `syscall` too.
 //!
-//! It also overrides `clock_gettime`, on which std's `Instant` and `SystemTime` are based. A thread that has called
-//! [`set_time`] sees only the simulated time. All other threads see the real time.
+//! It also overrides `clock_gettime`, on which std's `Instant` and `SystemTime` are based. A thread
+//! that has called [`set_time`] sees only the simulated time. All other threads see the real time.
 //!
-//! The overrides rely on Linux's system call numbers and symbol resolution. On other systems, nothing is overridden.
+//! The overrides rely on Linux's system call numbers and symbol resolution. On other systems,
+//! nothing is overridden.
 
 mod compat;
 #[cfg(target_os = "linux")]
@@ -36,13 +39,14 @@ thread_local! {
     static WALL_CLOCK_OFFSET: Cell<i32> = const { Cell::new(0) };
 }
 
-/// Sets this thread's clock to `elapsed` after the start of simulated time. The clock stays there until the
-/// next call.
+/// Sets this thread's clock to `elapsed` after the start of simulated time. The clock stays there
+/// until the next call.
 pub fn set_time(elapsed: Duration) {
     TIME.set(Some(elapsed));
 }
 
-/// Shifts this thread's wall clock by `offset` seconds, which may be negative. Monotonic clocks are not affected.
+/// Shifts this thread's wall clock by `offset` seconds, which may be negative. Monotonic clocks are
+/// not affected.
 pub fn set_wall_clock_offset(offset: i32) {
     WALL_CLOCK_OFFSET.set(offset);
 }
@@ -64,8 +68,8 @@ pub fn processor_time() -> Duration {
     Duration::new(seconds.unwrap_or(0), nanoseconds.unwrap_or(0))
 }
 
-/// Seeds the random sequence for threads that have not requested random numbers yet. Only the first seed of a process
-/// takes effect. Returns whether `seed` is the one in effect.
+/// Seeds the random sequence for threads that have not requested random numbers yet. Only the first
+/// seed of a process takes effect. Returns whether `seed` is the one in effect.
 pub fn seed(seed: u64) -> bool {
     *SEED.get_or_init(|| seed) == seed
 }

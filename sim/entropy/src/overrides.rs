@@ -14,7 +14,8 @@ thread_local! {
     static POSITION: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The start of simulated time, 2026-01-01, relative to the Unix epoch. Monotonic clocks start at the same value.
+/// The start of simulated time, 2026-01-01, relative to the Unix epoch. Monotonic clocks start at
+/// the same value.
 const EPOCH: Duration = Duration::from_hours(20_454 * 24);
 
 /// Reads the real clock through the raw system call.
@@ -64,8 +65,8 @@ pub unsafe extern "C" fn getrandom(buffer: *mut c_void, len: usize, _flags: c_ui
 /// Overrides `syscall(2)`: handles `getrandom` here and forwards every other call to the C library.
 ///
 /// # Safety
-/// The arguments must be valid for the system call `number`. On Linux for x86-64 and ARM64, variadic arguments are
-/// passed in the same locations as these fixed arguments.
+/// The arguments must be valid for the system call `number`. On Linux for x86-64 and ARM64,
+/// variadic arguments are passed in the same locations as these fixed arguments.
 ///
 /// # Panics
 /// If the C library is linked statically.
@@ -81,7 +82,8 @@ pub unsafe extern "C" fn syscall(
     sixth: usize,
 ) -> isize {
     type Syscall = unsafe extern "C" fn(c_long, ...) -> isize;
-    // A lock cannot be used here: waiting for one makes a system call, which would re-enter this function.
+    // A lock cannot be used here: waiting for one makes a system call, which would re-enter this
+    // function.
     static NEXT: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
     if number == libc::SYS_getrandom {
         // SAFETY: that call takes a buffer and its length.
@@ -94,8 +96,8 @@ pub unsafe extern "C" fn syscall(
         assert!(!next.is_null(), "a simulation needs a C library that is linked dynamically");
         NEXT.store(next, Ordering::Relaxed);
     }
-    // SAFETY: `next` is the C library's `syscall`, which has this type, and the caller's arguments are passed
-    // unchanged.
+    // SAFETY: `next` is the C library's `syscall`, which has this type, and the caller's arguments
+    // are passed unchanged.
     unsafe {
         std::mem::transmute::<*mut c_void, Syscall>(next)(
             number, first, second, third, fourth, fifth, sixth,

@@ -1,6 +1,7 @@
 //! The simulated bucket of tiered storage: objects in memory, behind a service that can misbehave.
 //!
-//! No fault destroys a stored object, so every record must be readable again once the faults have ended.
+//! No fault destroys a stored object, so every record must be readable again once the faults have
+//! ended.
 
 use bytes::Bytes;
 use futures::FutureExt;

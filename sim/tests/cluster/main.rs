@@ -1,7 +1,8 @@
 //! Deterministic simulation of complete servers, on one thread and in simulated time.
 //!
-//! It covers brokers, metadata, group coordinators, HTTP and the Kafka protocol. One seed determines all disk and
-//! network faults. The clients and the history checker are those of the fault injection harness.
+//! It covers brokers, metadata, group coordinators, HTTP and the Kafka protocol. One seed
+//! determines all disk and network faults. The clients and the history checker are those of the
+//! fault injection harness.
 //!
 //! ```text
 //!   cluster ── runs the nodes, injects and repairs faults, checks recovery
@@ -21,7 +22,8 @@
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
 //! ```
 //!
-//! See `cargo test --workspace --test cluster -- --help` for usage, and `docs/internals/simulation.md` for coverage.
+//! See `cargo test --workspace --test cluster -- --help` for usage, and
+//! `docs/internals/simulation.md` for coverage.
 
 #![allow(
     clippy::unwrap_used,

@@ -23,13 +23,15 @@ use tokio_util::task::TaskTracker;
 const HTTP_PORT: u16 = 8080;
 /// The Kafka port of every node.
 pub const KAFKA_PORT: u16 = 9092;
-/// Minimal segment and cache sizes, so that logs have many segments and most older records are read from disk.
+/// Minimal segment and cache sizes, so that logs have many segments and most older records are read
+/// from disk.
 const SIZES: StoreSizes = StoreSizes { segment_bytes: 64 << 10, tail_cache_bytes: 64 << 10 };
 /// How long the tasks of a killed process may take to shut down in the background.
 const BACKGROUND_SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long a node that the cluster rejects may take to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The range of clock rates, as the length of a second in percent. The leader lease tolerates a drift of one sixth.
+/// The range of clock rates, as the length of a second in percent. The leader lease tolerates a
+/// drift of one sixth.
 const CLOCK_RATES: RangeInclusive<u32> = 93..=107;
 /// The environment variable that makes every node pace small batches.
 const PACING_VARIABLE: &str = "SIM_PACING";
@@ -48,7 +50,8 @@ pub struct Member {
     pub process: Option<Process>,
     /// The feature level of the version that is installed.
     pub level: u32,
-    /// The length of a second on this node's clock, in percent. Only the Raft timeouts are scaled by it.
+    /// The length of a second on this node's clock, in percent. Only the Raft timeouts are scaled
+    /// by it.
     clock_rate: u32,
 }
 

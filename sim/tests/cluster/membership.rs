@@ -14,7 +14,8 @@ pub struct Memberships {
 }
 
 impl Memberships {
-    /// Checks that the metadata group keeps at least three voters, and that no replica reuses a deleted member's id.
+    /// Checks that the metadata group keeps at least three voters, and that no replica reuses a
+    /// deleted member's id.
     pub fn check(&mut self, broker: &Broker) {
         let voters = broker.cluster().metadata_quorum().voters;
         assert!(

@@ -1,4 +1,5 @@
-//! Access to the cluster from the clients' machine, with TLS and authentication if the cluster is secured.
+//! Access to the cluster from the clients' machine, with TLS and authentication if the cluster is
+//! secured.
 
 use crate::member::{SECRET, http_of};
 use crate::sasl::SaslNetwork;
@@ -71,7 +72,8 @@ impl ClientNetworks {
         Self { as_admin: Arc::new(sasl), ..self }
     }
 
-    /// Sends a request on a new connection. No fault is active at this point, so it must get a response.
+    /// Sends a request on a new connection. No fault is active at this point, so it must get a
+    /// response.
     async fn send(
         &self,
         network: &dyn Network,
@@ -100,7 +102,8 @@ fn request(method: Method, path: &str, login: Option<Login<'_>>) -> Request {
     request.header("authorization", format!("Basic {login}"))
 }
 
-/// Returns two TLS configurations: one with the administrator's certificate, and one without a client certificate.
+/// Returns two TLS configurations: one with the administrator's certificate, and one without a
+/// client certificate.
 fn client_configs(folder: &ClusterFolder) -> [ClientConfig; 2] {
     let mut roots = RootCertStore::empty();
     roots

@@ -1,4 +1,5 @@
-//! One round of the simulation: creates a topic, runs clients under faults, and checks their history.
+//! One round of the simulation: creates a topic, runs clients under faults, and checks their
+//! history.
 
 use crate::cluster::{Cluster, Operation, is_tiered};
 use crate::copies::read_replica;
@@ -30,8 +31,8 @@ use uuid::Uuid;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the clients continue after all faults are repaired.
 const COOLDOWN: Duration = Duration::from_secs(2);
-/// How long a healthy consumer group may take to assign all partitions to a new member. The sessions of the old members
-/// must expire first.
+/// How long a healthy consumer group may take to assign all partitions to a new member. The
+/// sessions of the old members must expire first.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_mins(1);
 /// The session timeout of a group member.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -233,8 +234,8 @@ impl Round {
         }
     }
 
-    /// Deletes the registry's topic, so that the next round creates it under faults. A move may also have left it with
-    /// one replica, which a later loss of a disk would destroy.
+    /// Deletes the registry's topic, so that the next round creates it under faults. A move may
+    /// also have left it with one replica, which a later loss of a disk would destroy.
     async fn delete_registry(&self, cluster: &Cluster) {
         let topic = TopicName::new(schema::TOPIC).unwrap();
         let (node, process) = cluster.processes().next().unwrap();
@@ -271,8 +272,8 @@ impl Round {
         }
     }
 
-    /// Powers off one machine, then checks that every other node serves all replicated partitions and groups on the
-    /// first request.
+    /// Powers off one machine, then checks that every other node serves all replicated partitions
+    /// and groups on the first request.
     async fn fail_over(&self, topic: &TopicName, cluster: &mut Cluster, client: &Client) {
         let off = cluster.power_off_one();
         sleep(FAILOVER_MAX).await;
@@ -301,7 +302,8 @@ impl Round {
         cluster.settle().await;
     }
 
-    /// Checks that every group admits a new member, and assigns it all partitions once the other members have expired.
+    /// Checks that every group admits a new member, and assigns it all partitions once the other
+    /// members have expired.
     async fn admit_members(&self, clients: &[&Client]) {
         for (group, client) in self.config.workload.groups().iter().zip(clients) {
             let deadline = Instant::now() + ASSIGNMENT_TIMEOUT;
@@ -331,7 +333,8 @@ impl Round {
     }
 }
 
-/// Returns a member's name and assignment, joining first if needed. Over the Kafka protocol, it rejoins every time.
+/// Returns a member's name and assignment, joining first if needed. Over the Kafka protocol, it
+/// rejoins every time.
 async fn request_assignment(
     client: &Client,
     node: u8,

@@ -1,4 +1,5 @@
-//! Clients that authenticate on the Kafka port with SASL and the administrator's password, instead of a certificate.
+//! Clients that authenticate on the Kafka port with SASL and the administrator's password, instead
+//! of a certificate.
 
 use crate::member::KAFKA_PORT;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -121,8 +122,8 @@ async fn sasl_start(stream: &mut dyn Stream, mechanism: &str) -> io::Result<()> 
     Ok(())
 }
 
-/// Sends one SASL message and returns the response. A node may close the connection, but must never reject a correct
-/// password, because Kafka clients treat that error as fatal.
+/// Sends one SASL message and returns the response. A node may close the connection, but must never
+/// reject a correct password, because Kafka clients treat that error as fatal.
 async fn authenticate(stream: &mut dyn Stream, message: String) -> io::Result<String> {
     let response = call(stream, &sasl_authenticate::Request { auth_bytes: message.into() }).await?;
     assert_eq!(

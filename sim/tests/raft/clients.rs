@@ -1,5 +1,5 @@
-//! Simulated clients. They propose, read from any replica, query the linearizable end offset, and trim records that
-//! have been read.
+//! Simulated clients. They propose, read from any replica, query the linearizable end offset, and
+//! trim records that have been read.
 
 use crate::ledger::{self, ClientHistory};
 use raft::{Group, GroupId, Node, NodeId, NotAppended, Offset, Outcome, Proposal};
@@ -175,7 +175,8 @@ impl Client {
         self.context.with_history(group.id(), |history| history.record_outcome(names, &outcome));
     }
 
-    /// Performs a linearizable read of the end offset and checks that it covers all earlier acknowledgements.
+    /// Performs a linearizable read of the end offset and checks that it covers all earlier
+    /// acknowledgements.
     async fn linearize(&mut self, group: &Group, killed: &CancellationToken) {
         let acknowledged = self.context.with_history(group.id(), |history| history.acknowledged());
         let deadline = Instant::now() + Duration::from_secs(1);
@@ -190,7 +191,8 @@ impl Client {
         }
     }
 
-    /// Proposes a counting command and checks that the count includes all earlier commands, regardless of the leader.
+    /// Proposes a counting command and checks that the count includes all earlier commands,
+    /// regardless of the leader.
     async fn command(&mut self, group: &Group, killed: &CancellationToken) {
         let before = self.context.with_history(group.id(), |history| history.commands);
         let deadline = Instant::now() + Duration::from_secs(1);

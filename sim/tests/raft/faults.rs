@@ -1,4 +1,5 @@
-//! The faults that the simulation injects, their weights, and the cluster states in which they can occur.
+//! The faults that the simulation injects, their weights, and the cluster states in which they can
+//! occur.
 
 simulation::faults! {
     Kill        = 8 "kill"          "a process is killed, possibly between two disk operations";

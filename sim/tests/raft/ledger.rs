@@ -1,4 +1,5 @@
-//! The client-observed history of one group: the outcome of each proposal, and the value read at each offset.
+//! The client-observed history of one group: the outcome of each proposal, and the value read at
+//! each offset.
 
 use raft::{Group, Offset, Outcome, Watermark};
 use raft_testkit::invariants::acknowledged;
@@ -39,7 +40,8 @@ impl ClientHistory {
         }
     }
 
-    /// Records the value read at an offset, and asserts that it matches every earlier read of that offset.
+    /// Records the value read at an offset, and asserts that it matches every earlier read of that
+    /// offset.
     pub fn record_read(&mut self, offset: u64, value: String) {
         let index = usize::try_from(offset).unwrap();
         if self.values.len() <= index {
@@ -64,7 +66,8 @@ impl ClientHistory {
         u64::try_from(self.first_unread).unwrap()
     }
 
-    /// Checks all reported outcomes against the log. Every committed record must have been read first.
+    /// Checks all reported outcomes against the log. Every committed record must have been read
+    /// first.
     pub fn check(&mut self) {
         assert_eq!(self.first_unread, self.values.len(), "an offset was served after a hole");
         let log: Vec<String> = self.values[self.checked..].iter().flatten().cloned().collect();
@@ -92,7 +95,8 @@ pub async fn read(group: &Group, from: u64) -> io::Result<Vec<(u64, String)>> {
         let records = batch.records(BATCH_BYTES_MAX).map_err(io::Error::other)?;
         for (offset, record) in (base..).zip(records) {
             let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
-            // The text after the name is only padding. Replicas are compared byte by byte elsewhere.
+            // The text after the name is only padding. Replicas are compared byte by byte
+            // elsewhere.
             values.push((offset, value.split(' ').next().unwrap().to_owned()));
         }
     }
@@ -100,7 +104,8 @@ pub async fn read(group: &Group, from: u64) -> io::Result<Vec<(u64, String)>> {
     Ok(values)
 }
 
-/// Returns a replica's watermark and all its committed values. The group must not change during the call.
+/// Returns a replica's watermark and all its committed values. The group must not change during the
+/// call.
 pub async fn read_all(group: &Group) -> io::Result<(Watermark, Vec<(u64, String)>)> {
     let watermark = group.watermark();
     let mut next = watermark.log_start.get();

@@ -1,6 +1,6 @@
-//! Deterministic simulation of whole clusters on one thread with simulated time. It runs this workspace's Raft groups,
-//! logs and transport on disks and a network whose faults are determined by a seed. The same seed produces the same
-//! run.
+//! Deterministic simulation of whole clusters on one thread with simulated time. It runs this
+//! workspace's Raft groups, logs and transport on disks and a network whose faults are determined
+//! by a seed. The same seed produces the same run.
 //!
 //! ```text
 //!   cluster ── faults and repairs; finally repairs everything and compares all replicas
@@ -9,7 +9,8 @@
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
 //! ```
 //!
-//! For usage, run `cargo test --workspace --test raft -- --help`. See `docs/internals/simulation.md` for coverage.
+//! For usage, run `cargo test --workspace --test raft -- --help`. See
+//! `docs/internals/simulation.md` for coverage.
 
 #![allow(
     clippy::unwrap_used,

@@ -103,7 +103,8 @@ impl SimNode {
         Ok(())
     }
 
-    /// Kills the process. If `is_flushed` is set, its writes to the state store since the last flush survive.
+    /// Kills the process. If `is_flushed` is set, its writes to the state store since the last
+    /// flush survive.
     pub fn terminate(&mut self, end: Termination, is_flushed: bool, env: &Environment) {
         let Some(Process { node, life }) = self.process.take() else { return };
         self.past_counters.push(node.pipeline_counters());

@@ -1,5 +1,6 @@
-//! The current and target placement of a group's replicas according to the metadata, and the replica that each node
-//! actually hosts. A node learns of placement changes with a delay, and keeps running its current replica until then.
+//! The current and target placement of a group's replicas according to the metadata, and the
+//! replica that each node actually hosts. A node learns of placement changes with a delay, and
+//! keeps running its current replica until then.
 
 use raft::{FlushPolicy, GroupId, GroupSpec, Member, Membership, NodeId, Roll};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,8 @@
 //! Line charts and bar charts, drawn with `plotters` as inline SVG.
 //!
-//! `plotters` escapes the text that it draws, but cannot write accessible names or tooltips. [`figure`] nests its output
-//! in an element that adds them. The page's stylesheet sets the text colour, so that charts follow dark mode.
+//! `plotters` escapes the text that it draws, but cannot write accessible names or tooltips.
+//! [`figure`] nests its output in an element that adds them. The page's stylesheet sets the text
+//! colour, so that charts follow dark mode.
 
 use crate::cli::size::to_f64;
 use maud::{Markup, PreEscaped, Render, html};
@@ -14,16 +15,19 @@ use std::ops::Range;
 
 const WIDTH: u32 = 960;
 const HEIGHT: u32 = 270;
-/// The maximum number of points per line. Longer lines are downsampled, keeping the largest of neighbouring points.
+/// The maximum number of points per line. Longer lines are downsampled, keeping the largest of
+/// neighbouring points.
 const POINTS_MAX: usize = 1000;
-/// The largest magnitude that is plotted. `plotters` panics or does not terminate on an axis that is not finite.
+/// The largest magnitude that is plotted. `plotters` panics or does not terminate on an axis that
+/// is not finite.
 const VALUE_MAX: f64 = 1e18;
 /// The minimum length of a linear axis, and the lowest value on a logarithmic axis.
 const RESOLUTION: f64 = 1e-3;
 /// A translucent grey, which suits both light and dark backgrounds.
 const GRID: RGBAColor = RGBAColor(0x80, 0x8a, 0x94, 0.3);
 
-/// Blue, orange, green and red, which most viewers can distinguish on both light and dark backgrounds.
+/// Blue, orange, green and red, which most viewers can distinguish on both light and dark
+/// backgrounds.
 pub(super) const COLOURS: [RGBColor; 4] = [
     RGBColor(0x3b, 0x7d, 0xd8),
     RGBColor(0xe0, 0x8a, 0x1e),
@@ -72,7 +76,8 @@ pub(super) enum Scale {
     Logarithmic,
 }
 
-/// A bar chart with one bar per injected fault and one colour per group. It renders nothing if it has no finite value.
+/// A bar chart with one bar per injected fault and one colour per group. It renders nothing if it
+/// has no finite value.
 pub(super) struct BarChart<'a> {
     pub(super) title: &'a str,
     pub(super) unit: &'a str,
@@ -162,7 +167,8 @@ impl Render for BarChart<'_> {
     }
 }
 
-/// Renders a heading, a legend, and an SVG element with the chart that `draw` draws and the tooltips that it returns.
+/// Renders a heading, a legend, and an SVG element with the chart that `draw` draws and the
+/// tooltips that it returns.
 fn figure(
     title: &str,
     legend: &[(&str, RGBColor)],
@@ -254,7 +260,8 @@ fn from_zero(largest: f64) -> Range<f64> {
     if largest < RESOLUTION { 0.0..1.0 } else { 0.0..largest * 1.05 }
 }
 
-/// Widens a range to powers of ten that are at least one decade apart. Also returns all powers of ten in that range.
+/// Widens a range to powers of ten that are at least one decade apart. Also returns all powers of
+/// ten in that range.
 fn decades(values: Range<f64>) -> (Range<f64>, Vec<f64>) {
     let low = values.start.max(RESOLUTION).log10().floor();
     let high = values.end.max(RESOLUTION).log10().ceil().max(low + 1.0);
@@ -277,7 +284,8 @@ fn decimal(value: f64) -> String {
     format!("{value:.4}").trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Returns at most `POINTS_MAX` of the plottable points, keeping the largest of each group of neighbours.
+/// Returns at most `POINTS_MAX` of the plottable points, keeping the largest of each group of
+/// neighbours.
 fn downsample(points: &[(f64, f64)]) -> Vec<(f64, f64)> {
     let largest = |group: &[(f64, f64)]| {
         let plottable = group.iter().filter(|(x, y)| is_plottable(*x) && is_plottable(*y));

@@ -94,11 +94,13 @@ fn latency(name: &str, flow: &TrafficStats) -> Markup {
     over_time(&format!("Latency of {}", name.to_lowercase()), "ms", Scale::Logarithmic, lines)
 }
 
-/// Plots latency by percentile. The x axis counts nines, so that 90 %, 99 % and 99.9 % are evenly spaced.
+/// Plots latency by percentile. The x axis counts nines, so that 90 %, 99 % and 99.9 % are evenly
+/// spaced.
 fn percentile_plot(flows: &[(&str, &TrafficStats)]) -> Markup {
     let nines = |percent: f64| (1.0 - percent / 100.0).max(1e-6).recip().log10();
     let lines = flows.iter().zip(COLOURS).map(|((name, flow), colour)| {
-        // The 100th percentile has infinitely many nines, so it is drawn at the position of the preceding one.
+        // The 100th percentile has infinitely many nines, so it is drawn at the position of the
+        // preceding one.
         let below = flow.percentiles.iter().map(|point| point.0).filter(|percent| *percent < 100.0);
         let last = below.fold(0.0, f64::max);
         let points = flow.percentiles.iter();

@@ -1,5 +1,5 @@
-//! Verifies records while the producers are writing, and trims the verified records. The length of a run is therefore
-//! not limited by the size of the disk.
+//! Verifies records while the producers are writing, and trims the verified records. The length of
+//! a run is therefore not limited by the size of the disk.
 //!
 //! ```text
 //!   log start        verified up to here            end
@@ -7,8 +7,9 @@
 //!      │    `--keep` bytes    │    this exceeds `--keep`  │
 //! ```
 //!
-//! A record may be read before its producer knows the outcome of the request. Such a record is held until the request
-//! completes. Few records are held, because each producer has only one request in flight.
+//! A record may be read before its producer knows the outcome of the request. Such a record is held
+//! until the request completes. Few records are held, because each producer has only one request in
+//! flight.
 
 use super::consumer::FinalEndOffsets;
 use crate::bench::verify::readback::{DECOMPRESSED_BYTES_MAX, PAGE_BYTES_MAX};
@@ -25,11 +26,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The interval between the starts of two passes over the partitions. Reading records as they arrive would take one
-/// request per batch, whereas the records accumulated during this interval take only a few.
+/// The interval between the starts of two passes over the partitions. Reading records as they
+/// arrive would take one request per batch, whereas the records accumulated during this interval
+/// take only a few.
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
-/// The minimum number of bytes to trim at once. Only whole segments are removed, and each trim adds an entry to the
-/// log.
+/// The minimum number of bytes to trim at once. Only whole segments are removed, and each trim adds
+/// an entry to the log.
 const TRIM_BYTES_MIN: u64 = 16 << 20;
 /// The minimum size of a tracked part of a partition. Smaller pages are merged.
 const PART_BYTES_MIN: u64 = 64 << 10;
@@ -68,7 +70,8 @@ struct AuditTallies {
 }
 
 impl Auditor {
-    /// Reads until the final end offsets are known and reached. Returns the tallies of the records read.
+    /// Reads until the final end offsets are known and reached. Returns the tallies of the records
+    /// read.
     pub(in crate::bench) async fn run(self) -> Result<ConsumedTallies, Failure> {
         let mut fetcher = Fetcher::new(&self.target, PAGE_BYTES_MAX);
         let mut cursors: Vec<AuditCursor> =
@@ -99,7 +102,8 @@ impl Auditor {
         Ok(tallies.finish(&self.outcomes.snapshot()))
     }
 
-    /// Reads a partition until a page is less than half full. The end keeps moving, and such a page is close to it.
+    /// Reads a partition until a page is less than half full. The end keeps moving, and such a page
+    /// is close to it.
     async fn read(
         &self,
         partition: u32,
@@ -142,7 +146,8 @@ impl RetainedRanges {
         }
     }
 
-    /// Returns a new log start offset if enough bytes can be trimmed, and forgets the parts before it.
+    /// Returns a new log start offset if enough bytes can be trimmed, and forgets the parts before
+    /// it.
     fn trim_to(&mut self, keep_bytes: u64) -> Option<u64> {
         if self.bytes < keep_bytes.saturating_add(TRIM_BYTES_MIN) {
             return None;
@@ -184,8 +189,8 @@ impl AuditTallies {
         });
     }
 
-    /// Returns the final tallies after all producers have stopped. Held records are counted even if no producer sent
-    /// them.
+    /// Returns the final tallies after all producers have stopped. Held records are counted even if
+    /// no producer sent them.
     fn finish(mut self, snapshot: &WriteOutcomeSnapshot) -> ConsumedTallies {
         for (number, tally) in self.held {
             self.consumed.add_tally(Some(number), tally, snapshot.unknown());

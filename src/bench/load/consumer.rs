@@ -1,5 +1,5 @@
-//! The benchmark's consumers. A [`TailConsumer`] follows the ends of its partitions and reads records as they arrive. A
-//! [`ScanConsumer`] repeatedly reads preloaded records from start to end.
+//! The benchmark's consumers. A [`TailConsumer`] follows the ends of its partitions and reads
+//! records as they arrive. A [`ScanConsumer`] repeatedly reads preloaded records from start to end.
 
 use super::recorder::Recorder;
 use super::schedule::Schedule;
@@ -21,8 +21,8 @@ use tokio::time::Instant;
 const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// The memory budget for pages across all partitions. Each partition's page gets an equal share.
 const TAIL_PAGES_BYTES_MAX: u64 = 512 << 20;
-/// A scan verifies the checksums of one page in this many. For the other pages it compares only the batch headers and
-/// their stored checksums. The final read-back verifies every byte.
+/// A scan verifies the checksums of one page in this many. For the other pages it compares only the
+/// batch headers and their stored checksums. The final read-back verifies every byte.
 const CHECKSUM_SAMPLE_PAGES: usize = 16;
 
 /// The final end offset of each partition, available once all producers have stopped.
@@ -55,7 +55,8 @@ pub(in crate::bench) struct ScanConsumer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(in crate::bench) struct ScanTotals {
     pub(in crate::bench) records: u64,
-    /// The number of complete passes over a partition, and how many of them found unexpected contents.
+    /// The number of complete passes over a partition, and how many of them found unexpected
+    /// contents.
     pub(in crate::bench) passes: u64,
     pub(in crate::bench) mismatches: u64,
     pages: usize,
@@ -72,7 +73,8 @@ impl ScanTotals {
 }
 
 impl TailConsumer {
-    /// Reads until the final end offsets are known and reached. Returns the tally of the records read.
+    /// Reads until the final end offsets are known and reached. Returns the tally of the records
+    /// read.
     pub(in crate::bench) async fn run(self) -> Result<Tally, Failure> {
         let partitions = self.partitions.iter().map(|&partition| self.tail_partition(partition));
         let mut partitions: FuturesUnordered<_> = partitions.collect();
@@ -124,7 +126,8 @@ impl TailConsumer {
 }
 
 impl ScanConsumer {
-    /// Reads until the schedule ends. Returns immediately if its partitions have no preloaded records.
+    /// Reads until the schedule ends. Returns immediately if its partitions have no preloaded
+    /// records.
     pub(in crate::bench) async fn run(self) -> Result<ScanTotals, Failure> {
         let mut scanned = ScanTotals::default();
         let digest = |&partition: &u32| {

@@ -61,7 +61,8 @@ pub(in crate::bench) async fn produce(
     }
 }
 
-/// Reads until it has received the `written` records, which are known once the producers have finished.
+/// Reads until it has received the `written` records, which are known once the producers have
+/// finished.
 pub(in crate::bench) async fn consume(
     mut consumer: Consumer,
     written: &OnceLock<Tally>,

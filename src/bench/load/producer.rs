@@ -1,4 +1,5 @@
-//! A benchmark producer. It has one request in flight, and sends the next one at its scheduled time.
+//! A benchmark producer. It has one request in flight, and sends the next one at its scheduled
+//! time.
 //!
 //! | response | action |
 //! |---|---|
@@ -33,7 +34,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(5);
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(10);
 /// The interval at which a producer that is too far ahead of verification checks again.
 const VERIFY_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How much longer than the broker's timeout the producer waits, so that it receives the broker's error.
+/// How much longer than the broker's timeout the producer waits, so that it receives the broker's
+/// error.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
 /// The condition under which a producer stops.
@@ -75,7 +77,8 @@ pub(in crate::bench) enum RequestOutcome {
 }
 
 impl Producer {
-    /// Sends requests until the stop condition is met. Returns the number of records that were scheduled but not sent.
+    /// Sends requests until the stop condition is met. Returns the number of records that were
+    /// scheduled but not sent.
     pub(in crate::bench) async fn run(mut self) -> Result<u64, Failure> {
         let mut connections = HashMap::new();
         let mut sent = 0;
@@ -94,7 +97,8 @@ impl Producer {
             if should_stop {
                 break;
             }
-            // Skip the sleep if the time has passed, because even an expired timer can take up to a millisecond.
+            // Skip the sleep if the time has passed, because even an expired timer can take up to a
+            // millisecond.
             if due > Instant::now() {
                 sleep_until(due).await;
             }
@@ -166,7 +170,8 @@ impl Producer {
                     self.recorder.record_rejection();
                     sleep(RETRY_BACKOFF).await;
                     if self.path == WritePath::Kafka {
-                        // Another broker is the leader, and brokers do not forward Kafka protocol requests.
+                        // Another broker is the leader, and brokers do not forward Kafka protocol
+                        // requests.
                         broker_index += 1;
                         broker = addresses.broker(broker_index);
                     }
@@ -179,7 +184,8 @@ impl Producer {
         Err(Failure::new(Exit::Unavailable, message))
     }
 
-    /// Sends a request. Returns its outcome or a fatal error message, and the connection if it can be reused.
+    /// Sends a request. Returns its outcome or a fatal error message, and the connection if it can
+    /// be reused.
     async fn exchange(
         &self,
         connection: Connection,
@@ -199,8 +205,8 @@ impl Producer {
     }
 }
 
-/// Classifies an HTTP response according to the table in the module documentation. A fatal error is returned as its
-/// message.
+/// Classifies an HTTP response according to the table in the module documentation. A fatal error is
+/// returned as its message.
 pub(in crate::bench) fn classify_response(
     response: &BrokerResponse,
 ) -> Result<RequestOutcome, String> {

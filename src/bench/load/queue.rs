@@ -56,8 +56,8 @@ struct Delivery<'a> {
 }
 
 impl QueueLoad {
-    /// Runs one worker until the time is up or the backlog is finished. Returns the records that it acknowledged, which
-    /// are all that it received.
+    /// Runs one worker until the time is up or the backlog is finished. Returns the records that it
+    /// acknowledged, which are all that it received.
     pub(in crate::bench) async fn work(self: Arc<Self>, number: u16) -> Result<Tally, Failure> {
         let broker = self.target.http.broker(number.into());
         let auth_header = self.target.login.auth_header();

@@ -5,11 +5,13 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use std::time::Duration;
 
-/// The largest latency in the histogram, in µs. With three significant digits, a histogram takes about 200 KiB.
+/// The largest latency in the histogram, in µs. With three significant digits, a histogram takes
+/// about 200 KiB.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 const DIGITS: u8 = 3;
 
-/// The counters shared by all producers or by all consumers. The reporting task periodically takes and resets them.
+/// The counters shared by all producers or by all consumers. The reporting task periodically takes
+/// and resets them.
 #[derive(Debug, Default)]
 pub(in crate::bench) struct Recorder(Mutex<Interval>);
 
@@ -112,7 +114,8 @@ impl Interval {
         })
     }
 
-    /// Returns pairs of percentile and latency in milliseconds for plotting, with more points towards the tail.
+    /// Returns pairs of percentile and latency in milliseconds for plotting, with more points
+    /// towards the tail.
     pub(in crate::bench) fn percentiles(&self) -> Vec<(f64, f64)> {
         let quantiles = self.latency_us.iter_quantiles(5);
         quantiles

@@ -1,4 +1,5 @@
-//! The timing of a run: the warm-up, the measurement window, and the scheduled time of each request.
+//! The timing of a run: the warm-up, the measurement window, and the scheduled time of each
+//! request.
 
 use crate::bench::options::{DurationArgs, Load};
 use crate::cli::size::to_f64;
@@ -19,7 +20,8 @@ pub(in crate::bench) struct Schedule {
 pub(in crate::bench) enum Pace {
     /// Closed loop: each request is sent when the previous response arrives.
     Closed,
-    /// Open loop: requests are scheduled at fixed times, so a delay caused by earlier requests counts as latency.
+    /// Open loop: requests are scheduled at fixed times, so a delay caused by earlier requests
+    /// counts as latency.
     Open {
         /// The time from the start of the run to the first request.
         first: Duration,
@@ -55,7 +57,8 @@ impl Schedule {
 }
 
 impl Pace {
-    /// Returns the pacing of one producer. Producers are staggered, so that their requests are evenly spaced.
+    /// Returns the pacing of one producer. Producers are staggered, so that their requests are
+    /// evenly spaced.
     pub(in crate::bench) fn new(load: &Load, producer: u32) -> Self {
         let Some(rate) = load.records_per_second else { return Self::Closed };
         let records = u64::try_from(load.records_per_request).unwrap_or(u64::MAX);
@@ -64,7 +67,8 @@ impl Pace {
         Self::Open { first: Duration::from_secs_f64(spacing * f64::from(producer)), interval }
     }
 
-    /// Returns a request's scheduled time relative to the start of the run, or `None` in a closed loop.
+    /// Returns a request's scheduled time relative to the start of the run, or `None` in a closed
+    /// loop.
     pub(in crate::bench) fn due(self, request: u64) -> Option<Duration> {
         match self {
             Self::Closed => None,

@@ -1,5 +1,6 @@
-//! The producer of the failover benchmark. It retries each record, through other brokers if necessary, until the record
-//! is acknowledged or the client's timeout expires. It is idempotent, so retries create no duplicates.
+//! The producer of the failover benchmark. It retries each record, through other brokers if
+//! necessary, until the record is acknowledged or the client's timeout expires. It is idempotent,
+//! so retries create no duplicates.
 
 use super::producer::{RequestOutcome, classify_response};
 use super::recorder::Recorder;
@@ -18,8 +19,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// The timeout after which the producer tries the next broker, in case this one hangs. It limits the precision of
-/// measured gaps.
+/// The timeout after which the producer tries the next broker, in case this one hangs. It limits
+/// the precision of measured gaps.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
 /// The delay before trying the next broker after a failure.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(2);
@@ -147,7 +148,8 @@ impl AckTimes {
         times.drain(..keep);
     }
 
-    /// Waits for an acknowledgement later than `at`. Fails if none arrives within `ack_timeout` after that time.
+    /// Waits for an acknowledgement later than `at`. Fails if none arrives within `ack_timeout`
+    /// after that time.
     pub(in crate::bench) async fn wait_after(
         &self,
         at: Instant,
@@ -169,7 +171,8 @@ impl AckTimes {
         })
     }
 
-    /// Returns the longest gap between consecutive acknowledgements that overlaps the period from `from` to `to`.
+    /// Returns the longest gap between consecutive acknowledgements that overlaps the period from
+    /// `from` to `to`.
     pub(in crate::bench) fn longest_gap(&self, from: Instant, to: Instant) -> Option<Duration> {
         let times = self.times();
         let pairs = times.iter().zip(times.iter().skip(1));

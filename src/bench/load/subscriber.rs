@@ -1,4 +1,5 @@
-//! A subscriber that receives every record of the topic as a server-sent event, over one long-lived connection.
+//! A subscriber that receives every record of the topic as a server-sent event, over one long-lived
+//! connection.
 
 use super::consumer::FinalEndOffsets;
 use super::recorder::Recorder;
@@ -16,8 +17,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 const EVENT_STREAM: &str = "text/event-stream";
-/// The text that precedes a record's value in its event. Benchmark values contain only letters and digits, which JSON
-/// does not escape.
+/// The text that precedes a record's value in its event. Benchmark values contain only letters and
+/// digits, which JSON does not escape.
 const VALUE_PREFIX: &str = "\"value\":\"";
 const ERROR_EVENT: &str = "event: error\n";
 
@@ -34,7 +35,8 @@ pub(in crate::bench) struct Subscriber {
 }
 
 impl Subscriber {
-    /// Reads until the final record count is known and reached. Returns the tally of the records received.
+    /// Reads until the final record count is known and reached. Returns the tally of the records
+    /// received.
     pub(in crate::bench) async fn run(mut self) -> Result<Tally, Failure> {
         let broker = usize::try_from(self.number).unwrap_or_default();
         let broker = self.target.http.broker(broker).to_owned();
@@ -105,8 +107,8 @@ impl Subscriber {
     }
 }
 
-/// Extracts the record values from a sequence of events. A truncated value is returned as is, and so fails
-/// verification.
+/// Extracts the record values from a sequence of events. A truncated value is returned as is, and
+/// so fails verification.
 fn values(events: &str, record_bytes: usize) -> impl Iterator<Item = &[u8]> {
     let remainders = events.split(VALUE_PREFIX).skip(1).map(str::as_bytes);
     remainders.map(move |rest| rest.get(..record_bytes).unwrap_or(rest))

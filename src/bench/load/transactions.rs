@@ -48,8 +48,9 @@ pub(in crate::bench) struct Written {
 }
 
 impl TransactionWorker {
-    /// Repeats the pattern until the window ends. Records each repetition that completes within the window, with the
-    /// latency of its commit request. When this returns, all records are visible to consumers.
+    /// Repeats the pattern until the window ends. Records each repetition that completes within the
+    /// window, with the latency of its commit request. When this returns, all records are visible
+    /// to consumers.
     pub(in crate::bench) async fn run(
         mut self,
         pattern: Pattern,
@@ -97,7 +98,8 @@ impl TransactionWorker {
         }
     }
 
-    /// Writes a batch of `records` to each of the partitions, whose numbers wrap around at the end of the topic.
+    /// Writes a batch of `records` to each of the partitions, whose numbers wrap around at the end
+    /// of the topic.
     async fn produce(&mut self, partitions: Range<u32>, records: usize) -> Result<Tally, Failure> {
         let mut tally = Tally::default();
         let mut value = Vec::new();

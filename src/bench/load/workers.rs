@@ -108,7 +108,8 @@ impl Workers {
         }
     }
 
-    /// Starts the tasks that verify records during the run. They retain `keep_bytes` across all partitions.
+    /// Starts the tasks that verify records during the run. They retain `keep_bytes` across all
+    /// partitions.
     pub(in crate::bench) fn spawn_auditors(
         &mut self,
         keep_bytes: u64,
@@ -235,8 +236,8 @@ impl Workers {
     }
 }
 
-/// Returns the partitions that a producer cycles through. With `WritePath::Single`, each producer uses all of them, from a
-/// staggered start.
+/// Returns the partitions that a producer cycles through. With `WritePath::Single`, each producer
+/// uses all of them, from a staggered start.
 fn producer_partitions(number: u32, load: &Load) -> Vec<u32> {
     let Load { path, producers, partitions, .. } = *load;
     if path != WritePath::Single {
@@ -246,8 +247,8 @@ fn producer_partitions(number: u32, load: &Load) -> Vec<u32> {
     (first..partitions).chain(0..first).collect()
 }
 
-/// Returns the partitions of worker `number` out of `workers`. If there are more workers than partitions, workers share
-/// partitions.
+/// Returns the partitions of worker `number` out of `workers`. If there are more workers than
+/// partitions, workers share partitions.
 fn assigned_partitions(number: u32, workers: u32, partitions: u32) -> Vec<u32> {
     let own: Vec<u32> = (0..partitions).filter(|partition| partition % workers == number).collect();
     if own.is_empty() { vec![number % partitions] } else { own }

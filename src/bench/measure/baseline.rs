@@ -1,5 +1,5 @@
-//! Measures the machine without Ottla during the same run, using a plain file and a bare HTTP server. Results are also
-//! reported as fractions of these baselines, because machines differ.
+//! Measures the machine without Ottla during the same run, using a plain file and a bare HTTP
+//! server. Results are also reported as fractions of these baselines, because machines differ.
 
 use super::flow::TrafficStats;
 use crate::bench::load::producer::Producer;
@@ -33,15 +33,18 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 /// The baseline measurements, and the benchmark result relative to them.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(in crate::bench) struct Baseline {
-    /// The throughput of one file with `fdatasync` after each write, where a write is the size of one request from
-    /// every producer. This is the upper bound for a flush that all producers share.
+    /// The throughput of one file with `fdatasync` after each write, where a write is the size of
+    /// one request from every producer. This is the upper bound for a flush that all producers
+    /// share.
     pub(in crate::bench) file_megabytes_per_second: f64,
-    /// The file throughput divided by the number of replicas, because the nodes of a local cluster share one disk.
+    /// The file throughput divided by the number of replicas, because the nodes of a local cluster
+    /// share one disk.
     pub(in crate::bench) file_megabytes_per_second_each_copy: f64,
-    /// The throughput of the same producers and request bodies against an axum echo server, if the run writes.
+    /// The throughput of the same producers and request bodies against an axum echo server, if the
+    /// run writes.
     pub(in crate::bench) echo_records_per_second: Option<f64>,
-    /// The throughput of the same number of consumers against an axum server that serves full pages from memory, if the
-    /// run reads.
+    /// The throughput of the same number of consumers against an axum server that serves full pages
+    /// from memory, if the run reads.
     pub(in crate::bench) pages_megabytes_per_second: Option<f64>,
     /// The write throughput as a fraction of each baseline.
     pub(in crate::bench) written_as_fraction_of: Option<BaselineFractions>,
@@ -54,7 +57,8 @@ pub(in crate::bench) struct Baseline {
 pub(in crate::bench) struct BaselineFractions {
     pub(in crate::bench) file: f64,
     pub(in crate::bench) file_each_copy: f64,
-    /// The fraction of the bare HTTP server's throughput, measured in records for writes and in bytes for reads.
+    /// The fraction of the bare HTTP server's throughput, measured in records for writes and in
+    /// bytes for reads.
     pub(in crate::bench) http: Option<f64>,
 }
 
@@ -119,7 +123,8 @@ impl Baseline {
     }
 }
 
-/// Measures the durable write throughput of one file in bytes per second, writing `bytes` per `fdatasync`.
+/// Measures the durable write throughput of one file in bytes per second, writing `bytes` per
+/// `fdatasync`.
 pub(in crate::bench) fn file_throughput(bytes: usize, directory: &Path) -> io::Result<f64> {
     let file = tempfile::tempfile_in(directory)?;
     let payload = RecordWriter::filler(bytes);
@@ -149,7 +154,8 @@ fn write_for(file: &File, payload: &[u8], window: Duration) -> io::Result<f64> {
 async fn echo_throughput(target: &Target, load: &Arc<Load>) -> io::Result<f64> {
     let (_server, address) = serve(Bytes::new()).await?;
     let filler = RecordWriter::filler(load.record_bytes);
-    // The echo server supports only HTTP, so batches for the Kafka protocol are sent as raw batches.
+    // The echo server supports only HTTP, so batches for the Kafka protocol are sent as raw
+    // batches.
     let path =
         if load.path == options::WritePath::Kafka { options::WritePath::Raw } else { load.path };
     let load = Arc::new(Load { path, ..Load::clone(load) });
@@ -164,7 +170,8 @@ async fn echo_throughput(target: &Target, load: &Arc<Load>) -> io::Result<f64> {
     total_per_second(clients).await
 }
 
-/// Measures the bytes per second that `consumers` clients receive from a server that returns a fixed page.
+/// Measures the bytes per second that `consumers` clients receive from a server that returns a
+/// fixed page.
 async fn page_throughput(consumers: u32) -> io::Result<f64> {
     let page = Bytes::from(vec![b'x'; usize::try_from(PAGE_BYTES_MAX).expect("4 MiB")]);
     let (_server, address) = serve(page).await?;
@@ -176,7 +183,8 @@ async fn page_throughput(consumers: u32) -> io::Result<f64> {
     total_per_second(clients).await
 }
 
-/// Starts the bare HTTP server and returns its task and address. The server stops when the `JoinSet` is dropped.
+/// Starts the bare HTTP server and returns its task and address. The server stops when the
+/// `JoinSet` is dropped.
 async fn serve(page: Bytes) -> io::Result<(JoinSet<io::Error>, String)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();

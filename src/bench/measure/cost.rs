@@ -1,8 +1,9 @@
-//! The resource usage of a run: CPU, disk writes, flushes and memory. On a shared machine, these are more informative
-//! than throughput.
+//! The resource usage of a run: CPU, disk writes, flushes and memory. On a shared machine, these
+//! are more informative than throughput.
 //!
-//! The CPU, disk and memory usage of brokers is read from the operating system, so it is available only for nodes that the run
-//! started. Flush counts come from each broker's metrics. One sample per second shows whether memory usage is stable.
+//! The CPU, disk and memory usage of brokers is read from the operating system, so it is available
+//! only for nodes that the run started. Flush counts come from each broker's metrics. One sample
+//! per second shows whether memory usage is stable.
 
 use super::counts::{FLUSHES, counters};
 use crate::bench::load::recorder::Interval;
@@ -39,7 +40,8 @@ struct LocalNodesUsage {
 pub(in crate::bench) struct Sample {
     /// The seconds from the start of the window to the end of this sample.
     pub(in crate::bench) second: f64,
-    /// The CPU usage of all brokers combined and of this process, in percent of one core (200 is two cores).
+    /// The CPU usage of all brokers combined and of this process, in percent of one core (200 is
+    /// two cores).
     pub(in crate::bench) broker_cpu_percent: Option<f64>,
     pub(in crate::bench) client_cpu_percent: f64,
     /// The disk write rate of all brokers combined.
@@ -173,7 +175,8 @@ impl ResourceCost {
         Self { disk_bytes_per_payload_byte: None, disk_bytes_per_copied_byte: None, ..self }
     }
 
-    /// Returns the first and last memory samples of the broker that uses the most memory at the end.
+    /// Returns the first and last memory samples of the broker that uses the most memory at the
+    /// end.
     pub(in crate::bench) fn resident_bytes(&self) -> Option<(u64, u64)> {
         let first = self.timeline.first()?;
         let last = self.timeline.last()?;

@@ -1,4 +1,5 @@
-//! The progress meter of a run: each second it reads the counters, prints them, and keeps them for the plots.
+//! The progress meter of a run: each second it reads the counters, prints them, and keeps them for
+//! the plots.
 
 use super::cost::{ResourceCost, ResourceSnapshot, Usage};
 use crate::bench::load::recorder::{Interval, Latency, Recorder};
@@ -79,7 +80,8 @@ impl Meter {
     }
 }
 
-/// Samples the meters and resource usage throughout a run. The returned cost is relative to the first meter's records.
+/// Samples the meters and resource usage throughout a run. The returned cost is relative to the
+/// first meter's records.
 pub(in crate::bench) async fn watch(
     schedule: &Schedule,
     target: &Target,

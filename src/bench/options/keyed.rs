@@ -34,10 +34,12 @@ pub(crate) struct KeyedArgs {
     #[arg(long, short, value_name = "N", value_delimiter = ',', default_value = "6,48,288")]
     #[arg(value_parser = partition_count())]
     pub(in crate::bench) partitions: Vec<u32>,
-    /// Records per second across all producers; latency is measured from the scheduled time [default: the maximum]
+    /// Records per second across all producers; latency is measured from the scheduled time
+    /// [default: the maximum]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     rate: Option<u64>,
-    /// Also read the records in a consumer group, with the Rust client, and measure their end-to-end latency
+    /// Also read the records in a consumer group, with the Rust client, and measure their
+    /// end-to-end latency
     #[arg(long)]
     pub(in crate::bench) group: bool,
     /// When a replica acknowledges a write (the topic's `flush.policy`)

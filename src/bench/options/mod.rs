@@ -32,18 +32,19 @@ pub(super) enum Fault {
     Terminate,
     /// SIGSTOP: the node hangs and is resumed later
     Pause,
-    /// Planned leadership transfer back to a node restarted after SIGTERM (the gap of the SIGTERM is not counted); also
-    /// measured after every other fault
+    /// Planned leadership transfer back to a node restarted after SIGTERM (the gap of the SIGTERM
+    /// is not counted); also measured after every other fault
     Transfer,
 }
 
-/// The minimum value size. A value starts with 28 digits that encode its number and its scheduled send time.
+/// The minimum value size. A value starts with 28 digits that encode its number and its scheduled
+/// send time.
 pub(super) const RECORD_BYTES_MIN: usize = 32;
 /// The default size of a record value.
 pub(super) const RECORD_BYTES: usize = 100;
 const RECORD_BYTES_MAX: usize = 1 << 20;
-/// The maximum size of the values in one batch. A raw batch must fit within the 8 MiB that a topic can be configured to
-/// accept.
+/// The maximum size of the values in one batch. A raw batch must fit within the 8 MiB that a topic
+/// can be configured to accept.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The memory limit for the encoded requests of all producers.
 const REQUESTS_BYTES_MAX: usize = 512 << 20;
@@ -51,7 +52,8 @@ const REQUESTS_BYTES_MAX: usize = 512 << 20;
 const DEFAULT_BATCH_BYTES: usize = 64 << 10;
 /// The maximum duration of a run, 24 hours. It bounds the timeline, which has one point per second.
 const SECONDS_MAX: u64 = 24 * 3600;
-/// The batch size above which the topic needs a higher `max.message.bytes`, whose default is slightly above 1 MiB.
+/// The batch size above which the topic needs a higher `max.message.bytes`, whose default is
+/// slightly above 1 MiB.
 const LARGE_BATCH_BYTES: usize = 900 << 10;
 
 /// Returns the parser of a topic's partition count.
@@ -71,7 +73,8 @@ pub(super) struct LoadArgs {
     /// [default: 64KiB; with --path single: 1]
     #[arg(long, value_name = "RECORDS|SIZE")]
     batch: Option<RequestSize>,
-    /// Number of partitions (1 to 4000); with a list (1,16,256), each count is measured in a separate run
+    /// Number of partitions (1 to 4000); with a list (1,16,256), each count is measured in a
+    /// separate run
     #[arg(long, short, value_name = "N", value_delimiter = ',', default_value = "16")]
     #[arg(value_parser = partition_count())]
     pub(super) partitions: Vec<u32>,
@@ -88,13 +91,13 @@ pub(super) struct LoadArgs {
     /// When a replica acknowledges a write (the topic's `flush.policy`)
     #[arg(long, value_enum, default_value = "always")]
     pub(super) flush: Flush,
-    /// Compression codec: none, gzip, snappy, lz4 or zstd; applied by the client with --path raw or kafka, otherwise by
-    /// the broker
+    /// Compression codec: none, gzip, snappy, lz4 or zstd; applied by the client with --path raw or
+    /// kafka, otherwise by the broker
     #[arg(long, short = 'z', value_name = "CODEC", default_value = "none")]
     compression: Compression,
-    /// Target records per second across all producers, sent on a fixed schedule; latency is measured from the scheduled
-    /// time. 50% means half the maximum throughput, which is measured first. By default, each request is sent as soon
-    /// as the previous response arrives
+    /// Target records per second across all producers, sent on a fixed schedule; latency is
+    /// measured from the scheduled time. 50% means half the maximum throughput, which is measured
+    /// first. By default, each request is sent as soon as the previous response arrives
     #[arg(long, value_name = "N|N%")]
     pub(super) rate: Option<Rate>,
     /// Request format and route used to write records
@@ -131,9 +134,9 @@ pub(super) struct ResultArgs {
 pub(crate) struct ProduceArgs {
     #[command(flatten)]
     pub(super) write: WriteArgs,
-    /// For long runs: verify records while writing, and trim verified records except for the last SIZE bytes of the
-    /// topic (such as 4GiB). The disk needs up to twice that size, plus one segment per partition. By default, all
-    /// records are kept and verified afterwards
+    /// For long runs: verify records while writing, and trim verified records except for the last
+    /// SIZE bytes of the topic (such as 4GiB). The disk needs up to twice that size, plus one
+    /// segment per partition. By default, all records are kept and verified afterwards
     #[arg(long, value_name = "SIZE", value_parser = batch::size, help_heading = "Run")]
     pub(super) keep: Option<u64>,
 }
@@ -167,8 +170,8 @@ pub(crate) struct ReadArgs {
 pub(crate) struct EndToEndArgs {
     #[command(flatten)]
     pub(super) read: ReadArgs,
-    /// Use N subscribers instead of consumers; each receives every record of the topic as server-sent events from any
-    /// broker (1 to 1024)
+    /// Use N subscribers instead of consumers; each receives every record of the topic as
+    /// server-sent events from any broker (1 to 1024)
     #[arg(
         long,
         value_name = "N",
@@ -204,7 +207,8 @@ pub(crate) struct SuiteArgs {
 /// Options of `work`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WorkArgs {
-    /// Start three nodes in a temporary directory (required, because the benchmark inspects their processes)
+    /// Start three nodes in a temporary directory (required, because the benchmark inspects their
+    /// processes)
     #[arg(long, required = true)]
     demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]
@@ -247,7 +251,8 @@ pub(crate) struct FailoverArgs {
 /// Options of `idle`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct IdleArgs {
-    /// Start three nodes in a temporary directory (required, because the benchmark inspects their processes)
+    /// Start three nodes in a temporary directory (required, because the benchmark inspects their
+    /// processes)
     #[arg(long, required = true)]
     demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]
@@ -275,7 +280,8 @@ pub(super) enum DecommissionedNodeState {
 /// Options of `decommission`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DecommissionArgs {
-    /// Start four nodes in a temporary directory (required, because one of them is removed permanently)
+    /// Start four nodes in a temporary directory (required, because one of them is removed
+    /// permanently)
     #[arg(long, required = true)]
     demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]
@@ -286,7 +292,8 @@ pub(crate) struct DecommissionArgs {
     /// State of the node when it is decommissioned
     #[arg(long, value_enum, default_value_t = DecommissionedNodeState::Alive)]
     pub(super) node: DecommissionedNodeState,
-    /// Amount of data on the node; the disk needs three times as much, and some more during the move
+    /// Amount of data on the node; the disk needs three times as much, and some more during the
+    /// move
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = batch::size)]
     pub(super) size: u64,
     /// Number of partitions that hold the data (1 to 4000)
@@ -308,7 +315,8 @@ pub(crate) struct DecommissionArgs {
 /// Options of `churn`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ChurnArgs {
-    /// Start three nodes in a temporary directory (required, because the benchmark inspects their processes)
+    /// Start three nodes in a temporary directory (required, because the benchmark inspects their
+    /// processes)
     #[arg(long, required = true)]
     demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]
@@ -325,14 +333,16 @@ pub(crate) struct ChurnArgs {
 pub(super) enum Handshakes {
     /// Complete the handshake, which costs the client more than the broker
     Whole,
-    /// Stop once the broker has done the key exchange and signature, as an attacker would; this costs the client little
+    /// Stop once the broker has done the key exchange and signature, as an attacker would; this
+    /// costs the client little
     Begun,
 }
 
 /// Options of `connections`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConnectionsArgs {
-    /// Start three nodes in a temporary directory (required, because the benchmark inspects their processes)
+    /// Start three nodes in a temporary directory (required, because the benchmark inspects their
+    /// processes)
     #[arg(long, required = true)]
     demo: bool,
     #[command(flatten)]
@@ -417,8 +427,8 @@ fn codec_name<S: serde::Serializer>(codec: &Compression, serializer: S) -> Resul
 }
 
 impl LoadArgs {
-    /// Validates the options and returns the load for the first partition count, ignoring a percentage `--rate`. An
-    /// error names the option and its bounds.
+    /// Validates the options and returns the load for the first partition count, ignoring a
+    /// percentage `--rate`. An error names the option and its bounds.
     pub(super) fn check(&self) -> Result<Load, Failure> {
         let reject = |message: String| Err(Failure::new(Exit::Usage, message));
         let size = self.record_size;

@@ -14,7 +14,8 @@ use protocol::batch::Compression;
 The workers use all nodes over HTTP, and acknowledge their records with the next receive.
 The measurement ends early if they finish the backlog.")]
 pub(crate) struct QueueBenchArgs {
-    /// Start three nodes in a temporary directory (required, because the benchmark inspects their processes)
+    /// Start three nodes in a temporary directory (required, because the benchmark inspects their
+    /// processes)
     #[arg(long, required = true)]
     demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]
@@ -32,7 +33,8 @@ pub(crate) struct QueueBenchArgs {
     #[arg(long, value_name = "N", default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(in crate::bench) per_receive: u16,
-    /// Number of records in the backlog, rounded up to whole batches in each partition (1 to 1000000000)
+    /// Number of records in the backlog, rounded up to whole batches in each partition (1
+    /// to 1000000000)
     #[arg(long, value_name = "N", default_value_t = 3_000_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub(in crate::bench) records: u64,
@@ -47,7 +49,8 @@ pub(crate) struct QueueBenchArgs {
     /// When a replica confirms a record, a lock or an acknowledgement (the topic's `flush.policy`)
     #[arg(long, value_enum, default_value = "always")]
     flush: Flush,
-    /// Also measure the memory that the backlog adds; another topic first fills the nodes' tail caches
+    /// Also measure the memory that the backlog adds; another topic first fills the nodes' tail
+    /// caches
     #[arg(long)]
     pub(in crate::bench) memory: bool,
     #[command(flatten)]

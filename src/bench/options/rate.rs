@@ -1,4 +1,5 @@
-//! Parses the `--rate` option, which is a number of records per second or a percentage of the maximum throughput.
+//! Parses the `--rate` option, which is a number of records per second or a percentage of the
+//! maximum throughput.
 
 use std::fmt;
 use std::str::FromStr;

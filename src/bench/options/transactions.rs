@@ -24,7 +24,8 @@ Three loads run in sequence over the Kafka protocol:
   transactional   the same, with a commit every --commit-interval
   small           transactions of one record in each of three partitions, and one group offset")]
 pub(crate) struct TransactionsArgs {
-    /// Start three nodes in a temporary directory (required, because transactional ids cannot be deleted afterwards)
+    /// Start three nodes in a temporary directory (required, because transactional ids cannot be
+    /// deleted afterwards)
     #[arg(long, required = true)]
     demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]

@@ -1,8 +1,10 @@
-//! `--compare FILE`: shows each figure of a result next to that of an earlier result saved with `--format json`.
+//! `--compare FILE`: shows each figure of a result next to that of an earlier result saved with
+//! `--format json`.
 //!
-//! A report identifies its settings and figures by JSON path, such as `written.latency_ms.p99`. List elements are
-//! matched by a key field: `runs[name].cost` expands to `runs[16 partitions].cost` in both results, regardless of the
-//! element's position. `[]` matches elements by position.
+//! A report identifies its settings and figures by JSON path, such as `written.latency_ms.p99`.
+//! List elements are matched by a key field: `runs[name].cost` expands to
+//! `runs[16 partitions].cost` in both results, regardless of the element's position. `[]` matches
+//! elements by position.
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -16,7 +18,8 @@ use std::path::Path;
 
 /// A report that can be compared with an earlier one of the same command.
 pub(in crate::bench) trait Comparable: Serialize {
-    /// The paths of the load and node settings that should be equal in both results. Differences are reported.
+    /// The paths of the load and node settings that should be equal in both results. Differences
+    /// are reported.
     const SETTINGS: &'static [&'static str];
     /// The paths of the numbers to compare.
     const FIGURES: &'static [&'static str];
@@ -56,7 +59,8 @@ struct SettingDiff {
     after: Value,
 }
 
-/// A number from the earlier and the current result. A value is `None` if only the other result has it.
+/// A number from the earlier and the current result. A value is `None` if only the other result has
+/// it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct MetricDiff {
     name: String,
@@ -177,7 +181,8 @@ impl ResultDiff {
     }
 }
 
-/// Returns the name and both values for each of the JSON paths. A value that one result lacks is `null`.
+/// Returns the name and both values for each of the JSON paths. A value that one result lacks is
+/// `null`.
 fn paired_values(before: &Value, after: &Value, paths: &[&str]) -> Vec<(String, Value, Value)> {
     let mut pairs: Vec<(String, Value, Value)> = Vec::new();
     for path in paths {

@@ -42,7 +42,8 @@ pub(super) struct Report {
     pub(super) seconds: f64,
     /// The acknowledged writes. Latency is measured from the scheduled time of each request.
     pub(super) written: Option<TrafficStats>,
-    /// The reads. Latency is measured per record from its scheduled send time, or per page for preloaded records.
+    /// The reads. Latency is measured per record from its scheduled send time, or per page for
+    /// preloaded records.
     pub(super) read: Option<TrafficStats>,
     /// The number of requests with an unknown outcome during the entire run.
     pub(super) unknown_requests: usize,

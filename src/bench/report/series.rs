@@ -1,4 +1,5 @@
-//! The result of a series of runs, with one line per run. All lines use the same units, so that they can be compared.
+//! The result of a series of runs, with one line per run. All lines use the same units, so that
+//! they can be compared.
 
 use super::Report;
 use super::compare::Comparable;
@@ -27,8 +28,8 @@ pub(in crate::bench) struct Run {
     label: String,
     /// The write rate as a percentage of the throughput of the preceding run.
     pub(in crate::bench) percent: Option<u32>,
-    /// The CPU time in µs and the flushes of all brokers combined, per record written, or per record delivered if the
-    /// run reads.
+    /// The CPU time in µs and the flushes of all brokers combined, per record written, or per
+    /// record delivered if the run reads.
     broker_cpu_us_per_record: Option<f64>,
     flushes_per_record: Option<f64>,
     #[serde(flatten)]
@@ -47,7 +48,8 @@ impl Run {
         let read = &report.read;
         let basis_records = written.as_ref().or(read.as_ref()).map_or(0, |flow| flow.records);
         let delivered_records = read.as_ref().or(written.as_ref()).map_or(0, |flow| flow.records);
-        // The report's cost is per record written, if any. Rescale it, because a record may be delivered many times.
+        // The report's cost is per record written, if any. Rescale it, because a record may be
+        // delivered many times.
         let scale =
             (delivered_records > 0).then(|| to_f64(basis_records) / to_f64(delivered_records));
         let cpu =

@@ -1,5 +1,5 @@
-//! `ottla bench churn`: checks whether node memory levels off while topics, groups, producers and idempotency keys are
-//! continually created and discarded.
+//! `ottla bench churn`: checks whether node memory levels off while topics, groups, producers and
+//! idempotency keys are continually created and discarded.
 
 use crate::bench::nodes::TemporaryCluster;
 use crate::bench::options::ChurnArgs;
@@ -40,13 +40,15 @@ pub(in crate::bench) struct ChurnReport {
 #[derive(Debug, Clone, Serialize)]
 struct ChurnMemorySample {
     seconds: u64,
-    /// The number of topics created and deleted, which is also the number of groups and of producers.
+    /// The number of topics created and deleted, which is also the number of groups and of
+    /// producers.
     topics: u64,
     idempotency_keys: u64,
     resident_bytes: Vec<u64>,
 }
 
-/// Creates and deletes topics, groups and producers for the configured duration, and samples memory.
+/// Creates and deletes topics, groups and producers for the configured duration, and samples
+/// memory.
 pub(in crate::bench) async fn run(
     args: &ChurnArgs,
     nodes: &TemporaryCluster,
@@ -92,8 +94,8 @@ fn topic_name(text: &str) -> TopicName {
     TopicName::new(text).expect("letters, a hyphen and digits")
 }
 
-/// Creates a topic, writes to it with a new producer, joins a new group and commits, then deletes the group and the
-/// topic.
+/// Creates a topic, writes to it with a new producer, joins a new group and commits, then deletes
+/// the group and the topic.
 async fn churn_once(brokers: Vec<String>, client: &Client, number: u64) -> Result<(), Failure> {
     let topic = topic_name(&format!("churn-{number}"));
     client.create(&topic, &NewTopic { partitions: Some(1), ..NewTopic::default() }).await?;

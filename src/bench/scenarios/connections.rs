@@ -1,5 +1,5 @@
-//! `ottla bench connections`: measures the memory cost of idle connections, and the latency of producers while many new
-//! connections are being opened.
+//! `ottla bench connections`: measures the memory cost of idle connections, and the latency of
+//! producers while many new connections are being opened.
 
 use crate::bench::load::producer::ProducerStopCondition;
 use crate::bench::load::recorder::{Latency, Recorder};
@@ -34,7 +34,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until};
 const CONNECT_CONCURRENCY: usize = 32;
 /// How long to let pending work finish before reading memory usage.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
-/// The number of measurement pairs. Each pair measures the producers first without, then with new connections.
+/// The number of measurement pairs. Each pair measures the producers first without, then with new
+/// connections.
 const PAIRS: usize = 3;
 /// The warm-up time before each measurement.
 const WARM_UP: Duration = Duration::from_secs(1);
@@ -63,7 +64,8 @@ struct Round {
     latency_ms: Option<Latency>,
 }
 
-/// Measures the memory of idle connections, then producer latency alternately without and with new connections.
+/// Measures the memory of idle connections, then producer latency alternately without and with new
+/// connections.
 pub(in crate::bench) async fn run(
     args: &ConnectionsArgs,
     nodes: &TemporaryCluster,
@@ -118,7 +120,8 @@ async fn open_idle(target: &Target, broker: &str, count: u32) -> io::Result<Vec<
     stream::iter(0..count).map(connect).buffer_unordered(CONNECT_CONCURRENCY).try_collect().await
 }
 
-/// Runs the producers for the configured duration while opening `connections` new connections per second.
+/// Runs the producers for the configured duration while opening `connections` new connections per
+/// second.
 async fn run_round(
     target: &Arc<Target>,
     load: &Arc<Load>,
@@ -133,7 +136,8 @@ async fn run_round(
     let mut workers = Workers::new(target, load, schedule);
     workers.spawn_producers(0, ProducerStopCondition::Time, None, &outcomes, &recorder);
     let opened = Arc::<AtomicU64>::default();
-    // These tasks simulate other machines, so the producers must not wait for the client side of their handshakes.
+    // These tasks simulate other machines, so the producers must not wait for the client side of
+    // their handshakes.
     let mut connectors = Vec::new();
     let tasks = CONNECT_CONCURRENCY.min(usize::try_from(connections).unwrap_or(0));
     for number in 0..tasks {
@@ -186,8 +190,8 @@ async fn connect_loop(
     }
 }
 
-/// Sends a `ClientHello` and returns the first byte of the response, which the broker sends together with its
-/// signature.
+/// Sends a `ClientHello` and returns the first byte of the response, which the broker sends
+/// together with its signature.
 async fn start_handshake(broker: &str, hello: &[u8]) -> io::Result<u8> {
     let mut stream = TcpStream::connect(broker).await?;
     stream.write_all(hello).await?;

@@ -1,4 +1,5 @@
-//! `ottla bench decommission`: measures how fast a node's replicas move to another node, and the effect on producers.
+//! `ottla bench decommission`: measures how fast a node's replicas move to another node, and the
+//! effect on producers.
 //!
 //! ```text
 //!   nodes 1, 2 and 3 hold the data, node 4 is empty ── decommission node 3 ──> node 4 receives its replicas
@@ -63,7 +64,8 @@ pub(in crate::bench) struct DecommissionReport {
     /// The time from the decommission request until the node is removed and the cluster is healthy.
     seconds: f64,
     megabytes_per_second: f64,
-    /// The replica move throttle, and the throughput of one file with `fdatasync` on the disk that all nodes share.
+    /// The replica move throttle, and the throughput of one file with `fdatasync` on the disk that
+    /// all nodes share.
     limit_megabytes_per_second: f64,
     file_megabytes_per_second: f64,
     /// The rate of the concurrent single-record writes.
@@ -171,7 +173,8 @@ struct DecommissionStats {
     during: Interval,
 }
 
-/// Measures single-record writes, first on an otherwise idle cluster and then during the decommission.
+/// Measures single-record writes, first on an otherwise idle cluster and then during the
+/// decommission.
 async fn measure(
     args: &DecommissionArgs,
     nodes: &TemporaryCluster,

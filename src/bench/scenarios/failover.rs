@@ -1,8 +1,10 @@
-//! `ottla bench failover`: repeatedly fails a partition's leader and measures how long a producer has to wait.
+//! `ottla bench failover`: repeatedly fails a partition's leader and measures how long a producer
+//! has to wait.
 //!
-//! One idempotent producer writes one record at a time, so retries create no duplicates. A gap is the time from the
-//! last acknowledgement before a fault to the first one after it. When the failed leader returns, the cluster transfers
-//! leadership back to it. The gap of this planned transfer is measured too.
+//! One idempotent producer writes one record at a time, so retries create no duplicates. A gap is
+//! the time from the last acknowledgement before a fault to the first one after it. When the failed
+//! leader returns, the cluster transfers leadership back to it. The gap of this planned transfer is
+//! measured too.
 
 use crate::bench::load::recorder::{Latency, Recorder};
 use crate::bench::load::steady::{AckTimes, SteadyProducer};
@@ -152,7 +154,8 @@ pub(in crate::bench) async fn run(
     })
 }
 
-/// Converts an unexpected exit of the producer into a failure. It should exit only when it is stopped.
+/// Converts an unexpected exit of the producer into a failure. It should exit only when it is
+/// stopped.
 fn producer_failure(joined: Result<Result<u64, Failure>, tokio::task::JoinError>) -> Failure {
     match joined {
         Ok(Err(failure)) => failure,
@@ -162,8 +165,8 @@ fn producer_failure(joined: Result<Result<u64, Failure>, tokio::task::JoinError>
 }
 
 impl FailoverRunState<'_> {
-    /// Injects one fault into the leader, restores the node, and waits for leadership to return. Returns a progress
-    /// line.
+    /// Injects one fault into the leader, restores the node, and waits for leadership to return.
+    /// Returns a progress line.
     async fn run_round(&mut self, fault: Fault, client: &Client) -> Result<String, Failure> {
         let leader =
             leader(client, self.target).await.ok_or_else(|| no_leader("before a fault"))?;
@@ -217,7 +220,8 @@ impl FailoverRunState<'_> {
         Ok(format!("{fault_name} of node {leader}: {:.0} ms{failback}", ms(gap)))
     }
 
-    /// Waits until the other nodes report `home` as the leader again, and returns the gap that the transfer caused.
+    /// Waits until the other nodes report `home` as the leader again, and returns the gap that the
+    /// transfer caused.
     async fn wait_for_failback(
         &self,
         home: u64,

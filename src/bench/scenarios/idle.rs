@@ -1,5 +1,5 @@
-//! `ottla bench idle`: measures the resource usage of many idle partitions, and how long they have no leader after a
-//! node is killed.
+//! `ottla bench idle`: measures the resource usage of many idle partitions, and how long they have
+//! no leader after a node is killed.
 
 use crate::bench::nodes::TemporaryCluster;
 use crate::bench::options::IdleArgs;
@@ -35,11 +35,13 @@ pub(in crate::bench) struct IdleReport {
     version: &'static str,
     engine: String,
     partitions: u32,
-    /// The time from the create request until every partition has a leader, and until every replica is in sync.
+    /// The time from the create request until every partition has a leader, and until every replica
+    /// is in sync.
     all_led_seconds: f64,
     all_in_sync_seconds: f64,
     nodes: Vec<IdleNodeUsage>,
-    /// The number of partitions that the killed node led, and the time from the kill until all have a new leader.
+    /// The number of partitions that the killed node led, and the time from the kill until all have
+    /// a new leader.
     killed_node_led: usize,
     all_led_again_seconds: f64,
 }

@@ -50,7 +50,8 @@ struct Case {
     verified: Tally,
 }
 
-/// Runs the load on each partition count. Fails if the stored or consumed records differ from the acknowledged ones.
+/// Runs the load on each partition count. Fails if the stored or consumed records differ from the
+/// acknowledged ones.
 pub(in crate::bench) async fn run(
     args: &KeyedArgs,
     load: &Load,

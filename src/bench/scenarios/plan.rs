@@ -1,4 +1,5 @@
-//! Expands a command into its runs: a single run, or a series with one run for each partition count and rate.
+//! Expands a command into its runs: a single run, or a series with one run for each partition count
+//! and rate.
 
 use super::run::{Job, WorkloadKind};
 use crate::bench::nodes::NodesArgs;
@@ -18,7 +19,8 @@ pub(in crate::bench) struct Plan {
     pub(in crate::bench) bench: &'static str,
     pub(in crate::bench) nodes: NodesArgs,
     pub(in crate::bench) steps: Vec<Step>,
-    /// Whether the result is a summary table with one line per run, instead of the full report of a single run.
+    /// Whether the result is a summary table with one line per run, instead of the full report of a
+    /// single run.
     pub(in crate::bench) is_series: bool,
     /// The path of the HTML report of a single run.
     pub(in crate::bench) html: Option<PathBuf>,

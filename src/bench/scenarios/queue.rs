@@ -1,7 +1,8 @@
-//! `ottla bench queue`: measures how fast workers process a backlog, and how much memory the backlog needs.
+//! `ottla bench queue`: measures how fast workers process a backlog, and how much memory the
+//! backlog needs.
 //!
-//! Any write fills a node's tail cache up to its limit, with or without a queue. The memory figures therefore compare
-//! nodes whose caches are already full.
+//! Any write fills a node's tail cache up to its limit, with or without a queue. The memory figures
+//! therefore compare nodes whose caches are already full.
 
 use crate::bench::load::preload::preload;
 use crate::bench::load::queue::QueueLoad;
@@ -31,12 +32,14 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How many times the size of the tail cache is written to fill it, so that eviction reaches its steady state.
+/// How many times the size of the tail cache is written to fill it, so that eviction reaches its
+/// steady state.
 const CACHE_FILLS: u64 = 2;
 /// The pause before a memory sample of idle nodes, in which followers finish their writes.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
-/// Writes the backlog and runs the workers. Fails if the queue and its workers disagree on the acknowledged records.
+/// Writes the backlog and runs the workers. Fails if the queue and its workers disagree on the
+/// acknowledged records.
 pub(in crate::bench) async fn run(
     args: &QueueBenchArgs,
     load: &Arc<Load>,
@@ -127,8 +130,8 @@ async fn describe(target: &Target) -> Result<QueueView, Failure> {
     }
 }
 
-/// Runs the workers, and returns their figures and all records that they acknowledged. If they finish the backlog during
-/// the warm-up, the figures describe the warm-up.
+/// Runs the workers, and returns their figures and all records that they acknowledged. If they
+/// finish the backlog during the warm-up, the figures describe the warm-up.
 async fn measure(
     args: &QueueBenchArgs,
     target: &Arc<Target>,
@@ -179,8 +182,8 @@ async fn join_workers(mut workers: JoinSet<Result<Tally, Failure>>) -> Result<Ta
     Ok(tally)
 }
 
-/// Checks that the workers acknowledged exactly the records below the queue's start offsets, each of them once, and that
-/// all other records are still ready.
+/// Checks that the workers acknowledged exactly the records below the queue's start offsets, each
+/// of them once, and that all other records are still ready.
 async fn verify(target: &Target, backlog: u64, acknowledged: Tally) -> Result<(), Failure> {
     let view = describe(target).await?;
     let mut finished = Tally::default();

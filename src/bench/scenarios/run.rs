@@ -1,5 +1,5 @@
-//! Executes one run: opens the topic, measures the baseline, preloads records, applies the load, and verifies the
-//! records.
+//! Executes one run: opens the topic, measures the baseline, preloads records, applies the load,
+//! and verifies the records.
 //!
 //! | benchmark | preloaded | active during the window | latency |
 //! |---|---|---|---|

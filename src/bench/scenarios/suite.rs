@@ -11,7 +11,8 @@ use std::time::Duration;
 const WARM_UP: Duration = Duration::from_secs(2);
 /// The partition counts at which each load is measured.
 const PARTITIONS: [u32; 5] = [1, 16, 64, 256, 1000];
-/// The partition count at which each load is also measured at `PARTIAL_LOAD_PERCENT` of its throughput.
+/// The partition count at which each load is also measured at `PARTIAL_LOAD_PERCENT` of its
+/// throughput.
 const PARTIAL_LOAD_PARTITIONS: u32 = 16;
 const PARTIAL_LOAD_PERCENT: u32 = 50;
 const CONCURRENT_PRODUCERS: u32 = 64;

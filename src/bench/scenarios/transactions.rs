@@ -1,5 +1,6 @@
-//! `ottla bench transactions`: measures what transactions cost compared with idempotent writes, and the rate of small
-//! transactions. Each load writes its own topic, whose committed records and group offsets are verified afterwards.
+//! `ottla bench transactions`: measures what transactions cost compared with idempotent writes, and
+//! the rate of small transactions. Each load writes its own topic, whose committed records and
+//! group offsets are verified afterwards.
 
 use crate::bench::load::recorder::{Latency, Recorder};
 use crate::bench::load::transactions::{Pattern, TransactionWorker, Written};
@@ -40,7 +41,8 @@ pub(in crate::bench) struct TransactionsReport {
     load: Load,
     commit_interval_ms: u128,
     cases: Vec<Case>,
-    /// The throughput of the transactional load divided by that of the idempotent load, unless that is zero.
+    /// The throughput of the transactional load divided by that of the idempotent load, unless that
+    /// is zero.
     throughput_ratio: Option<f64>,
 }
 
@@ -57,7 +59,8 @@ struct Case {
     verified: Tally,
 }
 
-/// Runs the three loads in sequence. Fails if the committed records or offsets differ from those that were written.
+/// Runs the three loads in sequence. Fails if the committed records or offsets differ from those
+/// that were written.
 pub(in crate::bench) async fn run(
     args: &TransactionsArgs,
     load: &Load,

@@ -1,8 +1,9 @@
-//! `ottla bench work`: counts the operations that one request causes on three nodes. Counts, unlike timings, barely
-//! depend on other load on the machine, so a count that doubles indicates a change in Ottla.
+//! `ottla bench work`: counts the operations that one request causes on three nodes. Counts, unlike
+//! timings, barely depend on other load on the machine, so a count that doubles indicates a change
+//! in Ottla.
 //!
-//! Each case sends a fixed number of requests. The nodes' background activity (heartbeats, timers) is measured
-//! beforehand while they are idle, and subtracted.
+//! Each case sends a fixed number of requests. The nodes' background activity (heartbeats, timers)
+//! is measured beforehand while they are idle, and subtracted.
 
 use crate::bench::load::producer::ProducerStopCondition;
 use crate::bench::load::schedule::Schedule;
@@ -27,7 +28,8 @@ use tokio::time::{Instant, sleep};
 
 /// How long the idle nodes are measured to determine their background activity.
 const IDLE_WINDOW: Duration = Duration::from_secs(3);
-/// The number of uncounted warm-up requests per producer in each case, which open connections and create files.
+/// The number of uncounted warm-up requests per producer in each case, which open connections and
+/// create files.
 const WARM_UP_REQUESTS: u64 = 20;
 /// The number of 100-byte records in a batch of 64 KiB.
 const BATCH_RECORDS: usize = 655;

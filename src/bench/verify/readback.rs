@@ -36,7 +36,8 @@ pub(in crate::bench) struct PartitionDigest {
     pub(in crate::bench) checksum: BatchChecksum,
 }
 
-/// A checksum over batches, derived from their CRCs, so that a later read can be verified without decoding records.
+/// A checksum over batches, derived from their CRCs, so that a later read can be verified without
+/// decoding records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(in crate::bench) struct BatchChecksum(u64);
 

@@ -1,7 +1,8 @@
-//! Tracks the acknowledged records and the requests with an unknown outcome, for comparison with the records read back.
+//! Tracks the acknowledged records and the requests with an unknown outcome, for comparison with
+//! the records read back.
 //!
-//! Memory usage does not depend on the length of the run: one tally, one number per producer, and at most 100,000
-//! requests with an unknown outcome.
+//! Memory usage does not depend on the length of the run: one tally, one number per producer, and
+//! at most 100,000 requests with an unknown outcome.
 
 use crate::bench::wire::record::{self, Tally};
 use crate::cli::exit::Exit;
@@ -13,7 +14,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The maximum number of tracked requests with an unknown outcome. A run with more fails, because it proves nothing.
+/// The maximum number of tracked requests with an unknown outcome. A run with more fails, because
+/// it proves nothing.
 const UNKNOWN_MAX: usize = 100_000;
 
 /// The request outcomes of a run, shared by all its producers.
@@ -23,9 +25,11 @@ pub(in crate::bench) struct WriteOutcomeTracker(Mutex<WriteOutcomeState>);
 #[derive(Debug, Default)]
 struct WriteOutcomeState {
     acknowledged: Tally,
-    /// The record numbers of each request with an unknown outcome, as a map from start to exclusive end.
+    /// The record numbers of each request with an unknown outcome, as a map from start to exclusive
+    /// end.
     unknown: Arc<BTreeMap<u64, u64>>,
-    /// For each producer, the record number after its last completed request, whether acknowledged or unknown.
+    /// For each producer, the record number after its last completed request, whether acknowledged
+    /// or unknown.
     settled: Vec<u64>,
     /// The number of value bytes that have been verified so far.
     verified_bytes: u64,
@@ -56,7 +60,8 @@ pub(in crate::bench) struct ConsumedTallies {
 pub(in crate::bench) struct Comparison {
     pub(in crate::bench) acknowledged: Tally,
     pub(in crate::bench) consumed: Tally,
-    /// The number of records sent in requests with an unknown outcome, and how many of them were read.
+    /// The number of records sent in requests with an unknown outcome, and how many of them were
+    /// read.
     pub(in crate::bench) unknown_sent: u64,
     pub(in crate::bench) unknown_consumed: u64,
     /// Whether the counts and hashes match.
@@ -193,7 +198,8 @@ impl Comparison {
             consumed: consumed.expected,
             unknown_sent: unknown.record_count(),
             unknown_consumed: consumed.unknown.records,
-            // Records with an unknown outcome are never resent, so reading more than were sent means duplicates.
+            // Records with an unknown outcome are never resent, so reading more than were sent
+            // means duplicates.
             equal: acknowledged == consumed.expected
                 && consumed.unknown.records <= unknown.record_count(),
         }

@@ -1,6 +1,6 @@
-//! A minimal connection for HTTP/1.1 or the Kafka protocol. It uses very little CPU, so that the benchmark measures the
-//! cluster rather than the client. Requests are pre-encoded bytes. `httparse` parses the headers of a response in
-//! place, and the body is kept as received.
+//! A minimal connection for HTTP/1.1 or the Kafka protocol. It uses very little CPU, so that the
+//! benchmark measures the cluster rather than the client. Requests are pre-encoded bytes.
+//! `httparse` parses the headers of a response in place, and the body is kept as received.
 
 use super::login::Login;
 use bytes::{Buf, Bytes, BytesMut};
@@ -62,7 +62,8 @@ impl Connection {
         Ok(Self { stream, buffer: BytesMut::with_capacity(READ_BYTES) })
     }
 
-    /// Sends an HTTP request and waits for the response. Also returns the connection if it can be reused.
+    /// Sends an HTTP request and waits for the response. Also returns the connection if it can be
+    /// reused.
     pub(in crate::bench) async fn exchange(
         mut self,
         request: &[u8],
@@ -78,7 +79,8 @@ impl Connection {
         Ok((response, (!closes_connection).then_some(self)))
     }
 
-    /// Sends a request for an endless streaming response, which the caller reads [chunk by chunk](Self::next_chunk).
+    /// Sends a request for an endless streaming response, which the caller reads [chunk by
+    /// chunk](Self::next_chunk).
     pub(in crate::bench) async fn subscribe(&mut self, request: &[u8]) -> io::Result<()> {
         self.send(request).await?;
         let header = self.response_head().await?;
@@ -93,8 +95,8 @@ impl Connection {
         }
     }
 
-    /// Sends a length-prefixed Kafka protocol request. Returns the response without its length prefix, and the
-    /// connection.
+    /// Sends a length-prefixed Kafka protocol request. Returns the response without its length
+    /// prefix, and the connection.
     pub(in crate::bench) async fn exchange_frames(
         mut self,
         request: &[u8],
@@ -148,8 +150,8 @@ impl Connection {
         Ok(body.freeze())
     }
 
-    /// Reads the next chunk of a body, or returns `None` at its end. Per RFC 9112, section 7.1, each chunk is preceded
-    /// by its size in hexadecimal, and a size of zero ends the body.
+    /// Reads the next chunk of a body, or returns `None` at its end. Per RFC 9112, section 7.1,
+    /// each chunk is preceded by its size in hexadecimal, and a size of zero ends the body.
     pub(in crate::bench) async fn next_chunk(&mut self) -> io::Result<Option<Bytes>> {
         let line = self.read_until(b"\r\n", CHUNK_LINE_BYTES_MAX).await?;
         let size = parse_chunk_size(&line)
@@ -189,8 +191,8 @@ impl Connection {
 }
 
 impl ResponseHeader {
-    /// Parses the start of a response, and returns its length in bytes too. Returns `None` if the headers are
-    /// incomplete.
+    /// Parses the start of a response, and returns its length in bytes too. Returns `None` if the
+    /// headers are incomplete.
     fn parse(bytes: &[u8]) -> io::Result<Option<(Self, usize)>> {
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut response = httparse::Response::new(&mut headers);
@@ -294,8 +296,8 @@ mod tests {
         }
     }
 
-    /// Serves `text` as a response in two pieces, split at `split`. Returns the body and whether the connection is
-    /// reusable.
+    /// Serves `text` as a response in two pieces, split at `split`. Returns the body and whether
+    /// the connection is reusable.
     async fn exchange_split(text: &'static str, split: usize) -> io::Result<(Vec<u8>, bool)> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();

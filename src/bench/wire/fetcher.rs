@@ -1,5 +1,5 @@
-//! Fetches pages of record batches in their stored format. It uses the benchmark's minimal connections, so that reads
-//! measure the cluster rather than the client.
+//! Fetches pages of record batches in their stored format. It uses the benchmark's minimal
+//! connections, so that reads measure the cluster rather than the client.
 
 use super::connection::{BrokerResponse, Connection};
 use super::kafka;
@@ -19,7 +19,8 @@ use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The position of a batch's length field, which follows the base offset and counts the bytes after itself.
+/// The position of a batch's length field, which follows the base offset and counts the bytes after
+/// itself.
 const LENGTH_RANGE: std::ops::Range<usize> = 8..12;
 
 /// The connections of one reader, which sends one request at a time.
@@ -62,8 +63,8 @@ impl<'a> Fetcher<'a> {
         Self { path, ..self }
     }
 
-    /// Fetches a page from the partition's leader. After a retriable error, tries each broker in turn until the timeout
-    /// expires.
+    /// Fetches a page from the partition's leader. After a retriable error, tries each broker in
+    /// turn until the timeout expires.
     pub(in crate::bench) async fn fetch_page(
         &mut self,
         partition: u32,
@@ -191,7 +192,8 @@ impl Page {
         RecordBatch::split_stored(self.batches)
     }
 
-    /// Splits the page into batches using only their headers, without decoding records or verifying checksums.
+    /// Splits the page into batches using only their headers, without decoding records or verifying
+    /// checksums.
     pub(in crate::bench) fn unchecked_batches(
         self,
     ) -> impl Iterator<Item = Result<RecordBatch, BatchError>> {

@@ -1,4 +1,5 @@
-//! Produce and fetch requests over the Kafka protocol. Each request goes to the leader of its partition.
+//! Produce and fetch requests over the Kafka protocol. Each request goes to the leader of its
+//! partition.
 
 use super::connection::Connection;
 use bytes::Bytes;
@@ -125,7 +126,8 @@ fn encode_frame<R: Request>(version: i16, request: &R) -> Bytes {
     frame::encode_request(version, 0, "ottla-bench", request)
 }
 
-/// Decodes the response after the length prefix. A connection has one request at a time, so its ID is not checked.
+/// Decodes the response after the length prefix. A connection has one request at a time, so its ID
+/// is not checked.
 fn decode_response<R: Request>(response: &Bytes, version: i16) -> io::Result<R::Response> {
     let (_correlation_id, body) =
         frame::decode_response::<R>(version, response.clone()).map_err(io::Error::other)?;

@@ -17,7 +17,8 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// The credentials and TLS configuration for the benchmark's connections. Both are empty for an unsecured cluster.
+/// The credentials and TLS configuration for the benchmark's connections. Both are empty for an
+/// unsecured cluster.
 #[derive(Debug, Clone, Default)]
 pub(in crate::bench) struct Login {
     tls: Option<Arc<ClientConfig>>,
@@ -38,7 +39,8 @@ impl Login {
         self.security.user.as_ref()
     }
 
-    /// Returns the `authorization` header line for HTTP requests, or an empty string if there is no user.
+    /// Returns the `authorization` header line for HTTP requests, or an empty string if there is no
+    /// user.
     pub(in crate::bench) fn auth_header(&self) -> String {
         let line = |(name, password): &(String, String)| {
             let user = BASE64.encode(format!("{name}:{password}"));

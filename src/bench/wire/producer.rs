@@ -1,5 +1,6 @@
-//! An idempotent or transactional producer for the Kafka protocol. It uses the transaction protocol of KIP-890, in
-//! which brokers add partitions to a transaction implicitly and each commit starts a new epoch.
+//! An idempotent or transactional producer for the Kafka protocol. It uses the transaction protocol
+//! of KIP-890, in which brokers add partitions to a transaction implicitly and each commit starts a
+//! new epoch.
 
 use super::connection::Connection;
 use super::kafka;
@@ -50,7 +51,8 @@ enum Coordinator {
 #[derive(Debug)]
 pub(in crate::bench) struct KafkaProducer {
     target: Arc<Target>,
-    /// The transactional id, which is also the name of the producer's consumer group. `None` without transactions.
+    /// The transactional id, which is also the name of the producer's consumer group. `None`
+    /// without transactions.
     name: Option<String>,
     id: i64,
     epoch: i16,
@@ -73,7 +75,8 @@ impl Retries {
         Self { backoff: Backoff::default(), deadline: Instant::now() + target.client.timeout() }
     }
 
-    /// Waits before the next attempt. Fails if the error is not retriable or the deadline has passed.
+    /// Waits before the next attempt. Fails if the error is not retriable or the deadline has
+    /// passed.
     async fn wait(&mut self, api: &str, error: ErrorCode) -> Result<(), Failure> {
         let is_retriable = RETRIABLE.contains(&error);
         if is_retriable && Instant::now() < self.deadline {
@@ -106,7 +109,8 @@ impl KafkaProducer {
         Ok(producer)
     }
 
-    /// Starts a new epoch. The coordinator responds only after it has written the markers of the last transaction.
+    /// Starts a new epoch. The coordinator responds only after it has written the markers of the
+    /// last transaction.
     pub(in crate::bench) async fn init(&mut self) -> Result<(), Failure> {
         let request = init_producer_id::Request {
             transactional_id: self.name.clone(),

@@ -1,13 +1,14 @@
-//! The benchmark's record format. Each value identifies itself, so that the records read can be compared with the
-//! acknowledged records.
+//! The benchmark's record format. Each value identifies itself, so that the records read can be
+//! compared with the acknowledged records.
 //!
 //! ```text
 //!   0003000000000001 0000000f4240 qwjx…      16 digits: the record number, prefixed by the producer's number
 //!                                            12 digits: the scheduled send time, in µs from the start
 //! ```
 //!
-//! A [`Tally`] sums the fingerprints of records. Two tallies are equal only if they cover the same records, in any
-//! order, with none duplicated or corrupted (except with a probability of 1 in 2⁶⁴).
+//! A [`Tally`] sums the fingerprints of records. Two tallies are equal only if they cover the same
+//! records, in any order, with none duplicated or corrupted (except with a probability of 1 in
+//! 2⁶⁴).
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -15,7 +16,8 @@ use serde::{Serialize, Serializer};
 use std::ops::{Add, AddAssign};
 use std::sync::Arc;
 
-/// The number of low bits of a record number that hold the counter. The remaining bits hold the producer's number.
+/// The number of low bits of a record number that hold the counter. The remaining bits hold the
+/// producer's number.
 const COUNT_BITS: u32 = 40;
 const NUMBER_DIGITS: usize = 16;
 const HEADER_DIGITS: usize = 28;

@@ -42,7 +42,8 @@ pub(in crate::bench) struct RequestEncoder {
 }
 
 impl RequestEncoder {
-    /// Creates the encoder for one producer. `timeout` is the request timeout to pass to the broker.
+    /// Creates the encoder for one producer. `timeout` is the request timeout to pass to the
+    /// broker.
     pub(in crate::bench) fn new(
         load: Arc<Load>,
         target: &Target,
@@ -56,7 +57,8 @@ impl RequestEncoder {
         Self { load, topic, query, auth_header, timeout, writer, value: Vec::new() }
     }
 
-    /// Encodes the next request. `partition` is ignored if the path writes to the topic rather than to a partition.
+    /// Encodes the next request. `partition` is ignored if the path writes to the topic rather than
+    /// to a partition.
     pub(in crate::bench) fn next_request(&mut self, partition: u32, due_us: u64) -> Request {
         let first = self.writer.next_number();
         let (media_type, body, tally) = match self.load.path {

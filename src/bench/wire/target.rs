@@ -1,7 +1,8 @@
-//! The temporary topic that a run writes to. It is created before the run and deleted afterwards, even if the run
-//! fails.
+//! The temporary topic that a run writes to. It is created before the run and deleted afterwards,
+//! even if the run fails.
 //!
-//! An existing cluster is left unchanged: the topic has a unique name, and nothing else is created, written or deleted.
+//! An existing cluster is left unchanged: the topic has a unique name, and nothing else is created,
+//! written or deleted.
 
 use super::connection::Connection;
 use super::kafka;
@@ -68,7 +69,8 @@ pub(in crate::bench) async fn create(
     Ok(())
 }
 
-/// Deletes the topic if it exists. If that fails or is interrupted, the error names the topic and how to delete it.
+/// Deletes the topic if it exists. If that fails or is interrupted, the error names the topic and
+/// how to delete it.
 pub(in crate::bench) async fn delete(
     client: &Client,
     topic: &TopicName,
@@ -131,8 +133,8 @@ impl Target {
         }
     }
 
-    /// Connects to a broker. A Kafka protocol connection authenticates here, whereas each HTTP request carries its own
-    /// credentials.
+    /// Connects to a broker. A Kafka protocol connection authenticates here, whereas each HTTP
+    /// request carries its own credentials.
     pub(in crate::bench) async fn connect(
         &self,
         broker: &str,

@@ -36,7 +36,8 @@ pub(crate) fn print(line: &str) {
     recent.push_back((line.to_owned(), Instant::now()));
 }
 
-/// Returns whether a recent line contains `text`. That line then stays recent, so a lasting condition is printed once.
+/// Returns whether a recent line contains `text`. That line then stays recent, so a lasting
+/// condition is printed once.
 pub(crate) fn was_printed(text: &str) -> bool {
     let mut recent = RECENT.lock();
     recent.retain(|(_, used_at)| used_at.elapsed() < RECENT_AGE_MAX);

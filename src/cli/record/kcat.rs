@@ -1,4 +1,5 @@
-//! The JSON lines that `kcat -J` prints. Their strings hold the raw bytes of a record, so they need not be UTF-8.
+//! The JSON lines that `kcat -J` prints. Their strings hold the raw bytes of a record, so they need
+//! not be UTF-8.
 
 use super::ParsedRecord;
 use bytes::Bytes;
@@ -6,7 +7,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
 
-/// A line. The fields that kcat adds when it decodes a record are rejected, because the record's bytes are then lost.
+/// A line. The fields that kcat adds when it decodes a record are rejected, because the record's
+/// bytes are then lost.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Envelope {

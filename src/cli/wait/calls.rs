@@ -1,7 +1,7 @@
 //! Watches the pending calls of a client, and queries the cluster for the cause when one is slow.
 //!
-//! The queries go only to a broker that the slow call was sent to. A long poll is slow by design, so it is reported only
-//! if its broker or its partition is unavailable.
+//! The queries go only to a broker that the slow call was sent to. A long poll is slow by design,
+//! so it is reported only if its broker or its partition is unavailable.
 
 use super::diagnosis::{self, Cause, Evidence, Subject};
 use super::{CHECK_INTERVAL, REPORT_AFTER, UPDATE_INTERVAL, record_diagnosis, report};
@@ -16,11 +16,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// How long a call is pending before its diagnosis starts, and the pause between two diagnoses.
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(1);
-/// The timeout of a query for a slow request. It is short, so that the cause is known within two seconds.
+/// The timeout of a query for a slow request. It is short, so that the cause is known within two
+/// seconds.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(700);
 /// The timeout of a query for a long poll, which allows for a slow link.
 const LONG_POLL_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a request without a known cause is pending before it is reported to a log rather than to a terminal.
+/// How long a request without a known cause is pending before it is reported to a log rather than
+/// to a terminal.
 const UNEXPLAINED_AFTER: Duration = Duration::from_secs(5);
 /// The maximum number of topics that one diagnosis describes.
 const TOPICS_MAX: usize = 8;
@@ -53,7 +55,8 @@ impl Watcher {
             let is_same =
                 |call: &PendingCall| (&call.path, call.since) == (&oldest.path, oldest.since);
             let Some(current) = self.pending.list().into_iter().find(is_same) else { continue };
-            // The call may have failed again in the meantime. The evidence is still about the broker that was queried.
+            // The call may have failed again in the meantime. The evidence is still about the
+            // broker that was queried.
             let call = if current.broker == oldest.broker { &current } else { oldest };
             let subject = Subject::of(&call.path).describe(self.name);
             let cause = diagnosis::of_request(call, &calls, &Evidence { cluster, topics });
@@ -63,7 +66,8 @@ impl Watcher {
             let is_due = !matches!(cause, Cause::Unknown(_))
                 || io::stderr().is_terminal()
                 || call.since.elapsed() >= UNEXPLAINED_AFTER;
-            // The evidence of an overloaded cluster keeps changing, so only a more specific cause is reported at once.
+            // The evidence of an overloaded cluster keeps changing, so only a more specific cause
+            // is reported at once.
             let is_new = reported
                 .is_none_or(|(rank, at)| cause.rank() > rank || at.elapsed() >= UPDATE_INTERVAL);
             if is_due && is_new {
@@ -97,7 +101,8 @@ impl Watcher {
         let broker = &calls.first()?.broker;
         let cluster: Result<ClusterView, _> =
             self.query(broker, "/v1/cluster", LONG_POLL_QUERY_TIMEOUT).await;
-        // Describing a topic involves every broker, which is too costly for an idle consumer of a healthy cluster.
+        // Describing a topic involves every broker, which is too costly for an idle consumer of a
+        // healthy cluster.
         let is_degraded = cluster.as_ref().is_ok_and(|it| it.brokers.iter().any(|it| !it.alive));
         let suspects = if is_degraded { calls } else { &[] };
         let topics = self.describe_topics(broker, suspects, LONG_POLL_QUERY_TIMEOUT).await;
@@ -112,7 +117,8 @@ impl Watcher {
         calls
     }
 
-    /// Describes the topics of the partitions that `calls` wait for. Topics that cannot be described are omitted.
+    /// Describes the topics of the partitions that `calls` wait for. Topics that cannot be
+    /// described are omitted.
     async fn describe_topics(
         &self,
         broker: &str,

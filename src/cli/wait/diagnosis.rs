@@ -97,7 +97,8 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// Returns why `call` is slow. `calls` are all slow requests, so that one report covers all their partitions.
+/// Returns why `call` is slow. `calls` are all slow requests, so that one report covers all their
+/// partitions.
 pub(super) fn of_request(call: &PendingCall, calls: &[PendingCall], evidence: &Evidence) -> Cause {
     if let Some(error @ Error::Refused { status: 429 | 507, .. }) = &call.error {
         return Cause::Call(error.to_string());
@@ -144,7 +145,8 @@ fn unresponsive(broker: &str) -> String {
     )
 }
 
-/// Lists the partitions without a leader in the topics that `calls` address, if a call waits for one of them.
+/// Lists the partitions without a leader in the topics that `calls` address, if a call waits for
+/// one of them.
 fn leaderless(
     calls: &[PendingCall],
     cluster: &ClusterView,
@@ -194,7 +196,8 @@ fn no_placement(call: &PendingCall, cluster: &ClusterView) -> Option<String> {
     Some(format!("only {available} of {total} brokers can accept replicas: {reason}"))
 }
 
-/// Returns the number of brokers that accept new replicas and why the others do not, or `None` if all of them do.
+/// Returns the number of brokers that accept new replicas and why the others do not, or `None` if
+/// all of them do.
 fn placement_capacity(cluster: &ClusterView) -> Option<(usize, String)> {
     let is_inactive = |broker: &BrokerView| matches!(broker.state.as_str(), "draining" | "leaving");
     let live = || cluster.brokers.iter().filter(|broker| broker.alive);
@@ -232,7 +235,8 @@ mod tests {
 
     const RECORDS: &str = "/v1/topics/t/partitions/1/records";
 
-    /// Returns a call that is pending at a listener that never responds, with the broker's address replaced by `b:1`.
+    /// Returns a call that is pending at a listener that never responds, with the broker's address
+    /// replaced by `b:1`.
     fn pending(method: Method, path: &str, kind: CallKind) -> PendingCall {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let calls = PendingCalls::default();
@@ -248,7 +252,8 @@ mod tests {
         call
     }
 
-    /// Returns the evidence of three brokers. Partition 1 of topic `t` has its only replica on broker 3.
+    /// Returns the evidence of three brokers. Partition 1 of topic `t` has its only replica on
+    /// broker 3.
     fn evidence(down: &[u64]) -> Evidence {
         let brokers = [1, 2, 3].map(|id| {
             json!({"id": id, "http": "", "peer": "", "alive": !down.contains(&id), "state": "active"})

@@ -4,11 +4,12 @@
 //!   waiting for topic orders: replication factor 3 needs 3 brokers, but only 2 are available: broker 3 does not respond
 //! ```
 //!
-//! There are two kinds of wait. A call of a tracked client needs no code in the command: `calls` notices that it is slow,
-//! and `diagnosis` finds the cause. A command that polls for a condition holds a [`Wait`] and supplies the cause.
+//! There are two kinds of wait. A call of a tracked client needs no code in the command: `calls`
+//! notices that it is slow, and `diagnosis` finds the cause. A command that polls for a condition
+//! holds a [`Wait`] and supplies the cause.
 //!
-//! The state is global because standard error is. Each cause is printed once. Nothing is printed with `--quiet`, or with
-//! `--format json`, where standard error holds only the error object.
+//! The state is global because standard error is. Each cause is printed once. Nothing is printed
+//! with `--quiet`, or with `--format json`, where standard error holds only the error object.
 
 mod calls;
 mod diagnosis;
@@ -55,7 +56,8 @@ struct WaitState {
     due: Instant,
 }
 
-/// Starts reporting the waits of a command. Without `is_shown`, a cause appears only in the command's error.
+/// Starts reporting the waits of a command. Without `is_shown`, a cause appears only in the
+/// command's error.
 pub(crate) fn start(is_shown: bool) {
     let mut reporter = Reporter { is_shown, ..Reporter::default() };
     if is_shown {
@@ -77,7 +79,8 @@ pub(crate) fn track(client: &Client, name: &'static str) -> Client {
     client.with_tracking(Some(pending))
 }
 
-/// Stops reporting. If the command timed out before a broker could explain why, adds the cause to its error.
+/// Stops reporting. If the command timed out before a broker could explain why, adds the cause to
+/// its error.
 pub(crate) fn finish(result: Result<Exit, Failure>) -> Result<Exit, Failure> {
     let diagnosis = REPORTER.lock().take().and_then(|reporter| reporter.diagnosis);
     result.map_err(|mut failure| {

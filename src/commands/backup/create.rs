@@ -16,10 +16,12 @@ use copy::backup::{self, BackupOptions};
 pub(crate) struct CreateArgs {
     #[command(flatten)]
     location: Location,
-    /// After a complete backup, keep only the last N backups and delete the files that they do not use
+    /// After a complete backup, keep only the last N backups and delete the files that they do not
+    /// use
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
-    /// Back up only the topics whose entire name matches, with their queues and consumer group offsets
+    /// Back up only the topics whose entire name matches, with their queues and consumer group
+    /// offsets
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
     topics: Option<TopicPattern>,
     /// Additional data to back up

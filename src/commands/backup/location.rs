@@ -8,7 +8,8 @@ use clap::Args;
 /// The backup location argument of a command.
 #[derive(Debug, Args)]
 pub(super) struct Location {
-    /// A directory or an S3 bucket; credentials and endpoint come from AWS_… variables or an AWS profile
+    /// A directory or an S3 bucket; credentials and endpoint come from AWS_… variables or an AWS
+    /// profile
     #[arg(value_name = "DIR|s3://BUCKET/PREFIX")]
     place: String,
 }

@@ -1,4 +1,5 @@
-//! `ottla backup`: stores the records of a cluster in a directory or a bucket, and restores them with their offsets.
+//! `ottla backup`: stores the records of a cluster in a directory or a bucket, and restores them
+//! with their offsets.
 
 mod create;
 mod list;

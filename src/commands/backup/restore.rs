@@ -31,23 +31,26 @@ pub(crate) struct RestoreArgs {
     #[arg(long = "as", value_name = "NAME", value_parser = topic::parse_name, requires = "topic")]
     #[arg(conflicts_with_all = ["rewind_groups", "latest_offsets"])]
     new_name: Option<TopicName>,
-    /// Restore each partition up to its first record at or after this time (RFC 3339, or milliseconds since 1970), without
-    /// the transactions that are unfinished there
+    /// Restore each partition up to its first record at or after this time (RFC 3339, or
+    /// milliseconds since 1970), without the transactions that are unfinished there
     #[arg(long, value_name = "TIME", value_parser = timestamp::parse)]
     until: Option<i64>,
-    /// Cluster-wide state to restore as well; a new cluster without topics gets everything except users by default
+    /// Cluster-wide state to restore as well; a new cluster without topics gets everything except
+    /// users by default
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     include: Vec<IncludedState>,
     /// Reset consumer groups and queues to the offsets in the backup, even if they have later ones
     #[arg(long)]
     rewind_groups: bool,
-    /// Restore this group's latest offsets even if transactions are left out, because it uses none; repeatable
+    /// Restore this group's latest offsets even if transactions are left out, because it uses none;
+    /// repeatable
     #[arg(long, value_name = "GROUP")]
     latest_offsets: Vec<String>,
     /// Restore from an incomplete backup
     #[arg(long)]
     allow_incomplete: bool,
-    /// Skip verifying the files before the restore starts; a damaged file then stops the restore midway
+    /// Skip verifying the files before the restore starts; a damaged file then stops the restore
+    /// midway
     #[arg(long)]
     skip_verify: bool,
     /// Run all checks and print the plan without applying it

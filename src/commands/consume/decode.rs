@@ -1,7 +1,8 @@
 //! `--decode`: prints keys and values that were written with a schema registry as JSON.
 //!
-//! The nodes decode, so the command needs neither the registry's address nor its credentials. When a record in the wire
-//! format is about to be printed, the page that starts with it is read again with `decode=schema`.
+//! The nodes decode, so the command needs neither the registry's address nor its credentials. When
+//! a record in the wire format is about to be printed, the page that starts with it is read again
+//! with `decode=schema`.
 
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -109,7 +110,8 @@ impl Decoder {
         Ok(DecodedRecord { record, key, value })
     }
 
-    /// Returns the record at `offset` from the partition's page, after reading a new page if necessary.
+    /// Returns the record at `offset` from the partition's page, after reading a new page if
+    /// necessary.
     async fn find(
         &mut self,
         at: TopicPartition,

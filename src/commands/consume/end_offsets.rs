@@ -1,7 +1,8 @@
 //! Detects when a group member has read all existing records, so that `--no-follow` can exit.
 //!
-//! The member reads each partition up to the end that it had when it was assigned. Other members read their own
-//! partitions. The group must also be stable, because a rebalance could still assign more partitions to this member.
+//! The member reads each partition up to the end that it had when it was assigned. Other members
+//! read their own partitions. The group must also be stable, because a rebalance could still assign
+//! more partitions to this member.
 
 use crate::commands::held_back;
 use client::{Consumer, Error, Isolation};
@@ -23,7 +24,8 @@ pub(super) struct DrainEndOffsets {
 }
 
 impl DrainEndOffsets {
-    /// Returns whether the consumer has reached the end offset of every assigned partition and the group is stable.
+    /// Returns whether the consumer has reached the end offset of every assigned partition and the
+    /// group is stable.
     pub(super) async fn is_drained(
         &mut self,
         consumer: &Consumer,

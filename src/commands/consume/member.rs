@@ -1,7 +1,8 @@
 //! `ottla consume -g`: consumes as a member of a consumer group.
 //!
-//! The offsets of printed records are committed every second and on exit. The member then leaves the group, so that
-//! other members take over its partitions immediately. Records that could not be printed are not committed.
+//! The offsets of printed records are committed every second and on exit. The member then leaves
+//! the group, so that other members take over its partitions immediately. Records that could not be
+//! printed are not committed.
 
 use super::ConsumeArgs;
 use super::end_offsets::DrainEndOffsets;
@@ -29,7 +30,8 @@ const RECORDS_MAX: usize = 500;
 /// How long one poll waits for records. The next poll follows immediately.
 const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Prints the records of the member's partitions until the `--num` limit is reached or a signal arrives.
+/// Prints the records of the member's partitions until the `--num` limit is reached or a signal
+/// arrives.
 pub(super) async fn run(
     args: &ConsumeArgs,
     group: &GroupName,
@@ -158,7 +160,8 @@ fn build_consumer(
     Ok(builder.build()?)
 }
 
-/// Returns the next records, at most `remaining` of them, because every record that the consumer returns will be committed.
+/// Returns the next records, at most `remaining` of them, because every record that the consumer
+/// returns will be committed.
 async fn poll_records(
     consumer: &mut Consumer,
     remaining: u64,

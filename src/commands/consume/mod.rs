@@ -1,14 +1,15 @@
-//! `ottla consume`: reads all partitions concurrently, each from its start position, without gaps or duplicates.
+//! `ottla consume`: reads all partitions concurrently, each from its start position, without gaps
+//! or duplicates.
 //!
 //! ```text
 //!   the client's consumer ── standalone or member ── printer ──> standard output
 //! ```
 //!
-//! With `--group`, the command reads only the partitions that the group assigns to it (see `member`).
-//! Otherwise it reads the requested partitions itself (see `standalone`).
+//! With `--group`, the command reads only the partitions that the group assigns to it (see
+//! `member`). Otherwise it reads the requested partitions itself (see `standalone`).
 //!
-//! Records of different partitions are not ordered. A failed fetch is retried, on another broker if necessary, and the
-//! position advances only after a complete page has arrived.
+//! Records of different partitions are not ordered. A failed fetch is retried, on another broker if
+//! necessary, and the position advances only after a complete page has arrived.
 
 pub(crate) mod decode;
 mod end_offsets;
@@ -57,7 +58,8 @@ pub(crate) struct ConsumeArgs {
     /// The topics to read from
     #[arg(value_name = "TOPIC", value_parser = topic::parse_name, group = "source")]
     topics: Vec<TopicName>,
-    /// Join this consumer group: its members share the partitions, and printed records are committed
+    /// Join this consumer group: its members share the partitions, and printed records are
+    /// committed
     #[arg(long, short, short_alias = 'G', value_name = "GROUP", value_parser = group::parse_name)]
     group: Option<GroupName>,
     /// Read every existing or future topic whose whole name matches
@@ -66,8 +68,8 @@ pub(crate) struct ConsumeArgs {
     /// Exclude topics whose whole name matches from --topic-pattern
     #[arg(long, value_name = "REGEX", requires = "topic_pattern", conflicts_with = "topics")]
     exclude: Option<String>,
-    /// Start position: earliest, latest, N (an offset), -N (the last N records of each partition), or @TIME (a date,
-    /// RFC 3339, ms since 1970, or -1h)
+    /// Start position: earliest, latest, N (an offset), -N (the last N records of each partition),
+    /// or @TIME (a date, RFC 3339, ms since 1970, or -1h)
     #[arg(
         long,
         short,
@@ -115,7 +117,8 @@ impl ConsumeArgs {
     }
 }
 
-/// Prints records until the `--num` limit, the end of the partitions with `--no-follow`, or a signal.
+/// Prints records until the `--num` limit, the end of the partitions with `--no-follow`, or a
+/// signal.
 pub(crate) async fn run(
     args: ConsumeArgs,
     client: &Client,

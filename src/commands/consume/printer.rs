@@ -1,4 +1,5 @@
-//! Turns records into output. `ottla consume`, with or without a group, and `ottla search` print through this module.
+//! Turns records into output. `ottla consume`, with or without a group, and `ottla search` print
+//! through this module.
 
 use super::decode::Decoder;
 use super::template::OutputTemplate;

@@ -22,7 +22,8 @@ pub(crate) enum Topics {
 }
 
 impl Topics {
-    /// Selects topics by pattern, with the same syntax and limits as a consumer group's subscription.
+    /// Selects topics by pattern, with the same syntax and limits as a consumer group's
+    /// subscription.
     pub(super) fn matching(include: &str, exclude: Option<&str>) -> Result<Self, Failure> {
         let compile = |pattern| {
             let regex = TopicPattern::new(pattern).and_then(|pattern| pattern.to_regex());
@@ -77,7 +78,8 @@ impl Selection {
         matches!(self.topics, Topics::Matching { .. })
     }
 
-    /// Looks up the selected topics. Fails if a named topic does not exist or lacks a requested partition.
+    /// Looks up the selected topics. Fails if a named topic does not exist or lacks a requested
+    /// partition.
     pub(crate) async fn resolve(&self, client: &Client) -> Result<Vec<SelectedTopic>, Failure> {
         let Topics::Named(names) = &self.topics else {
             return Ok(self.filter(&client.topics().await?));
@@ -116,7 +118,8 @@ impl Selection {
 mod tests {
     use super::*;
 
-    /// Returns the selected partitions of the topics `a`, `ab` and `b`, which have 1, 2 and 3 partitions.
+    /// Returns the selected partitions of the topics `a`, `ab` and `b`, which have 1, 2 and 3
+    /// partitions.
     fn selected(topics: Topics, partitions: &[PartitionChoice]) -> String {
         let listing = [("a", 1), ("ab", 2), ("b", 3)].map(|(name, partitions)| TopicSummary {
             name: name.to_owned(),

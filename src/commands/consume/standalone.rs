@@ -1,10 +1,11 @@
-//! `ottla consume` without a group: reads the selected partitions of one or more topics, and commits nothing.
+//! `ottla consume` without a group: reads the selected partitions of one or more topics, and
+//! commits nothing.
 //!
-//! Each partition starts as soon as its own offsets are known, so a partition without a leader does not delay the
-//! others. A partition whose fetches keep failing for `--timeout` ends the command.
+//! Each partition starts as soon as its own offsets are known, so a partition without a leader does
+//! not delay the others. A partition whose fetches keep failing for `--timeout` ends the command.
 //!
-//! While it follows, the command lists the topics periodically. It reads a partition that appears later from its first
-//! record, so that nothing is missed between two listings.
+//! While it follows, the command lists the topics periodically. It reads a partition that appears
+//! later from its first record, so that nothing is missed between two listings.
 
 use super::ConsumeArgs;
 use super::printer::RecordPrinter;
@@ -39,8 +40,8 @@ const PARTITIONS_MAX: usize = 4000;
 const LOOKUPS_MAX: usize = 1000;
 /// The interval at which the command looks for new topics and partitions.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
-/// The fetch size in bytes that all partitions share, followed by the minimum and maximum for one partition. The
-/// consumer holds up to two responses per partition.
+/// The fetch size in bytes that all partitions share, followed by the minimum and maximum for one
+/// partition. The consumer holds up to two responses per partition.
 const FETCH_BYTES_ALL: u64 = 16 * 1024 * 1024;
 const FETCH_BYTES_MIN: u64 = 32 * 1024;
 const FETCH_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -309,7 +310,8 @@ impl TopicReader {
         Ok(self.consumer.assign_range(at, first..end)?)
     }
 
-    /// Handles the failure of a partition that was to be read from `next`. Fails unless reading can continue.
+    /// Handles the failure of a partition that was to be read from `next`. Fails unless reading can
+    /// continue.
     async fn recover(
         &mut self,
         at: &TopicPartition,
@@ -338,7 +340,8 @@ impl TopicReader {
         Ok(())
     }
 
-    /// Converts the error of a partition into a failure. With a pattern, the hint shows how to skip a forbidden topic.
+    /// Converts the error of a partition into a failure. With a pattern, the hint shows how to skip
+    /// a forbidden topic.
     fn partition_failure(&self, at: &TopicPartition, error: Error) -> Failure {
         let is_forbidden = matches!(error, Error::Refused { status: 403, .. });
         let failure = Failure::from(error);
@@ -359,7 +362,8 @@ impl TopicReader {
         match event {
             PartitionEvent::Batch { batch, offsets } => {
                 self.print(at, &batch, offsets.start, output).await?;
-                // A poll that finds a batch does not yield, so Ctrl-C would go unnoticed during a backlog.
+                // A poll that finds a batch does not yield, so Ctrl-C would go unnoticed during a
+                // backlog.
                 yield_now().await;
             }
             PartitionEvent::End => *self.finished.entry(at.topic.clone()).or_default() += 1,
@@ -371,8 +375,8 @@ impl TopicReader {
         Ok(())
     }
 
-    /// Resumes at the log start offset if retention or a trim removed the next records. Fails for any other error, and
-    /// if the user requested exactly the removed offset.
+    /// Resumes at the log start offset if retention or a trim removed the next records. Fails for
+    /// any other error, and if the user requested exactly the removed offset.
     async fn skip_removed(
         &mut self,
         at: &TopicPartition,
@@ -395,7 +399,8 @@ impl TopicReader {
         Ok(self.consumer.seek(at, StartPosition::Offset(ends.log_start))?)
     }
 
-    /// Returns the name of a partition in notes, which includes the topic only if there are several.
+    /// Returns the name of a partition in notes, which includes the topic only if there are
+    /// several.
     fn label(&self, at: &TopicPartition) -> String {
         let TopicPartition { topic, partition } = at;
         match self.topics.len() {
@@ -432,7 +437,8 @@ impl TopicReader {
         }
     }
 
-    /// Prints the records of a batch from offset `from`. An end offset is a batch boundary, so no batch crosses it.
+    /// Prints the records of a batch from offset `from`. An end offset is a batch boundary, so no
+    /// batch crosses it.
     async fn print(
         &mut self,
         at: &TopicPartition,

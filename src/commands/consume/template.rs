@@ -73,7 +73,8 @@ fn parse_placeholder(letter: Option<char>) -> Result<TemplateToken, String> {
 }
 
 impl OutputTemplate {
-    /// Returns whether the format is only a word, such as `csv`, which the user probably meant as the name of a format.
+    /// Returns whether the format is only a word, such as `csv`, which the user probably meant as
+    /// the name of a format.
     pub(super) fn is_single_word(&self) -> bool {
         let is_letter =
             |token: &TemplateToken| matches!(token, TemplateToken::Char(it) if it.is_alphabetic());

@@ -30,7 +30,8 @@ fn parse(text: &str) -> Result<Declaration, String> {
     })
 }
 
-/// Returns whether the error is an unknown field within a table header such as `[topics.orders.v1]`.
+/// Returns whether the error is an unknown field within a table header such as
+/// `[topics.orders.v1]`.
 fn is_in_dotted_header(text: &str, error: &toml::de::Error) -> bool {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
     let line = before.rsplit('\n').next().unwrap_or_default().trim_start();

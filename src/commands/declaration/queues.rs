@@ -12,7 +12,8 @@ use server::metadata::Settings;
 use server::queue::names;
 use std::collections::BTreeSet;
 
-/// Returns one step for each declared queue that differs. A queue loses its unlisted topics only with `prune`.
+/// Returns one step for each declared queue that differs. A queue loses its unlisted topics only
+/// with `prune`.
 pub(super) fn diff(
     current: &Declaration,
     desired: &Declaration,
@@ -86,7 +87,8 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Returns a failure if a consumer group has the name of a new queue, or if a reset would discard the locks of workers.
+/// Returns a failure if a consumer group has the name of a new queue, or if a reset would discard
+/// the locks of workers.
 pub(super) async fn conflict(step: &QueueStep, client: &Client) -> Result<Option<Failure>, Error> {
     let QueueStep { name, is_new, spec, .. } = step;
     let reason = if *is_new {

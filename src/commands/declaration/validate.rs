@@ -1,7 +1,8 @@
-//! Validates all changes of `ottla cluster apply` before the first one is made, and reports every problem at once.
+//! Validates all changes of `ottla cluster apply` before the first one is made, and reports every
+//! problem at once.
 //!
-//! Values are checked with the server's own validators. The cluster is then asked about what only it knows, such as
-//! whether the brokers have room for a new topic.
+//! Values are checked with the server's own validators. The cluster is then asked about what only
+//! it knows, such as whether the brokers have room for a new topic.
 
 use super::{ApplyStep, Declaration, Difference, queues, quota_entity};
 use crate::cli::exit::Exit;
@@ -152,12 +153,14 @@ impl Plan<'_> {
         }
     }
 
-    /// Asks the cluster whether it would accept a step, for the steps that it can check without a change.
+    /// Asks the cluster whether it would accept a step, for the steps that it can check without a
+    /// change.
     async fn ask_cluster(&self, step: &ApplyStep, client: &Client) -> Result<(), client::Error> {
         if let ApplyStep::Create(topic, new_topic) = step {
             return client.call(&validation_call(topic, new_topic)).await.map(drop);
         }
-        // A cluster without users is normally unsecured, and then rejects every change of ACLs, even an empty one.
+        // A cluster without users is normally unsecured, and then rejects every change of ACLs,
+        // even an empty one.
         if matches!(step, ApplyStep::Acls { .. }) && self.current.users.is_empty() {
             return client.change_access_rules(&[], &[]).await;
         }
@@ -227,7 +230,8 @@ fn validation_call(topic: &TopicName, new_topic: &NewTopic) -> Call {
     Call::new(Method::PUT, format!("/v1/topics/{topic}")).json(&body).repeatable()
 }
 
-/// Returns a failure if a member of the group consumes one of the partitions, because only that member may commit.
+/// Returns a failure if a member of the group consumes one of the partitions, because only that
+/// member may commit.
 async fn assigned_partition(
     group: &str,
     commits: &[Commit],
@@ -268,7 +272,8 @@ mod tests {
         )
     }
 
-    /// Returns the problems of a file for three brokers that have the topic `old` and the user `ada`.
+    /// Returns the problems of a file for three brokers that have the topic `old` and the user
+    /// `ada`.
     fn problems(desired: &str) -> Vec<String> {
         let current = &toml::from_str(&(topic("old", 2, 1, "") + "[users.ada]")).unwrap();
         let desired = &toml::from_str(desired).unwrap();

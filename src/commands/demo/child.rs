@@ -43,7 +43,8 @@ pub(crate) enum NodeExitStatus {
 }
 
 impl Child {
-    /// Starts a node in its own process group, so that Ctrl-C reaches only the parent, which then stops the node.
+    /// Starts a node in its own process group, so that Ctrl-C reaches only the parent, which then
+    /// stops the node.
     pub(crate) fn start(
         node: &NodePlan,
         plan: &Plan,

@@ -1,14 +1,15 @@
 //! `ottla demo`: runs a local cluster whose nodes are child processes.
 //!
 //! ```text
-//!   plan       the addresses of the nodes, saved in the data directory so that a restart reuses them
+//!   plan       the addresses of the nodes, saved in the data directory so that a restart reuses
+//!              them
 //!   child      starts, monitors and stops one node process
 //!   delay      a proxy that adds network delay between the nodes
 //!   temporary  a cluster whose data is deleted afterwards, for `ottla tour` and `ottla bench`
 //! ```
 //!
-//! Each child holds one end of a pipe to this process and exits when the pipe closes, so no child outlives the demo,
-//! even if the demo is killed.
+//! Each child holds one end of a pipe to this process and exits when the pipe closes, so no child
+//! outlives the demo, even if the demo is killed.
 
 mod child;
 mod delay;
@@ -84,7 +85,8 @@ pub(crate) struct DemoArgs {
     /// Storage engine of the nodes: segment or sled [default: segment]
     #[arg(long, env = "OTTLA_ENGINE", value_name = "ENGINE", value_parser = ["segment", "sled"])]
     engine: Option<String>,
-    /// Location for the old records of tiered topics: `s3://BUCKET/PREFIX`, or a directory that all nodes share
+    /// Location for the old records of tiered topics: `s3://BUCKET/PREFIX`, or a directory that all
+    /// nodes share
     #[arg(long, env = "OTTLA_TIER_LOCATION", value_name = "LOCATION")]
     tier_location: Option<String>,
     /// How long the cluster may take to become healthy
@@ -139,7 +141,8 @@ fn init_security(plan: &Plan, data: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns a client for the nodes, which authenticates as the administrator if the cluster is secured.
+/// Returns a client for the nodes, which authenticates as the administrator if the cluster is
+/// secured.
 fn admin_client(plan: &Plan, data: &Path, timeout: Duration) -> Result<Client, Failure> {
     let brokers: Vec<String> = plan.nodes.iter().map(|node| node.http.clone()).collect();
     let path = plan::security_dir(data);
@@ -173,7 +176,8 @@ fn start_nodes(plan: &Plan, args: &DemoArgs) -> Result<Vec<Child>, Failure> {
     plan.nodes.iter().map(|node| Child::start(node, plan, &args.data, engine, location)).collect()
 }
 
-/// Waits until the cluster is healthy and prints its addresses, then reports each node that exits until none is left.
+/// Waits until the cluster is healthy and prints its addresses, then reports each node that exits
+/// until none is left.
 async fn serve(
     plan: &Plan,
     args: &DemoArgs,
@@ -260,11 +264,12 @@ pub(crate) async fn wait_until_healthy(
     Ok(())
 }
 
-/// Returns the reason why the cluster is not ready in the view of `node`, if any. Also counts the brokers, because a
-/// node that knows only itself may report a healthy cluster.
+/// Returns the reason why the cluster is not ready in the view of `node`, if any. Also counts the
+/// brokers, because a node that knows only itself may report a healthy cluster.
 async fn not_ready_reason(node: &Client, node_count: usize) -> Result<Option<String>, Failure> {
     let health = node.health_report().await?;
-    // The cluster serves requests while its tier location is down, and unreadable offsets are repaired in a running one.
+    // The cluster serves requests while its tier location is down, and unreadable offsets are
+    // repaired in a running one.
     if health.problems.iter().any(|problem| problem.kind != HealthProblemKind::Tiering) {
         return Ok(Some(health.reasons.join("; ")));
     }
@@ -387,7 +392,8 @@ Ctrl-C stops the cluster and keeps its data.",
     )
 }
 
-/// Sends SIGTERM to all nodes and waits for them. Kills the remaining ones after `STOP_TIMEOUT` or a second Ctrl-C.
+/// Sends SIGTERM to all nodes and waits for them. Kills the remaining ones after `STOP_TIMEOUT` or
+/// a second Ctrl-C.
 async fn stop_all(mut children: Vec<Child>, data: &Path, output: &Output) {
     // Nodes that exited earlier have already been reported.
     children.retain(|child| child.pid().is_some());

@@ -1,5 +1,5 @@
-//! The listen addresses of a demo cluster. They are saved in the data directory, because the nodes know each other by
-//! these addresses and a restart must reuse them.
+//! The listen addresses of a demo cluster. They are saved in the data directory, because the nodes
+//! know each other by these addresses and a restart must reuse them.
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -17,9 +17,11 @@ const HTTP_PORT: u16 = 8080;
 const PEER_PORT: u16 = 7001;
 const KAFKA_PORT: u16 = 9092;
 const PORT_STEP: u16 = 1000;
-/// The third node's address in that sequence. Browsers and `fetch` refuse its port (Fetch Standard, "port blocking").
+/// The third node's address in that sequence. Browsers and `fetch` refuse its port (Fetch Standard,
+/// "port blocking").
 const BLOCKED_HTTP: &str = "127.0.0.1:10080";
-/// The address that the third node uses instead. It forwards the blocked one, which existing programs rely on.
+/// The address that the third node uses instead. It forwards the blocked one, which existing
+/// programs rely on.
 const UNBLOCKED_HTTP: &str = "127.0.0.1:10081";
 
 /// The choice of ports for a new cluster.
@@ -76,13 +78,15 @@ pub(crate) fn security_dir(data: &Path) -> PathBuf {
     data.join("security")
 }
 
-/// Returns the path of a node's log file. It is outside the data directory, which belongs to the node alone.
+/// Returns the path of a node's log file. It is outside the data directory, which belongs to the
+/// node alone.
 pub(crate) fn log_path(data: &Path, id: u64) -> PathBuf {
     data.join(format!("node-{id}.log"))
 }
 
 impl Plan {
-    /// Loads the plan from `data`, or creates and saves a new one. Fails if any of its ports is in use.
+    /// Loads the plan from `data`, or creates and saves a new one. Fails if any of its ports is in
+    /// use.
     pub(crate) fn load_or_create(
         data: &Path,
         nodes: Option<u16>,
@@ -147,8 +151,8 @@ impl Plan {
             let step = n * PORT_STEP;
             let http = address(HTTP_PORT + step, ports)?;
             let peer = address(PEER_PORT + step, ports)?;
-            // If the Kafka port is in use, for example by a local Kafka broker, use a free one. The demo prints its
-            // ports.
+            // If the Kafka port is in use, for example by a local Kafka broker, use a free one. The
+            // demo prints its ports.
             let is_in_use = ports == Ports::Default
                 && TcpListener::bind(("127.0.0.1", KAFKA_PORT + step)).is_err();
             let kafka = address(KAFKA_PORT + step, if is_in_use { Ports::Any } else { ports })?;

@@ -1,5 +1,5 @@
-//! A short-lived local cluster. Its nodes are child processes, and their data is in a temporary directory that is
-//! deleted when they stop.
+//! A short-lived local cluster. Its nodes are child processes, and their data is in a temporary
+//! directory that is deleted when they stop.
 
 use super::child::Child;
 use super::delay::DelayProxy;
@@ -15,10 +15,11 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
-/// How long the cluster may take to become healthy, even on a slow machine. The wait ends early if a node exits.
+/// How long the cluster may take to become healthy, even on a slow machine. The wait ends early if
+/// a node exits.
 const READY_TIMEOUT: Duration = Duration::from_mins(10);
-/// The default storage engine. It is passed explicitly, so that the environment cannot override the engine that results
-/// report.
+/// The default storage engine. It is passed explicitly, so that the environment cannot override the
+/// engine that results report.
 const DEFAULT_ENGINE: &str = "segment";
 
 /// Whether the cluster requires authentication.
@@ -177,7 +178,8 @@ impl TemporaryCluster {
     }
 }
 
-/// Starts a proxy on the peer address of each node and moves the node to another port, if there is a delay to add.
+/// Starts a proxy on the peer address of each node and moves the node to another port, if there is
+/// a delay to add.
 async fn start_proxies(
     plan: &mut Plan,
     round_trip: Option<Duration>,

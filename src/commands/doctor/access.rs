@@ -1,6 +1,7 @@
 //! Finds the resources of a secured cluster that only administrators can use.
 //!
-//! While a running cluster is being secured, these are the resources whose clients would be locked out.
+//! While a running cluster is being secured, these are the resources whose clients would be locked
+//! out.
 
 use super::{Finding, Level};
 use crate::cli::size::pluralize;
@@ -22,7 +23,8 @@ struct Resources {
     names: Vec<String>,
 }
 
-/// Returns a finding for each type of resource with names that no ACL covers. A cluster without users has none.
+/// Returns a finding for each type of resource with names that no ACL covers. A cluster without
+/// users has none.
 pub(super) async fn check(client: &Client) -> Vec<Finding> {
     find_uncovered(client).await.unwrap_or_else(|error| {
         let advice = "this check needs Describe on the cluster, and every group coordinator";

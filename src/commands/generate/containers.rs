@@ -1,7 +1,7 @@
 //! The Kubernetes manifests and the Compose file, which are rendered from templates.
 //!
-//! In a template, `{image}` stands for the image and `{scheme}` for the scheme of probes. The lines between `#if secure` or
-//! `#if insecure` and `#end` are kept only for that kind of cluster.
+//! In a template, `{image}` stands for the image and `{scheme}` for the scheme of probes. The lines
+//! between `#if secure` or `#if insecure` and `#end` are kept only for that kind of cluster.
 
 use clap::Args;
 
@@ -49,7 +49,8 @@ fn render(template: &str, variant: &str, ImageArgs { image }: &ImageArgs) -> Str
     text.replace("{image}", image)
 }
 
-/// Accepts the characters of an image reference, none of which needs an escape in a quoted YAML string.
+/// Accepts the characters of an image reference, none of which needs an escape in a quoted YAML
+/// string.
 fn parse_image(text: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-/:@[]".contains(c);
     if text.is_empty() || !text.chars().all(is_allowed) {

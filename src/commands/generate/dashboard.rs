@@ -168,7 +168,8 @@ const ROWS: &[(&str, &[Panel])] = &[
             (
                 "Kafka protocol, p99",
                 "s",
-                // JoinGroup and SyncGroup are excluded, because they wait for the other members of the group.
+                // JoinGroup and SyncGroup are excluded, because they wait for the other members of
+                // the group.
                 &[(
                     "histogram_quantile(0.99, sum by (le, api) (rate(ottla_kafka_request_duration_seconds_bucket{api!~\"JoinGroup|SyncGroup\"}[1m]))) >= 0",
                     "{{api}}",

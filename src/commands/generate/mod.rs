@@ -27,7 +27,8 @@ pub(crate) enum GenerateCommand {
     Compose(containers::ImageArgs),
     /// Print a Containerfile for building an image with Podman or Docker
     Containerfile,
-    /// Print a config file for `ottla server --config` with every setting, its description and its default
+    /// Print a config file for `ottla server --config` with every setting, its description and its
+    /// default
     Config,
     /// Write a man page for each command
     Man {

@@ -26,7 +26,8 @@ pub(crate) enum GroupCommand {
     /// Show a group's members, their assigned partitions, and its lag
     #[command(alias = "info")]
     Describe(describe::DescribeArgs),
-    /// Reset the committed offsets of a group that has no members; a dry run unless --execute is given
+    /// Reset the committed offsets of a group that has no members; a dry run unless --execute is
+    /// given
     #[command(aliases = ["seek", "reset-offsets"])]
     Reset(reset::ResetArgs),
     /// Delete groups that have no members, along with their offsets
@@ -53,7 +54,8 @@ pub(crate) fn parse_name(text: &str) -> Result<GroupName, String> {
     GroupName::new(text).map_err(|error| error.message)
 }
 
-/// Converts the error of a group request into a failure. If the group does not exist, the hint suggests a similar name.
+/// Converts the error of a group request into a failure. If the group does not exist, the hint
+/// suggests a similar name.
 async fn group_failure(client: &Client, name: &GroupName, error: Error) -> Failure {
     let failure = Failure::from(error);
     if failure.exit != Exit::NotFound {

@@ -26,15 +26,16 @@ pub(crate) struct ResetArgs {
     /// The group to reset; it must have no members
     #[arg(value_parser = super::parse_name)]
     name: GroupName,
-    /// Target position: earliest, latest, N (an offset), -N (the last N records of each partition), or @TIME (a date,
-    /// RFC 3339, ms since 1970, or -1h)
+    /// Target position: earliest, latest, N (an offset), -N (the last N records of each partition),
+    /// or @TIME (a date, RFC 3339, ms since 1970, or -1h)
     #[arg(long, value_name = "WHERE", required_unless_present = "by", conflicts_with = "by")]
     #[arg(alias = "to-offset", allow_hyphen_values = true)]
     to: Option<Position>,
     /// Shift the offsets by this many records; a negative count moves them back
     #[arg(long, alias = "shift-by", value_name = "COUNT", allow_hyphen_values = true)]
     by: Option<i64>,
-    /// Reset only this topic; repeatable. By default, all partitions with a committed offset are reset
+    /// Reset only this topic; repeatable. By default, all partitions with a committed offset are
+    /// reset
     #[arg(long = "topic", short, value_name = "TOPIC", value_parser = topic::parse_name)]
     #[arg(alias = "topics", value_delimiter = ',')]
     topics: Vec<TopicName>,

@@ -27,7 +27,8 @@ use std::path::PathBuf;
 pub(crate) struct MirrorArgs {
     #[command(subcommand)]
     command: Option<MirrorCommand>,
-    /// The source cluster: one or more broker addresses, a saved context (`ottla context add`), or `kafka://HOST:PORT`
+    /// The source cluster: one or more broker addresses, a saved context (`ottla context add`), or
+    /// `kafka://HOST:PORT`
     #[arg(long, required = true, value_name = "HOST:PORT,…|CONTEXT")]
     from: Option<String>,
     /// The client.properties with the TLS and SASL settings of a Kafka source
@@ -64,7 +65,8 @@ enum MirrorCommand {
     Status(status::StatusArgs),
     /// Fail over: check that the copies have caught up, then make them writable
     Promote(promote::PromoteArgs),
-    /// Compare the source's topics with their copies record by record, and exit with 1 if they differ
+    /// Compare the source's topics with their copies record by record, and exit with 1 if they
+    /// differ
     Verify(verify::VerifyArgs),
 }
 

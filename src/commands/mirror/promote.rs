@@ -20,7 +20,8 @@ pub(super) struct PromoteArgs {
     /// Promote only the topics whose entire name matches
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
     topics: Option<TopicPattern>,
-    /// The source cluster, from which the remaining records are copied if no mirror is running; required for Kafka
+    /// The source cluster, from which the remaining records are copied if no mirror is running;
+    /// required for Kafka
     #[arg(long, value_name = "HOST:PORT,…|CONTEXT", conflicts_with = "force")]
     from: Option<String>,
     /// The client.properties with the TLS and SASL settings of a Kafka source

@@ -90,7 +90,8 @@ async fn connect_ottla(from: &str, target: &RemoteCluster) -> Result<RemoteClust
     Ok(source)
 }
 
-/// Attributes a connection failure to the source, for which `--from` takes the place of the connection flags.
+/// Attributes a connection failure to the source, for which `--from` takes the place of the
+/// connection flags.
 async fn source_failure(failure: Failure, client: &Client) -> Failure {
     let mut failure = probe::explain(failure, client, "--from").await;
     failure.message = format!("the source: {}", failure.message);

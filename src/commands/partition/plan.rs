@@ -9,7 +9,8 @@ use std::path::Path;
 use textfile::Syntax;
 
 const EXAMPLE: &str = r#"a plan has the form {"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2, 4]}]}"#;
-/// The fields that select what to move. Every field of [`MovePlan`] has a default, so any object would parse as one.
+/// The fields that select what to move. Every field of [`MovePlan`] has a default, so any object
+/// would parse as one.
 const SELECTORS: [&str; 3] = ["partitions", "away_from", "replication_factor"];
 
 /// Reads a plan from a file, or from standard input if `path` is `-`.

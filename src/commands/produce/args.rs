@@ -52,7 +52,8 @@ pub(crate) struct ProduceArgs {
     /// The format of the input [default: text, or json-values for JSON that spans several lines]
     #[arg(long, value_enum)]
     input: Option<InputArg>,
-    /// The character encoding of the input, such as utf-16 or windows-1252; records are sent as UTF-8
+    /// The character encoding of the input, such as utf-16 or windows-1252; records are sent as
+    /// UTF-8
     #[arg(long, value_name = "NAME")]
     pub(super) encoding: Option<Encoding>,
     #[command(flatten)]
@@ -126,8 +127,8 @@ struct KeyingArgs {
     /// Split each line at the first SEPARATOR into key and value; \t is a tab
     #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = parse_separator)]
     key_separator: Option<String>,
-    /// Use this field of a JSON object or this CSV column as the key; the value is the whole object. a.b selects the
-    /// field b of the object a
+    /// Use this field of a JSON object or this CSV column as the key; the value is the whole
+    /// object. a.b selects the field b of the object a
     #[arg(long, alias = "key-column", value_name = "FIELD")]
     key_field: Option<String>,
 }

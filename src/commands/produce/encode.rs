@@ -42,7 +42,8 @@ struct FieldEncoder {
 }
 
 impl RecordEncoder {
-    /// Loads the schemas that the flags select, so that a missing one fails before any input is read.
+    /// Loads the schemas that the flags select, so that a missing one fails before any input is
+    /// read.
     pub(super) async fn new(
         args: &SchemaArgs,
         topic: &TopicName,
@@ -54,14 +55,17 @@ impl RecordEncoder {
         })
     }
 
-    /// Returns whether `line` is a blank line between JSON values. One that stands for a tombstone is kept.
+    /// Returns whether `line` is a blank line between JSON values. One that stands for a tombstone
+    /// is kept.
     pub(super) fn skips(&self, line: &[u8], record: &ParsedRecord<'_>) -> bool {
         self.value.chosen.is_some() && record.value.is_some() && line.trim_ascii().is_empty()
     }
 
-    /// Encodes the key and the value in place. An error completes a sentence that starts with the line number.
+    /// Encodes the key and the value in place. An error completes a sentence that starts with the
+    /// line number.
     ///
-    /// Returns the headers to drop. Readers would prefer the id in such a header, and take the new one for data.
+    /// Returns the headers to drop. Readers would prefer the id in such a header, and take the new
+    /// one for data.
     pub(super) async fn encode(
         &mut self,
         record: &mut ParsedRecord<'_>,

@@ -1,4 +1,5 @@
-//! Parses the argument of `--header`: `name:value` as in rpk or, if it has no colon, `name=value` as in kcat.
+//! Parses the argument of `--header`: `name:value` as in rpk or, if it has no colon, `name=value`
+//! as in kcat.
 
 use std::str::FromStr;
 

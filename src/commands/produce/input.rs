@@ -81,7 +81,8 @@ impl Input {
         }
     }
 
-    /// Returns the flag that fits a line which could not be parsed, if the line suggests another format.
+    /// Returns the flag that fits a line which could not be parsed, if the line suggests another
+    /// format.
     pub(super) fn format_hint(&self, line: &[u8]) -> Option<&'static str> {
         match self {
             Self::Json if serde_json::from_slice::<&RawValue>(line).is_ok() => Some(
@@ -95,8 +96,8 @@ impl Input {
         }
     }
 
-    /// Parses a line into a record. Returns `None` for a blank line if lines are JSON, or if they need a separator that
-    /// the line lacks.
+    /// Parses a line into a record. Returns `None` for a blank line if lines are JSON, or if they
+    /// need a separator that the line lacks.
     pub(super) fn parse_line<'a>(
         &'a self,
         line: &'a [u8],
@@ -180,8 +181,8 @@ fn split_once<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8
     Some((line.get(..position)?, line.get(position + separator.len()..)?))
 }
 
-/// Extracts the key from a JSON line. A string yields its text. Any other value yields its canonical JSON, so that
-/// equivalent JSON gives the same key.
+/// Extracts the key from a JSON line. A string yields its text. Any other value yields its
+/// canonical JSON, so that equivalent JSON gives the same key.
 fn extract_key(line: &[u8], field: &str) -> Result<Option<Vec<u8>>, String> {
     let Some(json) = key_json(line, field)? else { return Ok(None) };
     if json.starts_with('"') {
@@ -200,7 +201,8 @@ fn key_json<'a>(line: &'a [u8], field: &str) -> Result<Option<&'a str>, String> 
     Ok((json != "null").then_some(json))
 }
 
-/// Looks up a field of a JSON object. If no field has the exact name, dots in the name select nested objects.
+/// Looks up a field of a JSON object. If no field has the exact name, dots in the name select
+/// nested objects.
 fn find_field<'a>(object: &'a [u8], name: &str) -> serde_json::Result<Option<&'a RawValue>> {
     let fields: BTreeMap<String, &'a RawValue> = serde_json::from_slice(object)?;
     if let Some(found) = fields.get(name) {

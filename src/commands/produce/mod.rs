@@ -9,8 +9,9 @@
 //! - Each partition has at most one batch in flight, so lines keep their order within a partition.
 //! - After a batch has failed, nothing more is sent to its partition.
 //! - Unacknowledged records total at most [`BUFFER_BYTES`], unless a single record is larger.
-//! - The command is an idempotent producer: a batch with an unknown outcome is retried and stored only once. With
-//!   `--acks leader` or `none` it is not idempotent, and retries such a batch only with `--retry-unknown`.
+//! - The command is an idempotent producer: a batch with an unknown outcome is retried and stored
+//!   only once. With `--acks leader` or `none` it is not idempotent, and retries such a batch only
+//!   with `--retry-unknown`.
 
 mod args;
 mod encode;
@@ -161,9 +162,11 @@ struct Destination {
 }
 
 impl Destination {
-    /// Returns the record to send for a parsed line. `now` is the timestamp for a line that has none.
+    /// Returns the record to send for a parsed line. `now` is the timestamp for a line that has
+    /// none.
     fn record<'a>(&'a self, line: &'a ParsedRecord<'_>, now: i64) -> NewRecord<'a> {
-        // Records without a key that came from the same partition stay together, so that they keep their order.
+        // Records without a key that came from the same partition stay together, so that they keep
+        // their order.
         let source = line.partition.filter(|_| line.key.is_none());
         let partition =
             self.fixed_partition.or(source.map(|partition| partition % self.partitions));
@@ -202,7 +205,8 @@ impl ProduceRunState {
         if matches!(stop, InputStopReason::Failed(_)) {
             self.writer.discard_open_batches();
         } else {
-            // Send the lines that were read before Ctrl-C too, because they have been consumed from their source.
+            // Send the lines that were read before Ctrl-C too, because they have been consumed from
+            // their source.
             self.writer.send_open_batches();
         }
         let interrupted = ctrl_c();
@@ -264,7 +268,8 @@ impl ProduceRunState {
         }
     }
 
-    /// Passes the items of a chunk to the writer. Fails at an invalid item, or if the input ended with an error.
+    /// Passes the items of a chunk to the writer. Fails at an invalid item, or if the input ended
+    /// with an error.
     async fn send_chunk(&mut self, chunk: &mut Chunk) -> Result<(), Failure> {
         let now_ms = clock::now_ms();
         let unit = chunk.unit;
@@ -318,7 +323,8 @@ impl ProduceRunState {
 }
 
 impl InputStopReason {
-    /// Adds a failure to the stop reason. Partitions can fail independently, and every failure is reported.
+    /// Adds a failure to the stop reason. Partitions can fail independently, and every failure is
+    /// reported.
     fn and_failed(self, failure: Failure) -> Self {
         match self {
             Self::End | Self::Interrupted => Self::Failed(failure),

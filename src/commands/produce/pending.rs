@@ -1,8 +1,8 @@
-//! Tracks which input lines are in which unacknowledged batch, so that outcomes can be counted and failures can name
-//! their lines.
+//! Tracks which input lines are in which unacknowledged batch, so that outcomes can be counted and
+//! failures can name their lines.
 //!
-//! There is one entry per batch. The producer's buffer bounds their number, because entries of completed batches are
-//! removed before more input is read.
+//! There is one entry per batch. The producer's buffer bounds their number, because entries of
+//! completed batches are removed before more input is read.
 
 use super::read::Unit;
 use crate::cli::exit::Exit;
@@ -24,7 +24,8 @@ pub(super) enum BatchSendOutcome {
         /// The total size of the keys and values, in bytes.
         bytes: u64,
     },
-    /// The batch was not appended, or its outcome is unknown. No further batches are sent to its partition.
+    /// The batch was not appended, or its outcome is unknown. No further batches are sent to its
+    /// partition.
     Failed(Failure),
     /// The batch was not sent, because another batch failed.
     Unsent {
@@ -90,7 +91,8 @@ impl PendingBatches {
         });
     }
 
-    /// Returns the next outcome of any partition, or `None` if no batch is pending. This method is cancel safe.
+    /// Returns the next outcome of any partition, or `None` if no batch is pending. This method is
+    /// cancel safe.
     pub(super) async fn next(&mut self) -> Option<BatchSendOutcome> {
         let (partition, result) = self.oldest.next().await?;
         let batches = self.partitions.entry(partition).or_default();

@@ -1,4 +1,5 @@
-//! The flags of `ottla produce` that select schemas. Each of them turns the encoding of its field on.
+//! The flags of `ottla produce` that select schemas. Each of them turns the encoding of its field
+//! on.
 
 use crate::commands::schema::registry::{parse_number, parse_subject, parse_version};
 
@@ -19,7 +20,8 @@ pub(super) struct SchemaArgs {
     #[arg(long, value_name = "N", value_parser = parse_number)]
     #[arg(conflicts_with_all = ["value_schema_subject", "value_schema_version"])]
     value_schema_id: Option<i32>,
-    /// Encode the values as the Protobuf message with this full name [default: the first of the schema]
+    /// Encode the values as the Protobuf message with this full name [default: the first of the
+    /// schema]
     #[arg(long, value_name = "NAME")]
     value_schema_message: Option<String>,
     /// Encode each JSON key with the latest schema of the subject TOPIC-key
@@ -35,7 +37,8 @@ pub(super) struct SchemaArgs {
     #[arg(long, value_name = "N", value_parser = parse_number)]
     #[arg(conflicts_with_all = ["key_schema_subject", "key_schema_version"])]
     key_schema_id: Option<i32>,
-    /// Encode the keys as the Protobuf message with this full name [default: the first of the schema]
+    /// Encode the keys as the Protobuf message with this full name [default: the first of the
+    /// schema]
     #[arg(long, value_name = "NAME")]
     key_schema_message: Option<String>,
 }

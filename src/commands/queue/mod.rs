@@ -93,7 +93,8 @@ pub(crate) fn parse_name(text: &str) -> Result<String, String> {
     Ok(name.as_str().to_owned())
 }
 
-/// Adds a hint for a missing queue or topic. A broker of an earlier release does not know the routes at all.
+/// Adds a hint for a missing queue or topic. A broker of an earlier release does not know the
+/// routes at all.
 async fn explain_not_found(failure: Failure, client: &Client) -> Failure {
     let level = client.cluster().await.map_or(QUEUES_LEVEL, |cluster| cluster.feature_level);
     if level < QUEUES_LEVEL {

@@ -26,8 +26,8 @@ pub(crate) struct ResetArgs {
     /// The queue to reset
     #[arg(value_parser = super::parse_name)]
     name: String,
-    /// Target position: earliest, latest, N (an offset), -N (the last N records of each partition), or @TIME (a date,
-    /// RFC 3339, ms since 1970, or -1h)
+    /// Target position: earliest, latest, N (an offset), -N (the last N records of each partition),
+    /// or @TIME (a date, RFC 3339, ms since 1970, or -1h)
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     to: Position,
     /// Reset only this topic; repeatable
@@ -91,7 +91,8 @@ async fn plan(
         if !args.topics.is_empty() && !args.topics.contains(&topic) {
             continue;
         }
-        // The view of the queue lacks the unavailable partitions, which must not be skipped silently.
+        // The view of the queue lacks the unavailable partitions, which must not be skipped
+        // silently.
         let numbers: Vec<u32> = match args.partition {
             Some(number) => vec![number],
             None => {

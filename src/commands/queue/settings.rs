@@ -26,7 +26,8 @@ pub(super) struct SettingArgs {
     /// The maximum number of locked records per partition; 2000 in a new queue
     #[arg(long, value_name = "COUNT")]
     locks_max: Option<u64>,
-    /// The delay before the second delivery, which doubles with each further one; none in a new queue
+    /// The delay before the second delivery, which doubles with each further one; none in a new
+    /// queue
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     backoff: Option<Duration>,
     /// The upper bound of the back-off; 1h in a new queue
@@ -53,7 +54,8 @@ enum Start {
 }
 
 impl SettingArgs {
-    /// Returns the changes that the flags specify, which also restore the defaults of the `deleted` settings.
+    /// Returns the changes that the flags specify, which also restore the defaults of the `deleted`
+    /// settings.
     pub(super) fn into_spec(self, deleted: Vec<String>) -> Result<QueueSpec, Failure> {
         let millis = |duration: Duration| duration.as_millis().to_string();
         let flags = [

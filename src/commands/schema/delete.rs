@@ -23,7 +23,8 @@ pub(crate) struct DeleteArgs {
     /// Delete only this version
     #[arg(long, value_name = "N", value_parser = parse_number)]
     version: Option<i32>,
-    /// Also remove the schemas; their records cannot be decoded unless another version has the same id
+    /// Also remove the schemas; their records cannot be decoded unless another version has the same
+    /// id
     #[arg(long)]
     permanent: bool,
     /// Skip the confirmation prompt, which appears only on a terminal

@@ -20,7 +20,8 @@ pub(super) struct SchemaFileArgs {
     /// The language of the schema [default: avro for .avsc, protobuf for .proto, json for .json]
     #[arg(long = "type", value_name = "TYPE", value_enum, ignore_case = true)]
     schema_type: Option<SchemaType>,
-    /// Resolve an Avro type, a Protobuf import or a $ref to this version, by default the latest; repeatable
+    /// Resolve an Avro type, a Protobuf import or a $ref to this version, by default the latest;
+    /// repeatable
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = parse_reference)]
     references: Vec<SchemaReference>,
 }
@@ -60,7 +61,8 @@ impl SchemaFileArgs {
         Ok(NewSchema { schema, schema_type, references: &self.references, id: None, version: None })
     }
 
-    /// Returns a hint for an invalid schema whose type may be wrong. Avro schemas are often kept in `.json` files too.
+    /// Returns a hint for an invalid schema whose type may be wrong. Avro schemas are often kept in
+    /// `.json` files too.
     pub(super) fn type_hint(&self) -> Option<&'static str> {
         let is_guessed =
             self.schema_type.is_none() && type_of(&self.file) == Some(SchemaType::Json);
@@ -69,7 +71,8 @@ impl SchemaFileArgs {
 }
 
 impl NewSchema<'_> {
-    /// Returns a request with this body. It is safe to retry, because a repeated registration finds the first one.
+    /// Returns a request with this body. It is safe to retry, because a repeated registration finds
+    /// the first one.
     pub(super) fn post(&self, target: String) -> Call {
         Call::new(Method::POST, target).json(self).repeatable()
     }

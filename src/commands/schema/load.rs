@@ -37,8 +37,8 @@ impl SchemaSelector {
     }
 }
 
-/// Returns the referenced texts, each after its own dependencies. As on the nodes, only the first reference of each name
-/// counts.
+/// Returns the referenced texts, each after its own dependencies. As on the nodes, only the first
+/// reference of each name counts.
 async fn dependencies(
     registry: &Registry,
     references: Vec<SchemaReference>,

@@ -109,7 +109,8 @@ impl Registry {
         self.get(format!("{}?deleted=true", version_path(subject, version))).await
     }
 
-    /// Reads the schema with an id. If another registry has used the id twice, `subject` tells the schemas apart.
+    /// Reads the schema with an id. If another registry has used the id twice, `subject` tells the
+    /// schemas apart.
     pub(super) async fn by_id(
         &self,
         id: i32,
@@ -136,7 +137,8 @@ pub(super) fn tolerate<T>(codes: &[u32], result: Result<T, Failure>) -> Result<O
     }
 }
 
-/// Parses a subject. A name that no subject can have would pass every check, and `..` would change the request's path.
+/// Parses a subject. A name that no subject can have would pass every check, and `..` would change
+/// the request's path.
 pub(crate) fn parse_subject(text: &str) -> Result<String, String> {
     if text.is_empty() || text.len() > NAME_BYTES_MAX || text.contains(char::is_control) {
         Err(format!("a subject has 1 to {NAME_BYTES_MAX} bytes and no control characters"))

@@ -1,4 +1,5 @@
-//! `ottla schema compatibility` and `ottla schema mode`. A subject inherits each from the registry unless it has its own.
+//! `ottla schema compatibility` and `ottla schema mode`. A subject inherits each from the registry
+//! unless it has its own.
 
 use super::registry::{Registry, code, parse_subject, tolerate};
 use crate::cli::exit::Exit;

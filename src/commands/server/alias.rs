@@ -1,7 +1,7 @@
 //! A second HTTP port of a node, which forwards each connection to the first.
 //!
-//! It runs in the node's process, so that it refuses connections once the node has exited. A client can then tell that its
-//! request was not received.
+//! It runs in the node's process, so that it refuses connections once the node has exited. A client
+//! can then tell that its request was not received.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,7 +15,8 @@ const CONNECTIONS_MAX: usize = 4096;
 /// The pause after a failed accept, which usually means that no file descriptor is free.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Forwards the connections to `alias` to `node`, until the returned task is dropped. The node runs even if that fails.
+/// Forwards the connections to `alias` to `node`, until the returned task is dropped. The node runs
+/// even if that fails.
 pub(super) async fn start(alias: Option<SocketAddr>, node: SocketAddr) -> Option<JoinSet<()>> {
     let alias = alias?;
     let task = forward(alias, node).await;

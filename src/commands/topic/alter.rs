@@ -44,7 +44,8 @@ pub(crate) struct AlterArgs {
     sure: YesFlag,
 }
 
-/// Changes the replication factor if requested, then applies all setting changes together and prints them.
+/// Changes the replication factor if requested, then applies all setting changes together and
+/// prints them.
 pub(super) async fn run(
     args: AlterArgs,
     client: &Client,
@@ -95,7 +96,8 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
-/// Changes the replication factor, optionally waits for the moves, and returns the topic's current description.
+/// Changes the replication factor, optionally waits for the moves, and returns the topic's current
+/// description.
 async fn change_replication_factor(
     name: &TopicName,
     factor: u32,
@@ -113,8 +115,8 @@ async fn change_replication_factor(
     Ok(client.describe(name).await?)
 }
 
-/// Describes the requested and the current replication factor. They can differ, because replicas are added and removed
-/// asynchronously.
+/// Describes the requested and the current replication factor. They can differ, because replicas
+/// are added and removed asynchronously.
 fn format_replication(topic: &TopicView, desired: u32) -> String {
     let name = &topic.name;
     let replicas = pluralize(desired, "replica");

@@ -17,10 +17,12 @@ pub(crate) struct CreateArgs {
     /// The topic's name: a-z, A-Z, 0-9, '.', '_' and '-'
     #[arg(value_parser = super::parse_name)]
     name: TopicName,
-    /// Number of partitions, 1 to 4000; defaults to the new-topic-partitions setting, which is 1 unless changed
+    /// Number of partitions, 1 to 4000; defaults to the new-topic-partitions setting, which is 1
+    /// unless changed
     #[arg(long, short, value_name = "N")]
     partitions: Option<u32>,
-    /// Number of replicas per partition: 1, 3 or 5; defaults to 3, or to 1 with fewer than three brokers
+    /// Number of replicas per partition: 1, 3 or 5; defaults to 3, or to 1 with fewer than three
+    /// brokers
     #[arg(long, short, alias = "replicas", value_name = "N")]
     replication_factor: Option<u32>,
     /// Set a topic setting, such as retention.ms=7d or retention.bytes=10GB; repeatable

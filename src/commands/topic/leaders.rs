@@ -1,4 +1,5 @@
-//! Checks the leaders of a topic that was created or changed. A partition accepts no records until it has one.
+//! Checks the leaders of a topic that was created or changed. A partition accepts no records until
+//! it has one.
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -12,7 +13,8 @@ use tokio::time::{Instant, interval};
 /// The polling interval while waiting for leaders.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits until every partition of the topic has a leader. On timeout, the error reports how many have one.
+/// Waits until every partition of the topic has a leader. On timeout, the error reports how many
+/// have one.
 pub(super) async fn await_leaders(client: &Client, name: &TopicName) -> Result<Exit, Failure> {
     let deadline = Instant::now() + client.timeout();
     let mut ticker = interval(POLL_INTERVAL);
@@ -37,7 +39,8 @@ pub(super) async fn await_leaders(client: &Client, name: &TopicName) -> Result<E
     }
 }
 
-/// Warns if no broker is in a topic's `leader.rack`. That is not an error, because such a broker may join later.
+/// Warns if no broker is in a topic's `leader.rack`. That is not an error, because such a broker
+/// may join later.
 pub(super) async fn warn_about_empty_rack(rack: Option<&String>, client: &Client, output: &Output) {
     let Some(rack) = rack.map(|it| it.trim()).filter(|it| !it.is_empty()) else { return };
     let Ok(cluster) = client.cluster().await else { return };

@@ -1,4 +1,5 @@
-//! `ottla topic`: manages topics, with one module per subcommand. Also re-exports the types and limits for topic names.
+//! `ottla topic`: manages topics, with one module per subcommand. Also re-exports the types and
+//! limits for topic names.
 
 mod add_partitions;
 mod alter;
@@ -73,7 +74,8 @@ pub(crate) fn parse_name(text: &str) -> Result<TopicName, String> {
     TopicName::new(text).map_err(|error| error.message)
 }
 
-/// Describes a topic. If it does not exist, the hint suggests a similar name and the command that creates it.
+/// Describes a topic. If it does not exist, the hint suggests a similar name and the command that
+/// creates it.
 pub(crate) async fn describe_existing(
     client: &Client,
     name: &TopicName,
@@ -84,8 +86,8 @@ pub(crate) async fn describe_existing(
     }
 }
 
-/// Converts the error of a topic request into a failure. If the topic does not exist, the hint suggests a similar name
-/// and the command that creates it.
+/// Converts the error of a topic request into a failure. If the topic does not exist, the hint
+/// suggests a similar name and the command that creates it.
 async fn topic_failure(client: &Client, name: &TopicName, error: Error) -> Failure {
     let failure = Failure::from(error);
     if failure.exit != Exit::NotFound {
@@ -106,7 +108,8 @@ async fn topic_failure(client: &Client, name: &TopicName, error: Error) -> Failu
     })
 }
 
-/// Converts the error of a request that removes a topic or its records. Creating a missing topic would not help.
+/// Converts the error of a request that removes a topic or its records. Creating a missing topic
+/// would not help.
 async fn removal_failure(client: &Client, name: &TopicName, error: Error) -> Failure {
     let failure = Failure::from(error);
     if failure.exit != Exit::NotFound {
@@ -135,7 +138,8 @@ async fn check_partition_exists(
     Ok(())
 }
 
-/// Returns the existing topic whose name is most similar, if the topics can be listed and one is similar enough.
+/// Returns the existing topic whose name is most similar, if the topics can be listed and one is
+/// similar enough.
 async fn similar_topic(client: &Client, name: &TopicName) -> Option<String> {
     let topics = client.topics().await.ok()?;
     nearest(name.as_str(), topics.iter().map(|topic| topic.name.as_str())).map(str::to_owned)

@@ -1,4 +1,5 @@
-//! Warnings about the queues that a change to a topic affects. A failed lookup does not prevent the change.
+//! Warnings about the queues that a change to a topic affects. A failed lookup does not prevent the
+//! change.
 
 use crate::cli::output::Output;
 use crate::cli::size::pluralize;
@@ -11,7 +12,8 @@ use tokio::time::timeout;
 /// How long one lookup may delay a command.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Names each queue that reads one of `topics`, with its backlog there, and each that writes dead letters to one.
+/// Names each queue that reads one of `topics`, with its backlog there, and each that writes dead
+/// letters to one.
 pub(crate) async fn warn_before_deletion(topics: &[&str], client: &Client, output: &Output) {
     for queue in list(client, output).await {
         let name = escape_line(&queue.name);

@@ -8,8 +8,8 @@ use std::str::FromStr;
 pub(super) struct Setting {
     /// The name of the setting.
     pub(super) name: String,
-    /// The value of the setting, which may be empty and may contain `=`. Units are already converted, because
-    /// older brokers reject them.
+    /// The value of the setting, which may be empty and may contain `=`. Units are already
+    /// converted, because older brokers reject them.
     pub(super) value: String,
 }
 

@@ -23,8 +23,8 @@ pub(crate) struct TrimArgs {
     #[arg(long, short, alias = "partitions", value_name = "P")]
     #[arg(value_parser = position::parse_partition, allow_negative_numbers = true)]
     partition: u32,
-    /// The first record to keep: latest (keep none), N (an offset), -N (the last N records), or @TIME (a date, RFC
-    /// 3339, ms since 1970, or -1h)
+    /// The first record to keep: latest (keep none), N (an offset), -N (the last N records), or
+    /// @TIME (a date, RFC 3339, ms since 1970, or -1h)
     #[arg(long, alias = "offset", short_alias = 'o')]
     #[arg(value_name = "WHERE", allow_hyphen_values = true)]
     before: Position,

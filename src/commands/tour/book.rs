@@ -1,4 +1,5 @@
-//! The data of the tour: one record per word of a book, and the check that the records read back match the book.
+//! The data of the tour: one record per word of a book, and the check that the records read back
+//! match the book.
 
 use client::consumer::Record;
 use std::collections::BTreeMap;
@@ -17,8 +18,8 @@ pub(super) struct Word {
     pub(super) text: &'static str,
 }
 
-/// Returns all words with the chapters interleaved, as if each chapter had its own concurrent writer: the first word of
-/// every chapter, then the second, and so on.
+/// Returns all words with the chapters interleaved, as if each chapter had its own concurrent
+/// writer: the first word of every chapter, then the second, and so on.
 pub(super) fn words() -> Vec<Word> {
     let mut chapters: Vec<_> =
         chapters().map(|(chapter, text)| (chapter, split_words(text))).collect();
@@ -49,7 +50,8 @@ fn chapters() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-/// Splits a text into words that keep their trailing whitespace, so that concatenating them restores the text.
+/// Splits a text into words that keep their trailing whitespace, so that concatenating them
+/// restores the text.
 fn split_words(mut text: &'static str) -> impl Iterator<Item = &'static str> {
     std::iter::from_fn(move || {
         let word = text.find(char::is_whitespace).unwrap_or(text.len());
@@ -62,7 +64,8 @@ fn split_words(mut text: &'static str) -> impl Iterator<Item = &'static str> {
     })
 }
 
-/// Reassembles the book from the records, and returns the first difference from what was written as an error.
+/// Reassembles the book from the records, and returns the first difference from what was written as
+/// an error.
 pub(super) fn compare(written: &[Word], read: &[Record]) -> Result<(), String> {
     let mut ends: BTreeMap<u32, u64> = BTreeMap::new();
     for record in read {

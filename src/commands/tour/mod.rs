@@ -1,12 +1,14 @@
-//! `ottla tour`: a self-checking demonstration of replication and failover on this machine. The command:
+//! `ottla tour`: a self-checking demonstration of replication and failover on this machine. The
+//! command:
 //!
 //! 1. starts three nodes as child processes;
 //! 2. creates a topic that is replicated to all three;
 //! 3. writes a book, one record per word, and kills a leader with `kill -9` half-way;
 //! 4. reads everything back from the surviving nodes, and compares it with the book.
 //!
-//! A slow machine does not fail the tour: each step waits for a condition, reports what it is waiting for, and times
-//! out only after [`STEP_TIMEOUT`]. The processes and their data are removed whether the tour succeeds or fails.
+//! A slow machine does not fail the tour: each step waits for a condition, reports what it is
+//! waiting for, and times out only after [`STEP_TIMEOUT`]. The processes and their data are removed
+//! whether the tour succeeds or fails.
 
 mod book;
 
@@ -44,7 +46,8 @@ struct TourReport {
     keys: usize,
     partitions: u32,
     killed: KilledNode,
-    /// The time from the kill until all records were acknowledged, including the second half of the book.
+    /// The time from the kill until all records were acknowledged, including the second half of the
+    /// book.
     seconds_from_kill_to_end: f64,
 }
 
@@ -160,8 +163,9 @@ async fn create_topic(client: &Client, topic: &TopicName) -> Result<(), Failure>
 /// The delay between retries.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Writes all words. After the first half, kills the node that leads the most partitions while records are in flight.
-/// Returns that node and the seconds from the kill until all records were acknowledged.
+/// Writes all words. After the first half, kills the node that leads the most partitions while
+/// records are in flight. Returns that node and the seconds from the kill until all records were
+/// acknowledged.
 async fn write_book(
     words: &[Word],
     nodes: &TemporaryCluster,

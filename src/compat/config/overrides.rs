@@ -5,7 +5,8 @@ use clap::{Args as _, Command, FromArgMatches as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Defines [`Overrides`] from its fields. The types stay tokens, because clap recognizes `Vec` by its spelling.
+/// Defines [`Overrides`] from its fields. The types stay tokens, because clap recognizes `Vec` by
+/// its spelling.
 macro_rules! overrides {
     ($($(#[$attribute:meta])* $name:ident: $type:ident $(<$item:ident>)? = $variable:literal,)*) => {
         /// Optional values for the fields of [`Config`], named as the flags of `ottla server`.
@@ -69,7 +70,8 @@ impl Overrides {
             |error: &dyn std::fmt::Display| ConfigError(format!("{}: {error}", path.display()));
         let flags = Self::augment_args(Command::new("overrides"))
             .mut_args(|flag| flag.env(None::<&'static str>));
-        // The file is valid for `ottla server`, but a setting that has no field here must not be dropped silently.
+        // The file is valid for `ottla server`, but a setting that has no field here must not be
+        // dropped silently.
         let table: toml::Table = toml::from_str(text).map_err(|error| invalid(&error))?;
         let has_field = |key: &str| flags.get_arguments().any(|flag| flag.get_long() == Some(key));
         if let Some(key) = table.keys().find(|key| !has_field(key)) {

@@ -20,14 +20,16 @@ const EVICTION_QUEUE_MAX: usize = 1 << 16;
 pub(super) struct Committer {
     shared: Arc<SharedLogResources<LogCore>>,
     pending: HashMap<GroupId, PendingWrites>,
-    /// The eviction queue of written entries in the tail caches, oldest first. Each item is a log and the end index of
-    /// a range.
+    /// The eviction queue of written entries in the tail caches, oldest first. Each item is a log
+    /// and the end index of a range.
     eviction_queue: VecDeque<(Weak<LogCore>, Index)>,
-    /// The purges of this cycle whose purge point is not durable yet, each with the segments to remove.
+    /// The purges of this cycle whose purge point is not durable yet, each with the segments to
+    /// remove.
     purges: Vec<(Arc<LogCore>, Vec<Index>)>,
 }
 
-/// An operation that has been executed and now waits only for the cycle's shared steps, such as the barrier.
+/// An operation that has been executed and now waits only for the cycle's shared steps, such as the
+/// barrier.
 struct ExecutedOp {
     log: Arc<LogCore>,
     bytes: usize,
@@ -57,7 +59,8 @@ impl Committer {
         }
     }
 
-    /// Returns the earliest time at which a flush policy requires a barrier, even if no operation arrives.
+    /// Returns the earliest time at which a flush policy requires a barrier, even if no operation
+    /// arrives.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.pending.values().filter_map(PendingWrites::sync_deadline).min()
     }
@@ -86,7 +89,8 @@ impl Committer {
         self.evict();
     }
 
-    /// Makes the cycle's purge points durable with a single flush, then removes the segments below them.
+    /// Makes the cycle's purge points durable with a single flush, then removes the segments below
+    /// them.
     fn finish_purges(&mut self) {
         if self.purges.is_empty() {
             return;
@@ -107,7 +111,8 @@ impl Committer {
     fn execute(&mut self, op: Op<LogCore>, now: Instant) -> ExecutedOp {
         let Op { log, kind, bytes, completion } = op;
         let mut executed = ExecutedOp { log, bytes, completion, effect: PendingOpEffect::None };
-        // An operation that follows a purge must not reach the disk before the purge does, or the log would have a gap.
+        // An operation that follows a purge must not reach the disk before the purge does, or the
+        // log would have a gap.
         if self.purges.iter().any(|(log, _)| log.group() == executed.log.group()) {
             self.finish_purges();
         }
@@ -178,8 +183,8 @@ impl Committer {
         Ok(())
     }
 
-    /// Syncs the log's dirty segments and then seals the active one, so that any segment with a successor is known to
-    /// be complete.
+    /// Syncs the log's dirty segments and then seals the active one, so that any segment with a
+    /// successor is known to be complete.
     fn roll(&mut self, log: &Arc<LogCore>, seals: Option<SealedSegmentMeta>) -> io::Result<()> {
         let engine = Arc::clone(&self.shared.engine);
         let pending = self.pending_writes(log);
@@ -239,8 +244,8 @@ impl Committer {
         log.record_removed(remove)
     }
 
-    /// Removes all data of a group. A marker row is written first, so that the next start finishes a removal that a
-    /// crash interrupted.
+    /// Removes all data of a group. A marker row is written first, so that the next start finishes
+    /// a removal that a crash interrupted.
     fn remove(&self, log: &Arc<LogCore>) -> io::Result<()> {
         let group = log.group();
         log.mark_removed();
@@ -257,8 +262,8 @@ impl Committer {
         self.eviction_queue.push_back((Arc::downgrade(&pending.log), pending.written));
     }
 
-    /// Completes the operations that need no barrier, and returns the rest. If any operation of a log needs the
-    /// barrier, all of that log's operations wait, so that they complete in order.
+    /// Completes the operations that need no barrier, and returns the rest. If any operation of a
+    /// log needs the barrier, all of that log's operations wait, so that they complete in order.
     fn complete_without_barrier(&self, executed: Vec<ExecutedOp>) -> Vec<ExecutedOp> {
         let mut remaining = Vec::new();
         for executed in executed {
@@ -361,7 +366,8 @@ impl Committer {
         }
     }
 
-    /// Fails the whole node, because it cannot persist votes or purge points without the state store.
+    /// Fails the whole node, because it cannot persist votes or purge points without the state
+    /// store.
     fn fail_node<'a>(&self, error: &io::Error, logs: impl Iterator<Item = &'a Arc<LogCore>>) {
         self.shared.fail(Fault::of(error), error.to_string());
         for log in logs {

@@ -1,8 +1,9 @@
-//! The commit delay: a pause between two cycles, so that more small writes share one barrier, like `commit_delay` in
-//! Postgres.
+//! The commit delay: a pause between two cycles, so that more small writes share one barrier, like
+//! `commit_delay` in Postgres.
 //!
-//! When all cores are busy, writes wait for CPU time anyway, and fewer barriers leave more of it for them. When a core
-//! is idle, a pause would only add latency. The delay therefore adapts to the machine's idle time:
+//! When all cores are busy, writes wait for CPU time anyway, and fewer barriers leave more of it
+//! for them. When a core is idle, a pause would only add latency. The delay therefore adapts to the
+//! machine's idle time:
 //!
 //! | idle time across all cores | delay |
 //! |---|---|
@@ -10,8 +11,8 @@
 //! | more than [`IDLE_PERCENT_HIGH`] | is halved |
 //! | unknown, as on systems without `/proc/stat` | is zero |
 //!
-//! The delay is measured from the start of a cycle, so a slow disk causes no additional pause. There is also no delay
-//! after a cycle with few operations or with large ones.
+//! The delay is measured from the start of a cycle, so a slow disk causes no additional pause.
+//! There is also no delay after a cycle with few operations or with large ones.
 
 use crate::log::{LogCore, Op};
 use std::fs::File;
@@ -24,7 +25,8 @@ const IDLE_PERCENT_LOW: u64 = 10;
 const IDLE_PERCENT_HIGH: u64 = 20;
 /// The kernel counts idle time in hundredths of a second.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
-/// The minimum number of operations in a cycle that suggests that a delay would collect more of them.
+/// The minimum number of operations in a cycle that suggests that a delay would collect more of
+/// them.
 const OPS_MIN: usize = 3;
 /// The cycle size above which no delay is applied, because the barrier's cost is already amortized.
 const BYTES_MAX: usize = 64 << 10;
@@ -49,7 +51,8 @@ impl CommitDelay {
         Self { delay: Duration::ZERO, sampled_at: now, sample: None }
     }
 
-    /// Returns the minimum time between the start of a cycle with `ops` and the start of the next cycle.
+    /// Returns the minimum time between the start of a cycle with `ops` and the start of the next
+    /// cycle.
     pub(super) fn for_cycle(&mut self, ops: &[Op<LogCore>], now: Instant) -> Duration {
         if !is_worth_waiting(ops.iter().map(|op| op.bytes)) {
             return Duration::ZERO;
@@ -85,8 +88,8 @@ impl CpuTime {
         Self::parse(&BufReader::new(file).lines().next()?.ok()?)
     }
 
-    /// Parses the first line of `proc_stat(5)`. I/O wait counts as idle. Guest time is skipped, because user time
-    /// already includes it.
+    /// Parses the first line of `proc_stat(5)`. I/O wait counts as idle. Guest time is skipped,
+    /// because user time already includes it.
     fn parse(line: &str) -> Option<Self> {
         let columns = line.strip_prefix("cpu ")?.split_whitespace().take(8);
         let ticks: Vec<u64> = columns.map(|ticks| ticks.parse().ok()).collect::<Option<_>>()?;

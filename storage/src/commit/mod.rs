@@ -1,5 +1,5 @@
-//! The commit thread, of which each node has one. It is the only writer of all logs. In a simulation, the caller runs
-//! its cycles instead (see `stepped`).
+//! The commit thread, of which each node has one. It is the only writer of all logs. In a
+//! simulation, the caller runs its cycles instead (see `stepped`).
 //!
 //! Each cycle drains the queue and performs these steps for all groups together:
 //!
@@ -13,9 +13,9 @@
 //!   a short pause, if there are many small writes and no core is idle (`delay`)
 //! ```
 //!
-//! Invariants: each callback is called exactly once, and never reports success for a write that the disk rejected. An
-//! error fails the log permanently. A failed `fsync` is never retried, because the retry would report success for pages
-//! that the first call lost.
+//! Invariants: each callback is called exactly once, and never reports success for a write that the
+//! disk rejected. An error fails the log permanently. A failed `fsync` is never retried, because
+//! the retry would report success for pages that the first call lost.
 
 mod cycle;
 mod delay;

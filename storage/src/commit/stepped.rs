@@ -1,4 +1,5 @@
-//! Commit cycles driven by the caller, for simulations, which have a single thread and a virtual clock.
+//! Commit cycles driven by the caller, for simulations, which have a single thread and a virtual
+//! clock.
 
 use super::cycle::Committer;
 use crate::log::{LogCore, RunPending, SharedLogResources};
@@ -20,7 +21,8 @@ impl ManualCommitDriver {
         Self { shared: Arc::downgrade(shared), committer, clock }
     }
 
-    /// Runs one cycle if there is work. Returns when the next cycle is due even if no further operation arrives.
+    /// Runs one cycle if there is work. Returns when the next cycle is due even if no further
+    /// operation arrives.
     pub(crate) fn run(&self) -> Option<Instant> {
         let mut committer = self.committer.lock();
         let has_more = self.cycle(&mut committer);

@@ -23,8 +23,8 @@ impl CommitThread {
         Ok(Self { handle: Mutex::new(Some(thread)) })
     }
 
-    /// Waits for the thread to exit. Close its queue first. If called from a callback, which runs on the commit thread
-    /// itself, it detaches the thread instead.
+    /// Waits for the thread to exit. Close its queue first. If called from a callback, which runs
+    /// on the commit thread itself, it detaches the thread instead.
     pub(crate) fn join(&self) {
         let handle = self.handle.lock().take();
         if let Some(handle) = handle.filter(|handle| handle.thread().id() != current().id()) {

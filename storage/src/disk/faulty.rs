@@ -1,5 +1,5 @@
-//! An in-memory disk with fault injection, for tests. It is deterministic: the same seed and the same calls cause the
-//! same data loss.
+//! An in-memory disk with fault injection, for tests. It is deterministic: the same seed and the
+//! same calls cause the same data loss.
 //!
 //! ```text
 //!   write, set_len ──▶ volatile bytes ──sync_data──▶ durable bytes        per file
@@ -9,12 +9,12 @@
 //! The effects of a power loss:
 //! - Each unsynced 512-byte sector write is independently kept, lost or torn.
 //! - A prefix of the unsynced changes to each file's length survives.
-//! - A prefix of the unsynced directory changes survives, as on a journaling file system. Syncing a directory persists
-//!   all changes up to the last one in that directory.
+//! - A prefix of the unsynced directory changes survives, as on a journaling file system. Syncing a
+//!   directory persists all changes up to the last one in that directory.
 //! - A file whose directory entry is lost is gone, even if its data was synced.
 //!
-//! As on Linux, a failed sync marks the written pages as clean although they are not durable, so a later sync neither
-//! writes them nor reports an error.
+//! As on Linux, a failed sync marks the written pages as clean although they are not durable, so a
+//! later sync neither writes them nor reports an error.
 
 mod chance;
 mod file_state;
@@ -60,8 +60,8 @@ impl FaultyDisk {
         Self::from_machine(SimulatedMachine::new(seed))
     }
 
-    /// Simulates a power loss, in which a random part of the unsynced data survives. Returns the disk after the reboot.
-    /// All later calls on this disk and its open files fail.
+    /// Simulates a power loss, in which a random part of the unsynced data survives. Returns the
+    /// disk after the reboot. All later calls on this disk and its open files fail.
     #[must_use]
     pub fn power_cut(&self) -> Self {
         let mut machine = self.lock();
@@ -81,8 +81,9 @@ impl FaultyDisk {
         self.lock().power == Power::On
     }
 
-    /// Simulates killing the process while the machine keeps running, so that no writes are lost, even unsynced ones.
-    /// Returns the disk as the next process sees it. All later calls on this disk and its open files fail.
+    /// Simulates killing the process while the machine keeps running, so that no writes are lost,
+    /// even unsynced ones. Returns the disk as the next process sees it. All later calls on this
+    /// disk and its open files fail.
     #[must_use]
     pub fn process_killed(&self) -> Self {
         let mut machine = self.lock();
@@ -101,10 +102,12 @@ impl FaultyDisk {
         self.lock().failing_syncs = count;
     }
 
-    /// Fails the background writeback of every unsynced write: the pages become clean without reaching the medium.
+    /// Fails the background writeback of every unsynced write: the pages become clean without
+    /// reaching the medium.
     ///
-    /// Each handle that is open on an affected file reports `EIO` at its next sync. Handles that are opened later and
-    /// [`Disk::sync_filesystem`] report nothing, as on Linux once another process has collected the error.
+    /// Each handle that is open on an affected file reports `EIO` at its next sync. Handles that
+    /// are opened later and [`Disk::sync_filesystem`] report nothing, as on Linux once another
+    /// process has collected the error.
     pub fn fail_writeback(&self) {
         self.lock().files.values_mut().for_each(FileState::fail_writeback);
     }
@@ -114,7 +117,8 @@ impl FaultyDisk {
         self.lock().files.values_mut().for_each(FileState::evict_clean_pages);
     }
 
-    /// Makes syncs succeed without effect until the next process starts, like a disk that ignores cache flushes.
+    /// Makes syncs succeed without effect until the next process starts, like a disk that ignores
+    /// cache flushes.
     pub fn ignore_syncs(&self) {
         self.lock().syncs = SyncBehavior::Ignored;
     }
@@ -129,7 +133,8 @@ impl FaultyDisk {
         self.lock().free_bytes = bytes;
     }
 
-    /// Makes opening a file fail with `EMFILE` while `count` files are open. `None` removes the limit.
+    /// Makes opening a file fail with `EMFILE` while `count` files are open. `None` removes the
+    /// limit.
     pub fn limit_open_files(&self, count: Option<u64>) {
         self.lock().open_files_max = count;
     }

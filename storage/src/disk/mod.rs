@@ -3,12 +3,14 @@
 //! ```text
 //!   Disk ──── names: create, open, rename, remove, list; sync_dir and sync_filesystem
 //!     └── DiskFile ── bytes: pwritev, pread, fdatasync, ftruncate
-//!   RealDisk      the operating system; `platform` has the calls that differ between Linux and macOS
+//!   RealDisk      the operating system; `platform` has the calls that differ between Linux and
+//!                 macOS
 //!   FaultyDisk    in memory, seeded: power cuts, torn writes, EIO, ENOSPC, EMFILE (for tests)
 //! ```
 //!
-//! In both implementations, file contents are durable only after [`DiskFile::sync_data`], and directory entries only
-//! after [`Disk::sync_dir`]. Only a handle that was open during a write is guaranteed to report that the write failed.
+//! In both implementations, file contents are durable only after [`DiskFile::sync_data`], and
+//! directory entries only after [`Disk::sync_dir`]. Only a handle that was open during a write is
+//! guaranteed to report that the write failed.
 
 mod faulty;
 pub(crate) mod platform;
@@ -49,10 +51,11 @@ pub trait Disk: Send + Sync + 'static {
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
     /// Makes creations, renames and removals in the directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Writes back everything under the directory. On Linux, this covers its whole file system (`syncfs`).
+    /// Writes back everything under the directory. On Linux, this covers its whole file system
+    /// (`syncfs`).
     ///
-    /// Success does not prove that earlier writes are durable, because the call can miss their errors. Use
-    /// [`DiskFile::sync_data`] before acknowledging a write.
+    /// Success does not prove that earlier writes are durable, because the call can miss their
+    /// errors. Use [`DiskFile::sync_data`] before acknowledging a write.
     fn sync_filesystem(&self, dir: &Path) -> io::Result<()>;
     /// Returns whether the directory is a mount point.
     fn is_mount(&self, dir: &Path) -> io::Result<bool>;
@@ -64,7 +67,8 @@ pub trait Disk: Send + Sync + 'static {
 pub trait DiskFile: Send + Sync {
     /// Writes all slices contiguously, starting at offset `offset`.
     fn write_all_at(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()>;
-    /// Reads at offset `offset` until `buffer` is full or the file ends, and returns the number of bytes read.
+    /// Reads at offset `offset` until `buffer` is full or the file ends, and returns the number of
+    /// bytes read.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
     /// Reads `len` bytes at offset `offset`, or fewer if the file ends first.
     fn read_to_vec(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
@@ -85,16 +89,18 @@ pub trait DiskFile: Send + Sync {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Returns the offset of the first possibly nonzero byte at or after `offset`, or `None` if only a hole follows.
+    /// Returns the offset of the first possibly nonzero byte at or after `offset`, or `None` if
+    /// only a hole follows.
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>>;
     /// Returns the number of bytes allocated on disk.
     fn allocated(&self) -> io::Result<u64>;
-    /// Returns whether the file has other hard links, for example from a backup. If so, its contents must stay intact
-    /// after it is removed here.
+    /// Returns whether the file has other hard links, for example from a backup. If so, its
+    /// contents must stay intact after it is removed here.
     fn has_other_names(&self) -> io::Result<bool> {
         Ok(false)
     }
-    /// Returns the modification time in milliseconds since the Unix epoch, if the file system records it.
+    /// Returns the modification time in milliseconds since the Unix epoch, if the file system
+    /// records it.
     fn written_ms(&self) -> io::Result<Option<i64>> {
         Ok(None)
     }

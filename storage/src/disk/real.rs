@@ -122,7 +122,8 @@ impl DiskFile for RealFile {
         Ok(total)
     }
 
-    /// Reads into uninitialized capacity, because zeroing the buffer first would cost about a tenth of a fetch.
+    /// Reads into uninitialized capacity, because zeroing the buffer first would cost about a tenth
+    /// of a fetch.
     fn read_to_vec(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let mut buffer = Vec::with_capacity(len);
         while buffer.len() < len {

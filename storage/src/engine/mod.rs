@@ -1,8 +1,10 @@
-//! The storage engines, which store frames. Two engines implement one trait and pass the same contract tests.
+//! The storage engines, which store frames. Two engines implement one trait and pass the same
+//! contract tests.
 //!
-//! The log layer decides what is appended, truncated, sealed, replaced and removed, and maintains the segment
-//! catalogue. An engine only stores bytes. All writes to a log come from the commit thread, except for the replacement
-//! of sealed segments. Reads may come from any thread at any time.
+//! The log layer decides what is appended, truncated, sealed, replaced and removed, and maintains
+//! the segment catalogue. An engine only stores bytes. All writes to a log come from the commit
+//! thread, except for the replacement of sealed segments. Reads may come from any thread at any
+//! time.
 
 use crate::{GroupId, Header, Index, MemoryPart, Offset, StoredEntry};
 use bytes::Bytes;
@@ -28,10 +30,11 @@ pub struct SegmentId {
 pub struct Frame {
     /// The entry's header, including the offsets that the log assigned.
     pub header: Header,
-    /// The payload as received. The engine writes the base offset and leader epoch into a data payload.
+    /// The payload as received. The engine writes the base offset and leader epoch into a data
+    /// payload.
     pub payload: Bytes,
-    /// The highest index that was durable when the frame was created. Recovery treats an invalid frame at or below this
-    /// index as corruption, never as a torn tail.
+    /// The highest index that was durable when the frame was created. Recovery treats an invalid
+    /// frame at or below this index as corruption, never as a torn tail.
     pub durable: Option<Index>,
 }
 
@@ -40,12 +43,13 @@ pub struct Frame {
 pub struct KnownSegmentState {
     /// The base offset of the segment's first entry.
     pub base_offset: Offset,
-    /// The highest index known to have been durable, according to evidence outside the segment: a clean shutdown
-    /// marker, a sealed segment's catalogue row, or a later segment.
+    /// The highest index known to have been durable, according to evidence outside the segment: a
+    /// clean shutdown marker, a sealed segment's catalogue row, or a later segment.
     pub durable: Option<Index>,
 }
 
-/// An error while recovering a segment. The message includes the file, the byte position and the reason.
+/// An error while recovering a segment. The message includes the file, the byte position and the
+/// reason.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The file system failed.
@@ -72,12 +76,14 @@ pub trait Engine: Send + Sync + 'static {
     /// Returns every group that has at least one segment.
     fn groups(&self) -> io::Result<Vec<GroupId>>;
 
-    /// Durably creates an empty segment and makes it the group's active segment. The previous segment becomes sealed
-    /// and accepts no more writes, but its earlier writes still need a barrier.
+    /// Durably creates an empty segment and makes it the group's active segment. The previous
+    /// segment becomes sealed and accepts no more writes, but its earlier writes still need a
+    /// barrier.
     fn create(&self, segment: SegmentId, base_offset: Offset) -> io::Result<()>;
 
-    /// Scans a segment's frames in order and classifies its tail as intact, torn or corrupt (see `segment::recovery`).
-    /// Truncates a torn tail, and opens the segment for writing after the last intact frame.
+    /// Scans a segment's frames in order and classifies its tail as intact, torn or corrupt (see
+    /// `segment::recovery`). Truncates a torn tail, and opens the segment for writing after the
+    /// last intact frame.
     fn recover(
         &self,
         segment: SegmentId,
@@ -90,28 +96,31 @@ pub trait Engine: Send + Sync + 'static {
     /// Appends frames to the segment. On return they are in the page cache, but not yet durable.
     fn write(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()>;
 
-    /// Makes all earlier writes to these segments durable, with as few device flushes as possible. Skips segments that
-    /// have been removed since.
+    /// Makes all earlier writes to these segments durable, with as few device flushes as possible.
+    /// Skips segments that have been removed since.
     fn barrier(&self, dirty: &[SegmentId]) -> io::Result<()>;
 
-    /// Durably truncates the segment after the entry `last`, or removes all its entries if `last` is `None`. Truncating
-    /// a sealed segment, even at its current end, makes it the active segment again.
+    /// Durably truncates the segment after the entry `last`, or removes all its entries if `last`
+    /// is `None`. Truncating a sealed segment, even at its current end, makes it the active segment
+    /// again.
     fn cut(&self, segment: SegmentId, last: Option<Index>) -> io::Result<()>;
 
-    /// Durably replaces the contents of a sealed segment with new frames for the same entries. After a crash, each
-    /// entry has either its old or its new contents. Only one replacement may run per segment, but it may run
-    /// concurrently with reads and with the commit thread. Fails with `NotFound` if the segment is removed in the
-    /// meantime.
+    /// Durably replaces the contents of a sealed segment with new frames for the same entries.
+    /// After a crash, each entry has either its old or its new contents. Only one replacement may
+    /// run per segment, but it may run concurrently with reads and with the commit thread. Fails
+    /// with `NotFound` if the segment is removed in the meantime.
     fn replace(&self, segment: SegmentId, frames: NextFrames<'_>) -> io::Result<()>;
 
-    /// Durably removes a segment, if it exists. Its space returns to the file system or to the pool of spare files.
+    /// Durably removes a segment, if it exists. Its space returns to the file system or to the pool
+    /// of spare files.
     fn remove(&self, segment: SegmentId) -> io::Result<()>;
 
     /// Removes all remaining data of a group, and returns its space to the file system.
     fn remove_group(&self, group: GroupId) -> io::Result<()>;
 
-    /// Reads entries starting at `from`, up to `bytes_max` payload bytes or the end of the segment. Returns at least
-    /// one entry if the segment contains `from`. Verifies each payload against its frame's CRC.
+    /// Reads entries starting at `from`, up to `bytes_max` payload bytes or the end of the segment.
+    /// Returns at least one entry if the segment contains `from`. Verifies each payload against its
+    /// frame's CRC.
     fn read(
         &self,
         segment: SegmentId,
@@ -119,9 +128,10 @@ pub trait Engine: Send + Sync + 'static {
         bytes_max: usize,
     ) -> io::Result<Vec<StoredEntry>>;
 
-    /// Reads at most `count_max` entry headers starting at `from`. Non-data entries include their verified payload.
-    /// Data entries include only the record batch header, which cannot be verified against the frame's CRC on its own.
-    /// Packs and their indexes are cut to the same length.
+    /// Reads at most `count_max` entry headers starting at `from`. Non-data entries include their
+    /// verified payload. Data entries include only the record batch header, which cannot be
+    /// verified against the frame's CRC on its own. Packs and their indexes are cut to the same
+    /// length.
     fn headers(
         &self,
         segment: SegmentId,
@@ -132,7 +142,8 @@ pub trait Engine: Send + Sync + 'static {
     /// Returns the disk space allocated to the group, as `du` reports it, not the apparent size.
     fn disk_bytes(&self, group: GroupId) -> io::Result<u64>;
 
-    /// Returns the time of the segment's last write in milliseconds since the Unix epoch, if the engine records it.
+    /// Returns the time of the segment's last write in milliseconds since the Unix epoch, if the
+    /// engine records it.
     fn written_ms(&self, _segment: SegmentId) -> io::Result<Option<i64>> {
         Ok(None)
     }

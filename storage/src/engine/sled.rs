@@ -1,7 +1,8 @@
-//! An engine that stores entries in sled. It is simpler and slower than the segment engine, reclaims space slowly, and
-//! is intended for small clusters.
+//! An engine that stores entries in sled. It is simpler and slower than the segment engine,
+//! reclaims space slowly, and is intended for small clusters.
 //!
-//! A frame is split into rows of at most 4 KiB, because larger values would go to files that sled never syncs:
+//! A frame is split into rows of at most 4 KiB, because larger values would go to files that sled
+//! never syncs:
 //!
 //! ```text
 //!   entries    group, index, 0      header: CRC-32C of header and payload, entry header, claim │ payload …
@@ -9,10 +10,10 @@
 //!   segments   group, first index   base offset
 //! ```
 //!
-//! Segments are virtual: a segment consists of the entries from its first index up to the next segment's. A replacement
-//! overwrites rows one entry at a time, and the rows of one entry change atomically. sled preserves the order of
-//! writes, so a power loss leaves a prefix of them. An entry that is missing or invalid at or below a durability claim
-//! is corruption.
+//! Segments are virtual: a segment consists of the entries from its first index up to the next
+//! segment's. A replacement overwrites rows one entry at a time, and the rows of one entry change
+//! atomically. sled preserves the order of writes, so a power loss leaves a prefix of them. An
+//! entry that is missing or invalid at or below a durability claim is corruption.
 
 use super::{Engine, Frame, KnownSegmentState, NextFrames, RecoverError, SegmentId};
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
@@ -38,7 +39,8 @@ pub struct SledEngine {
     entries: sled::Tree,
     segments: sled::Tree,
     metadata: Mutex<Segments>,
-    /// Held while entries are replaced or removed, so that a replacement never rewrites a removed entry.
+    /// Held while entries are replaced or removed, so that a replacement never rewrites a removed
+    /// entry.
     replacing: Mutex<()>,
     database: Database,
 }
@@ -76,8 +78,8 @@ impl SledEngine {
         Ok(Self { entries, segments, metadata, replacing: Mutex::new(()), database })
     }
 
-    /// Registers `hook` to run after every barrier, before the barrier returns. Tests use it to snapshot the directory
-    /// as a power loss would leave it.
+    /// Registers `hook` to run after every barrier, before the barrier returns. Tests use it to
+    /// snapshot the directory as a power loss would leave it.
     #[doc(hidden)]
     pub fn after_flush(&self, hook: impl Fn() + Send + Sync + 'static) {
         self.database.after_flush(Box::new(hook));
@@ -145,8 +147,8 @@ impl SledEngine {
         Ok(later.filter(|(later, _)| later.group == segment.group).map(|(later, _)| later.first))
     }
 
-    /// Reads a frame, or returns `None` if its first row is missing. The rows are read individually, so the read is
-    /// retried if a concurrent replacement made them inconsistent.
+    /// Reads a frame, or returns `None` if its first row is missing. The rows are read
+    /// individually, so the read is retried if a concurrent replacement made them inconsistent.
     fn read_frame(
         &self,
         group: GroupId,
@@ -414,7 +416,8 @@ impl Engine for SledEngine {
 
     fn remove(&self, segment: SegmentId) -> io::Result<()> {
         let _guard = self.lock_replacing();
-        // Remove the rows first: a listed segment may be empty, but an unlisted one must not have rows.
+        // Remove the rows first: a listed segment may be empty, but an unlisted one must not have
+        // rows.
         self.remove_rows(segment.group, segment.first, self.segment_end(segment)?)?;
         self.forget(segment)?;
         self.database.durable_flush()
@@ -494,10 +497,12 @@ impl Engine for SledEngine {
     }
 }
 
-/// The most memory that is reserved for a payload length that has not been verified by its checksum yet.
+/// The most memory that is reserved for a payload length that has not been verified by its checksum
+/// yet.
 const PREALLOCATE_BYTES_MAX: usize = 16 << 20;
 
-/// Returns the prefix of a data payload with the base offset and leader epoch written into it. Empty for other entries.
+/// Returns the prefix of a data payload with the base offset and leader epoch written into it.
+/// Empty for other entries.
 fn payload_prefix(frame: &Frame) -> Vec<u8> {
     let header = &frame.header;
     match header.kind {

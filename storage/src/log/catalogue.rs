@@ -1,7 +1,8 @@
-//! The catalogue of a log's segments. It summarizes each segment, so that lookups do not have to read the files.
+//! The catalogue of a log's segments. It summarizes each segment, so that lookups do not have to
+//! read the files.
 //!
-//! Invariants: the segments are contiguous, every sealed segment holds at least one entry, and the active segment, if
-//! any, is the last.
+//! Invariants: the segments are contiguous, every sealed segment holds at least one entry, and the
+//! active segment, if any, is the last.
 
 use super::terms::Terms;
 use crate::engine::segment::{HEADER_BYTES as FILE_HEADER_BYTES, frame_bytes};
@@ -18,8 +19,8 @@ pub(crate) struct SealedSegmentMeta {
     pub(crate) max_timestamp: i64,
     pub(crate) bytes: u64,
     pub(crate) terms: Terms,
-    /// The time at which the last record was appended, by this node's clock. `None` if the segment was sealed by a
-    /// version that did not record it.
+    /// The time at which the last record was appended, by this node's clock. `None` if the segment
+    /// was sealed by a version that did not record it.
     #[serde(skip)]
     pub(crate) appended_ms: Option<i64>,
     /// The part of `bytes` that is in data entries, if it is known.
@@ -93,8 +94,8 @@ impl ActiveSegmentMeta {
         self.terms.push(header.position);
     }
 
-    /// Returns whether the entry must go into a new segment. Sizes are measured as in a segment file, which should not
-    /// outgrow its preallocated length.
+    /// Returns whether the entry must go into a new segment. Sizes are measured as in a segment
+    /// file, which should not outgrow its preallocated length.
     pub(crate) fn should_roll(&self, header: &Header, roll: Roll, segment_bytes: u64) -> bool {
         let bytes = FILE_HEADER_BYTES + self.bytes + frame_bytes(header.payload_len);
         let age = self
@@ -150,7 +151,8 @@ pub(crate) enum SegmentRow {
     },
 }
 
-/// The stored form of a row. Variants are encoded by position, so new ones must be added at the end.
+/// The stored form of a row. Variants are encoded by position, so new ones must be added at the
+/// end.
 #[derive(Serialize, Deserialize)]
 enum StoredSegmentRow {
     Created { base_offset: Offset },
@@ -228,8 +230,9 @@ impl Catalogue {
         self.sealed.get(position)
     }
 
-    /// Removes the entries after `last`, or all entries if it is `None`. If the segment that contains `last` loses
-    /// entries, `shortened` is its new summary, recomputed from the remaining headers.
+    /// Removes the entries after `last`, or all entries if it is `None`. If the segment that
+    /// contains `last` loses entries, `shortened` is its new summary, recomputed from the remaining
+    /// headers.
     pub(crate) fn truncate(
         &mut self,
         last: Option<Index>,

@@ -1,7 +1,7 @@
 //! State machine checkpoints of up to 16 MiB, split into rows.
 //!
-//! Row 0 holds the term, the total length and the CRC-32C of the rows that follow, so an incomplete checkpoint is
-//! treated as absent.
+//! Row 0 holds the term, the total length and the CRC-32C of the rows that follow, so an incomplete
+//! checkpoint is treated as absent.
 
 use super::core::LogCore;
 use crate::fault::with_log_name;
@@ -69,9 +69,9 @@ impl LogCore {
         self.drop_checkpoints(|checkpoint| checkpoint < index)
     }
 
-    /// Removes checkpoints that are ahead of the log. They occur when a power loss discards entries that a relaxed
-    /// flush policy had not synced. If the state machine were ahead of the log, Raft would discard the log to close the
-    /// gap, so the checkpoint is removed instead.
+    /// Removes checkpoints that are ahead of the log. They occur when a power loss discards entries
+    /// that a relaxed flush policy had not synced. If the state machine were ahead of the log, Raft
+    /// would discard the log to close the gap, so the checkpoint is removed instead.
     pub(super) fn drop_checkpoints_beyond_the_log(&self) -> io::Result<()> {
         let next = self.lock().next_index();
         self.drop_checkpoints(|checkpoint| checkpoint >= next)

@@ -1,7 +1,8 @@
 //! The in-memory state of one log, and the updates that the commit thread makes to it.
 //!
-//! There are two locks. `writer` serializes appends, truncations and purges, and is held even while waiting for the
-//! queue. `inner` is held only briefly, never during disk I/O. The commit thread acquires only `inner`.
+//! There are two locks. `writer` serializes appends, truncations and purges, and is held even while
+//! waiting for the queue. `inner` is held only briefly, never during disk I/O. The commit thread
+//! acquires only `inner`.
 
 use super::catalogue::{Catalogue, SealedSegmentMeta, SegmentRow, TruncationEffect};
 use super::shared::SharedLogResources;
@@ -68,9 +69,11 @@ pub(super) struct Inner {
     pub(super) packs: Option<ActivePacks>,
     pub(super) tail: TailCache,
     pub(super) watermarks: Watermarks,
-    /// Incremented when entries are removed. A reader checks it after disk I/O to detect that it must start over.
+    /// Incremented when entries are removed. A reader checks it after disk I/O to detect that it
+    /// must start over.
     pub(super) generation: u64,
-    /// The positions at which recent reads stopped. A consumer's next read usually starts at one of them.
+    /// The positions at which recent reads stopped. A consumer's next read usually starts at one of
+    /// them.
     pub(super) cursors: VecDeque<(Offset, Index)>,
 }
 
@@ -157,7 +160,8 @@ impl LogCore {
 
     /// Records a failed read, and returns the error to report to the reader.
     pub(super) fn record_read_failure(&self, first: Index, error: &io::Error) -> io::Error {
-        // The files of a removed log disappear under its readers, which says nothing about the disk.
+        // The files of a removed log disappear under its readers, which says nothing about the
+        // disk.
         if let Some(Failure { reason, fault: None }) = self.failure.get() {
             return io::Error::other(reason.clone());
         }
@@ -248,21 +252,23 @@ impl LogCore {
     }
 }
 
-/// The state rows that the commit thread writes for a log. Only the rows of a truncation are flushed here.
+/// The state rows that the commit thread writes for a log. Only the rows of a truncation are
+/// flushed here.
 impl LogCore {
     pub(crate) fn record_created(&self, first: Index, base_offset: Offset) -> io::Result<()> {
         self.put_row(first, &SegmentRow::Created { base_offset })
     }
 
-    /// Records that a segment is durable and sealed. If it has too many terms to fit in a row, the row stays `Created`
-    /// and the segment is scanned at the next start.
+    /// Records that a segment is durable and sealed. If it has too many terms to fit in a row, the
+    /// row stays `Created` and the segment is scanned at the next start.
     pub(crate) fn record_sealed(&self, sealed: &SealedSegmentMeta) -> io::Result<()> {
         self.put_batch_bytes(sealed)?;
         self.put_row(sealed.first, &SegmentRow::Sealed(sealed.clone()))
     }
 
-    /// Durably retracts the durability claims and catalogue rows for entries from `next` onwards. A stale claim would
-    /// make recovery reject the log, and a stale row would describe entries that no longer exist.
+    /// Durably retracts the durability claims and catalogue rows for entries from `next` onwards. A
+    /// stale claim would make recovery reject the log, and a stale row would describe entries that
+    /// no longer exist.
     pub(crate) fn record_truncation(
         &self,
         next: Index,
@@ -301,7 +307,8 @@ impl LogCore {
         self.shared.state.change(Table::Catalogue, rows)
     }
 
-    /// Records the vote. Also records the log's durable index, because the state store is about to be flushed anyway.
+    /// Records the vote. Also records the log's durable index, because the state store is about to
+    /// be flushed anyway.
     pub(crate) fn record_vote(&self, vote: &[u8]) -> io::Result<()> {
         self.shared.state.put(Table::Votes, &group_key(self.group), vote)?;
         self.record_durable()

@@ -5,8 +5,8 @@
 //!   read   ◄── tail, else ◄───────────────────────────────────────────────────── engine
 //! ```
 //!
-//! Invariants: indexes and offsets are contiguous. An entry's base offset depends only on the entries before it. Every
-//! entry is in the tail cache, in the engine, or in both.
+//! Invariants: indexes and offsets are contiguous. An entry's base offset depends only on the
+//! entries before it. Every entry is in the tail cache, in the engine, or in both.
 
 mod catalogue;
 mod checkpoint;
@@ -52,7 +52,8 @@ use std::sync::Arc;
 pub struct LogState {
     /// The purge point, if anything was purged.
     pub purged: Option<Marker>,
-    /// The last entry, which is readable but may not be durable yet. If the log is empty, the purge point.
+    /// The last entry, which is readable but may not be durable yet. If the log is empty, the purge
+    /// point.
     pub last: Option<Position>,
     /// The last entry that is flushed according to the log's policy; `flushed <= last`.
     pub flushed: Option<Index>,
@@ -67,8 +68,8 @@ pub struct SealedEnd {
     pub marker: Marker,
     /// The largest record timestamp in the segment, or -1 if it has no records.
     pub max_timestamp: i64,
-    /// The time at which the last record was appended, in milliseconds since the Unix epoch by this node's clock.
-    /// `None` for segments written by older versions.
+    /// The time at which the last record was appended, in milliseconds since the Unix epoch by this
+    /// node's clock. `None` for segments written by older versions.
     pub appended_ms: Option<i64>,
     /// The size of the segment's frames in bytes, including their payloads.
     pub bytes: u64,
@@ -101,41 +102,43 @@ impl Log {
     pub fn set_roll(&self, roll: Roll) {
         self.core.lock().roll = roll;
     }
-    /// Appends entries and returns their headers with the assigned offsets. The entries are readable on return. Blocks
-    /// while the commit queue is full.
+    /// Appends entries and returns their headers with the assigned offsets. The entries are
+    /// readable on return. Blocks while the commit queue is full.
     ///
-    /// `done` is called exactly once. The commit thread calls it when these and all earlier entries are flushed, or
-    /// with an error. It is also called if this method fails.
+    /// `done` is called exactly once. The commit thread calls it when these and all earlier entries
+    /// are flushed, or with an error. It is also called if this method fails.
     ///
     /// # Errors
-    /// Fails if a data payload is not a record batch, or if an earlier write failed. After a failed write, the log
-    /// stays failed until the store is reopened.
+    /// Fails if a data payload is not a record batch, or if an earlier write failed. After a failed
+    /// write, the log stays failed until the store is reopened.
     ///
     /// # Panics
     /// Panics if the first index does not follow the last entry.
     pub fn append(&self, entries: Vec<Entry>, done: CompletionCallback) -> io::Result<Vec<Header>> {
         self.core.append(entries, Completion::new(done))
     }
-    /// Removes every entry after `last`, or all unpurged entries if it is `None`, and rewinds the next offset
-    /// accordingly. The truncation is ordered before later appends.
+    /// Removes every entry after `last`, or all unpurged entries if it is `None`, and rewinds the
+    /// next offset accordingly. The truncation is ordered before later appends.
     pub fn truncate_after(&self, last: Option<Index>) -> io::Result<()> {
         self.core.truncate_after(last)
     }
-    /// Durably removes every entry up to and including the marker's, and deletes the segments that contain only such
-    /// entries. If the marker is beyond the last entry, the log becomes empty and starts after the marker.
+    /// Durably removes every entry up to and including the marker's, and deletes the segments that
+    /// contain only such entries. If the marker is beyond the last entry, the log becomes empty and
+    /// starts after the marker.
     pub fn purge(&self, marker: Marker) -> io::Result<()> {
         self.core.purge(marker)
     }
-    /// Reads the entries in `range` with their payloads, up to `bytes_max` payload bytes but at least one entry if
-    /// there is any. The range is clamped to the log. A data payload may not contain its assigned base offset and
-    /// leader epoch; take them from the header, or use [`Log::read`].
+    /// Reads the entries in `range` with their payloads, up to `bytes_max` payload bytes but at
+    /// least one entry if there is any. The range is clamped to the log. A data payload may not
+    /// contain its assigned base offset and leader epoch; take them from the header, or use
+    /// [`Log::read`].
     pub fn entries(&self, range: Range<Index>, bytes_max: usize) -> io::Result<Vec<StoredEntry>> {
         self.core.entries(range, bytes_max)
     }
-    /// Reads the entries in `range` for applying them to the state machine. Data payloads are cut to the record batch
-    /// header ([`protocol::batch::HEADER_BYTES`]), whose base offset and leader epoch may not be set. Packs and
-    /// their indexes are cut to the same length, and other payloads are complete. Returns at least one entry if the
-    /// range is not empty.
+    /// Reads the entries in `range` for applying them to the state machine. Data payloads are cut
+    /// to the record batch header ([`protocol::batch::HEADER_BYTES`]), whose base offset and leader
+    /// epoch may not be set. Packs and their indexes are cut to the same length, and other payloads
+    /// are complete. Returns at least one entry if the range is not empty.
     pub fn headers(&self, range: Range<Index>, count_max: usize) -> io::Result<Vec<StoredEntry>> {
         self.core.headers(range, count_max)
     }
@@ -147,8 +150,8 @@ impl Log {
     pub fn terms(&self) -> Vec<(Term, Index)> {
         self.core.terms()
     }
-    /// Returns the first offset of each term, in ascending order. Among the packed offsets, only terms that have some are
-    /// listed.
+    /// Returns the first offset of each term, in ascending order. Among the packed offsets, only
+    /// terms that have some are listed.
     pub fn term_starts(&self) -> io::Result<Vec<(Term, Offset)>> {
         let packs = self.packs();
         let mut starts = packs.as_ref().map_or_else(Vec::new, |packs| packs.epochs().to_vec());
@@ -163,22 +166,24 @@ impl Log {
         }
         Ok(starts)
     }
-    /// Returns the offset of the first record after `index`, or the purge point's next offset if `index` is purged.
+    /// Returns the offset of the first record after `index`, or the purge point's next offset if
+    /// `index` is purged.
     pub fn next_offset_after(&self, index: Index) -> io::Result<Offset> {
         self.core.next_offset_after(index)
     }
-    /// Reads the whole record batches that contain the offsets `from..below`, in order. The first batch may start
-    /// before `from`, but no batch ends beyond `below`. Reads up to `bytes_max` bytes, but at least one non-empty batch
-    /// if there is any.
+    /// Reads the whole record batches that contain the offsets `from..below`, in order. The first
+    /// batch may start before `from`, but no batch ends beyond `below`. Reads up to `bytes_max`
+    /// bytes, but at least one non-empty batch if there is any.
     ///
-    /// Batches that compaction has emptied are skipped. If the read ends in such batches, at `below` or at `bytes_max`,
-    /// the last one is included to show how far the read advanced. The result is empty if `from` is below the log's
-    /// first offset, which is a caller error.
+    /// Batches that compaction has emptied are skipped. If the read ends in such batches, at
+    /// `below` or at `bytes_max`, the last one is included to show how far the read advanced. The
+    /// result is empty if `from` is below the log's first offset, which is a caller error.
     pub fn read(&self, from: Offset, below: Offset, bytes_max: usize) -> io::Result<Vec<Bytes>> {
         self.core.read(from, below, bytes_max)
     }
-    /// Returns the headers of the next batches that overlap the offsets `from..below`, as [`Log::headers`] does. Batches
-    /// without records may be omitted. The result is empty only if no batch is left in the range.
+    /// Returns the headers of the next batches that overlap the offsets `from..below`, as
+    /// [`Log::headers`] does. Batches without records may be omitted. The result is empty only if
+    /// no batch is left in the range.
     pub fn batch_headers(
         &self,
         from: Offset,
@@ -199,19 +204,21 @@ impl Log {
         self.core.packs()
     }
 
-    /// Serves the offsets that the committed [`PackIndex`] at `position` covers from its packs, also after the log is
-    /// reopened. Does nothing if a later index is active, or if the log was purged beyond what this one needs.
+    /// Serves the offsets that the committed [`PackIndex`] at `position` covers from its packs,
+    /// also after the log is reopened. Does nothing if a later index is active, or if the log was
+    /// purged beyond what this one needs.
     pub fn activate_packs(&self, position: Position) -> io::Result<()> {
         self.core.activate_packs(position)
     }
 
-    /// Returns whether the entries starting at `from` are in memory, so that reading them does not block on the disk.
+    /// Returns whether the entries starting at `from` are in memory, so that reading them does not
+    /// block on the disk.
     pub fn is_cached(&self, from: Index) -> bool {
         from >= self.core.lock().tail.first()
     }
 
-    /// Returns whether the records starting at offset `from` are in memory, so that reading them does not block on the
-    /// disk.
+    /// Returns whether the records starting at offset `from` are in memory, so that reading them
+    /// does not block on the disk.
     pub fn is_offset_cached(&self, from: Offset) -> bool {
         let inner = self.core.lock();
         let is_packed = inner.packs.as_ref().is_some_and(|packs| from < packs.index.end());
@@ -219,19 +226,22 @@ impl Log {
         !is_packed && first.is_some_and(|first| first.header.base_offset <= from)
     }
 
-    /// Seals the active segment if it has entries, and waits until it is durable. The next append starts a new segment.
+    /// Seals the active segment if it has entries, and waits until it is durable. The next append
+    /// starts a new segment.
     pub fn seal(&self) -> io::Result<()> {
         self.core.seal()
     }
-    /// Rewrites the sealed segment that ends at `end`, and returns the number of bytes saved. Calls `edit` once for
-    /// each data entry, in order. If it returns a batch, which must span the same offsets, that batch replaces the
-    /// entry's payload.
+    /// Rewrites the sealed segment that ends at `end`, and returns the number of bytes saved. Calls
+    /// `edit` once for each data entry, in order. If it returns a batch, which must span the same
+    /// offsets, that batch replaces the entry's payload.
     ///
-    /// After a crash, each entry durably has either its old or its new contents. Readers may see the old entries until
-    /// this method returns. Does nothing if the segment no longer exists or is not sealed.
+    /// After a crash, each entry durably has either its old or its new contents. Readers may see
+    /// the old entries until this method returns. Does nothing if the segment no longer exists or
+    /// is not sealed.
     ///
     /// # Errors
-    /// Fails if `edit` or the disk fails, or if a replacement batch spans different offsets than the original.
+    /// Fails if `edit` or the disk fails, or if a replacement batch spans different offsets than
+    /// the original.
     pub fn rewrite(
         &self,
         end: Index,
@@ -240,8 +250,8 @@ impl Log {
         self.core.rewrite(end, Rewritten::Data, edit)
     }
 
-    /// Rewrites a sealed segment as [`Log::rewrite`] does, but passes the batches in its active packs to `edit` instead
-    /// of its data entries.
+    /// Rewrites a sealed segment as [`Log::rewrite`] does, but passes the batches in its active
+    /// packs to `edit` instead of its data entries.
     pub fn rewrite_packs(
         &self,
         end: Index,
@@ -250,8 +260,8 @@ impl Log {
         let Some(packs) = self.packs() else { return Ok(0) };
         self.core.rewrite(end, Rewritten::Packs(&packs), edit)
     }
-    /// Returns the header of the first data entry that ends after `from` and whose max timestamp is at least
-    /// `timestamp`, in milliseconds.
+    /// Returns the header of the first data entry that ends after `from` and whose max timestamp is
+    /// at least `timestamp`, in milliseconds.
     pub fn find_timestamp(&self, timestamp: i64, from: Offset) -> io::Result<Option<Header>> {
         self.core.find_timestamp(timestamp, from)
     }
@@ -269,9 +279,10 @@ impl Log {
     }
     /// Returns the highest position in the log that is known to be committed.
     ///
-    /// The saved position is not ordered with the log's writes. After a power loss, it may refer to entries that the
-    /// log has lost, while the log still has an older tail that those entries had replaced. That tail is never reported
-    /// as committed, because openraft would then not let a leader replace it again.
+    /// The saved position is not ordered with the log's writes. After a power loss, it may refer to
+    /// entries that the log has lost, while the log still has an older tail that those entries had
+    /// replaced. That tail is never reported as committed, because openraft would then not let a
+    /// leader replace it again.
     pub fn committed(&self) -> io::Result<Option<Position>> {
         self.core.committed()
     }
@@ -283,7 +294,8 @@ impl Log {
     pub fn put_checkpoint(&self, position: Position, state: &[u8]) -> io::Result<()> {
         self.core.put_checkpoint(position, state)
     }
-    /// Returns the stored checkpoints in ascending order: at most one per sealed segment, plus one for the purge point.
+    /// Returns the stored checkpoints in ascending order: at most one per sealed segment, plus one
+    /// for the purge point.
     pub fn checkpoints(&self) -> io::Result<Vec<(Position, Vec<u8>)>> {
         self.core.checkpoints()
     }
@@ -295,21 +307,23 @@ impl Log {
     pub fn sealed_ends(&self) -> Vec<SealedEnd> {
         self.core.sealed_ends()
     }
-    /// Returns the last index of each sealed segment that ends at or after `from`, in ascending order.
+    /// Returns the last index of each sealed segment that ends at or after `from`, in ascending
+    /// order.
     pub fn sealed_from(&self, from: Index) -> Vec<Index> {
         let sealed = &self.core.lock().catalogue.sealed;
         let end = |sealed: &SealedSegmentMeta| sealed.end.position.index;
         sealed.range(sealed.partition_point(|sealed| end(sealed) < from)..).map(end).collect()
     }
 
-    /// Returns a consistent snapshot of the ends of the sealed segments, and of the end that the active segment would
-    /// have if it were sealed now.
+    /// Returns a consistent snapshot of the ends of the sealed segments, and of the end that the
+    /// active segment would have if it were sealed now.
     pub fn segment_ends(&self) -> (Vec<SealedEnd>, Option<SealedEnd>) {
         self.core.segment_ends()
     }
-    /// Returns the ends of the packs and segments that hold the log's records, in the order of their offsets and in the
-    /// form of [`Log::segment_ends`]. Their sizes count only record batches, except in a segment that an earlier release
-    /// sealed and that [`Log::measure_batches`] has not read.
+    /// Returns the ends of the packs and segments that hold the log's records, in the order of
+    /// their offsets and in the form of [`Log::segment_ends`]. Their sizes count only record
+    /// batches, except in a segment that an earlier release sealed and that
+    /// [`Log::measure_batches`] has not read.
     pub fn record_ends(&self) -> io::Result<(Vec<SealedEnd>, Option<SealedEnd>)> {
         self.core.record_ends()
     }
@@ -319,8 +333,8 @@ impl Log {
         self.core.measure_batches()
     }
 
-    /// Remembers the number of records in a range of offsets, until the range is purged or truncated. The row becomes
-    /// durable with a later flush.
+    /// Remembers the number of records in a range of offsets, until the range is purged or
+    /// truncated. The row becomes durable with a later flush.
     pub fn put_record_count(&self, offsets: Range<Offset>, count: u64) -> io::Result<()> {
         self.core.put_record_count(offsets, count)
     }
@@ -334,9 +348,9 @@ impl Log {
     pub fn segment_ranges(&self) -> Vec<Range<Index>> {
         self.core.segment_ranges()
     }
-    /// Verifies the first entries of `range` by reading up to `bytes_max` payload bytes from disk. Returns the index at
-    /// which to continue, or `None` if there was nothing to read. Skips entries in the tail cache, and does nothing for
-    /// a failed log.
+    /// Verifies the first entries of `range` by reading up to `bytes_max` payload bytes from disk.
+    /// Returns the index at which to continue, or `None` if there was nothing to read. Skips
+    /// entries in the tail cache, and does nothing for a failed log.
     ///
     /// # Errors
     /// Fails if the entries cannot be read. [`Log::corruption`] reports the error from then on.
@@ -353,13 +367,14 @@ impl Log {
         inner.watermarks.durable() >= inner.next_index()
     }
 
-    /// Waits until all appended entries are durable, regardless of the flush policy. Used for a clean shutdown.
+    /// Waits until all appended entries are durable, regardless of the flush policy. Used for a
+    /// clean shutdown.
     pub fn sync(&self) -> io::Result<()> {
         self.core.push_and_wait(OpKind::Sync)()
     }
 
-    /// Runs the pending commit cycles on this thread if the store has no commit thread. Call it before blocking on the
-    /// callback of an append or a vote.
+    /// Runs the pending commit cycles on this thread if the store has no commit thread. Call it
+    /// before blocking on the callback of an append or a vote.
     pub fn run_pending(&self) {
         self.core.shared.run_pending();
     }
@@ -374,7 +389,8 @@ impl Log {
         self.core.fault()
     }
 
-    /// Returns a description of the part of the log that is unreadable because of corruption or a disk failure, if any.
+    /// Returns a description of the part of the log that is unreadable because of corruption or a
+    /// disk failure, if any.
     pub fn corruption(&self) -> Option<String> {
         self.core.corruption()
     }

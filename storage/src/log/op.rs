@@ -6,7 +6,8 @@ use crate::{FlushPolicy, Index, Marker, Offset};
 use std::io;
 use std::sync::Arc;
 
-/// One operation on one log. `L` is the log's state, which the queue only passes on to the commit thread.
+/// One operation on one log. `L` is the log's state, which the queue only passes on to the commit
+/// thread.
 pub(crate) struct Op<L> {
     pub(crate) log: Arc<L>,
     pub(crate) kind: OpKind,
@@ -72,10 +73,12 @@ pub(crate) enum AppendStep {
     },
 }
 
-/// A callback that the commit thread calls once, when an operation is flushed according to the log's policy.
+/// A callback that the commit thread calls once, when an operation is flushed according to the
+/// log's policy.
 pub type CompletionCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// A callback that is called exactly once. If it is dropped without being called, it reports an error.
+/// A callback that is called exactly once. If it is dropped without being called, it reports an
+/// error.
 pub(crate) struct Completion(Option<CompletionCallback>);
 
 impl Completion {

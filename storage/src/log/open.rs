@@ -27,8 +27,8 @@ use std::io;
 use std::sync::Arc;
 
 impl LogCore {
-    /// Opens a group's log, or an empty log if none exists. All messages logged in the meantime, including the
-    /// engine's, are tagged with `name`.
+    /// Opens a group's log, or an empty log if none exists. All messages logged in the meantime,
+    /// including the engine's, are tagged with `name`.
     pub(crate) fn open(
         shared: &Arc<SharedLogResources<LogCore>>,
         group: GroupId,
@@ -163,8 +163,8 @@ impl<'a> LogOpener<'a> {
         if stale {
             return self.remove(first);
         }
-        // After a process crash, the last writes may still be only in the page cache. Sync them now, because the frames
-        // that follow will claim that they are durable.
+        // After a process crash, the last writes may still be only in the page cache. Sync them
+        // now, because the frames that follow will claim that they are durable.
         engine.barrier(&[segment])?;
         self.update_row(first, &SegmentRow::Created { base_offset })?;
         catalogue.active = Some(active);
@@ -190,7 +190,8 @@ impl<'a> LogOpener<'a> {
         if let Some(sealed) = catalogue.sealed.back() {
             return Ok(sealed.end.next_offset);
         }
-        // Prefer the purge point to the row, because the row may predate a truncation and later appends.
+        // Prefer the purge point to the row, because the row may predate a truncation and later
+        // appends.
         match (self.rows.get(&first), self.purged) {
             (_, Some(purged)) if purged.first_kept() == first => Ok(purged.next_offset),
             (_, None) if first == Index::ZERO => Ok(Offset::ZERO),
@@ -205,8 +206,8 @@ impl<'a> LogOpener<'a> {
         }
     }
 
-    /// Rewrites a segment's row if it is missing or outdated. Once a purge point falls inside the segment, the row is
-    /// the only record of its base offset.
+    /// Rewrites a segment's row if it is missing or outdated. Once a purge point falls inside the
+    /// segment, the row is the only record of its base offset.
     fn update_row(&self, first: Index, row: &SegmentRow) -> io::Result<()> {
         let value = codec::encode(row);
         let key = row_key(self.group, first);
@@ -254,7 +255,8 @@ impl<'a> LogOpener<'a> {
     }
 }
 
-/// Removes all data of a group. A marker row exists until the removal is complete, so that it can resume after a crash.
+/// Removes all data of a group. A marker row exists until the removal is complete, so that it can
+/// resume after a crash.
 pub(crate) fn remove_group(engine: &dyn Engine, state: &State, group: GroupId) -> io::Result<()> {
     state.put(Table::Node, &removal_key(group), &[])?;
     state.durable_flush()?;

@@ -1,8 +1,8 @@
 //! Reads of the records that a log keeps in [packs](crate::pack).
 //!
-//! Once an index is active, its packs are the only source of the offsets below its end, even while the entries that they
-//! were copied from still exist. An index becomes active before those entries are purged. A read that finds the same
-//! index before and after it has therefore missed nothing.
+//! Once an index is active, its packs are the only source of the offsets below its end, even while
+//! the entries that they were copied from still exist. An index becomes active before those entries
+//! are purged. A read that finds the same index before and after it has therefore missed nothing.
 
 use super::core::{ActivePacks, LogCore};
 use crate::pack::{self, PackIndex, PackSummary, end_of};
@@ -13,7 +13,8 @@ use protocol::batch::{self, HEADER_BYTES, RecordBatch};
 use std::io;
 use std::sync::Arc;
 
-/// Returns whether a log that is purged up to `purged` has all packs of `index`, and all records after them.
+/// Returns whether a log that is purged up to `purged` has all packs of `index`, and all records
+/// after them.
 pub(super) fn is_usable(index: &PackIndex, purged: Option<Marker>) -> bool {
     purged.is_none_or(|purged| {
         purged.position.index < index.first_index() && purged.next_offset <= index.end()
@@ -30,8 +31,8 @@ impl LogCore {
         self.lock().packs.as_ref().map(|active| Arc::clone(&active.index))
     }
 
-    /// Activates the index that was active when the log was last open. If a power loss has discarded its entry, the
-    /// replica applies that entry again.
+    /// Activates the index that was active when the log was last open. If a power loss has
+    /// discarded its entry, the replica applies that entry again.
     pub(super) fn restore_packs(&self) -> io::Result<()> {
         match self.shared.state.get(Table::Node, &packs_key(self.group()))? {
             Some(row) => self.activate_packs(codec::decode(&row)?),
@@ -52,7 +53,8 @@ impl LogCore {
         if !is_usable(&index, inner.purged) {
             return Ok(());
         }
-        // The state store keeps the order of writes, so this row is durable before a later checkpoint or purge is.
+        // The state store keeps the order of writes, so this row is durable before a later
+        // checkpoint or purge is.
         self.shared.state.put(Table::Node, &packs_key(self.group()), &codec::encode(&position))?;
         inner.packs = Some(ActivePacks { position, index: Arc::new(index) });
         Ok(())
@@ -131,7 +133,8 @@ impl LogCore {
         })
     }
 
-    /// Runs `read` with the active index if that ends after `from`. Runs it again if the index was replaced meanwhile.
+    /// Runs `read` with the active index if that ends after `from`. Runs it again if the index was
+    /// replaced meanwhile.
     fn with_packs_at<T>(
         &self,
         from: Offset,
@@ -186,7 +189,8 @@ impl LogCore {
     /// Reads a pack, and returns each of its batches as if it were an entry.
     fn unpack(&self, summary: &PackSummary) -> io::Result<Vec<StoredEntry>> {
         let Some(entry) = self.entries(summary.index..summary.index.next(), 1)?.pop() else {
-            // The pack was purged, so the index is no longer active and the caller discards this result.
+            // The pack was purged, so the index is no longer active and the caller discards this
+            // result.
             return Err(io::Error::other(format!("no pack at index {}", summary.index)));
         };
         let batches = pack::decode(&entry.payload)?;

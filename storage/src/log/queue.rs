@@ -8,14 +8,15 @@ use std::io;
 use std::sync::OnceLock;
 use std::time::Instant;
 
-/// The maximum payload that may wait for the disk, about one second of writes on a fast disk. Beyond it, appends block.
-/// This is backpressure of last resort: higher layers should reject writes earlier, based on
-/// [`crate::Counters::queue_bytes`].
+/// The maximum payload that may wait for the disk, about one second of writes on a fast disk.
+/// Beyond it, appends block. This is backpressure of last resort: higher layers should reject
+/// writes earlier, based on [`crate::Counters::queue_bytes`].
 const QUEUED_BYTES_MAX: usize = 256 << 20;
-/// The payload limit of one cycle, so that the first operation in a long queue does not wait for the last one to be
-/// written.
+/// The payload limit of one cycle, so that the first operation in a long queue does not wait for
+/// the last one to be written.
 const CYCLE_BYTES_MAX: usize = 16 << 20;
-/// The maximum number of operations in one cycle, sized for one vote per group in the worst-case election.
+/// The maximum number of operations in one cycle, sized for one vote per group in the worst-case
+/// election.
 const CYCLE_OPS_MAX: usize = 8192;
 
 /// The commit queue. Closing it is permanent.
@@ -55,8 +56,8 @@ impl<L> Queue<L> {
         }
     }
 
-    /// Waits until the queue has capacity for `bytes` more bytes, and reserves them. Call it before acquiring any lock
-    /// that the commit thread acquires.
+    /// Waits until the queue has capacity for `bytes` more bytes, and reserves them. Call it before
+    /// acquiring any lock that the commit thread acquires.
     pub(crate) fn reserve(&self, bytes: usize) -> io::Result<()> {
         let mut state = self.lock();
         while state.is_full_for(bytes) && !state.closed {
@@ -103,7 +104,8 @@ impl<L> Queue<L> {
         self.not_full.notify_all();
     }
 
-    /// Dequeues the operations for one cycle. If the queue is empty, waits for an operation until `deadline`.
+    /// Dequeues the operations for one cycle. If the queue is empty, waits for an operation until
+    /// `deadline`.
     pub(crate) fn drain(&self, deadline: Option<Instant>) -> DrainResult<L> {
         let mut state = self.lock();
         while state.ops.is_empty() && !state.closed {

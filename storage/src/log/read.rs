@@ -1,9 +1,9 @@
-//! The read path. Reads are served from the tail cache if possible, and otherwise from the engine, one segment at a
-//! time.
+//! The read path. Reads are served from the tail cache if possible, and otherwise from the engine,
+//! one segment at a time.
 //!
-//! The log is not locked while the engine reads. The engine's entries below `tail.first` are always current (see the
-//! diagram in `tail_cache`). If entries are removed during the read, the generation changes, and the reader either
-//! starts over or returns what it has read so far.
+//! The log is not locked while the engine reads. The engine's entries below `tail.first` are always
+//! current (see the diagram in `tail_cache`). If entries are removed during the read, the
+//! generation changes, and the reader either starts over or returns what it has read so far.
 
 use super::core::LogCore;
 use super::tail_cache::CachedEntry;
@@ -26,8 +26,8 @@ const CURSORS_MAX: usize = 32;
 enum LogReadMode {
     /// Entries with their payloads, up to this many payload bytes.
     Payloads(usize),
-    /// Entries with their payloads, up to this many payload bytes, with the base offset and leader epoch set in data
-    /// payloads.
+    /// Entries with their payloads, up to this many payload bytes, with the base offset and leader
+    /// epoch set in data payloads.
     Batches(usize),
     /// Up to this many entries, with data payloads cut to the record batch header.
     Headers(usize),
@@ -40,8 +40,8 @@ struct EntryChunk {
 }
 
 impl LogCore {
-    /// Returns the entries of `range` that the log contains, up to `bytes_max` payload bytes but at least one if there
-    /// is any.
+    /// Returns the entries of `range` that the log contains, up to `bytes_max` payload bytes but at
+    /// least one if there is any.
     pub(super) fn entries(
         &self,
         range: Range<Index>,
@@ -124,7 +124,8 @@ impl LogCore {
                 return None;
             }
             if header.kind != EntryKind::Data || header.next_offset() <= from {
-                // No batch can follow at `below`, but packs and commands can, and there may be many of them.
+                // No batch can follow at `below`, but packs and commands can, and there may be many
+                // of them.
                 return (header.base_offset < below).then_some(remaining);
             }
             let previous_cursor = cursor;
@@ -163,7 +164,8 @@ impl LogCore {
             let generation = self.lock().generation;
             let mut entries = Vec::new();
             if let Some(start) = self.find_offset(from)? {
-                // Each batch has at least one offset, so a short range does not read far beyond its end.
+                // Each batch has at least one offset, so a short range does not read far beyond its
+                // end.
                 let offsets = usize::try_from(below.get().saturating_sub(from.get()));
                 let chunk =
                     offsets.unwrap_or(usize::MAX).clamp(SHORT_SEARCH_HEADERS, SEARCH_HEADERS);
@@ -222,7 +224,8 @@ impl LogCore {
         ranges
     }
 
-    /// Returns the index of the first entry that ends after `offset`, if the log contains that offset.
+    /// Returns the index of the first entry that ends after `offset`, if the log contains that
+    /// offset.
     fn find_offset(&self, offset: Offset) -> io::Result<Option<Index>> {
         let (mut low, mut high) = {
             let inner = self.lock();
@@ -258,7 +261,8 @@ impl LogCore {
         Ok(Some(low))
     }
 
-    /// Caches the position at which a consumer stopped reading, replacing the cursor that it read from.
+    /// Caches the position at which a consumer stopped reading, replacing the cursor that it read
+    /// from.
     fn save_cursor(&self, from: Offset, next: Offset, index: Index) {
         let mut inner = self.lock();
         if index < inner.first_index() || index > inner.next_index() {
@@ -271,8 +275,8 @@ impl LogCore {
         inner.cursors.push_back((next, index));
     }
 
-    /// Passes the entries of `range` to `visit` until it returns `None`, the range ends, or entries are removed from the
-    /// log. `visit` returns its remaining byte or entry budget.
+    /// Passes the entries of `range` to `visit` until it returns `None`, the range ends, or entries
+    /// are removed from the log. `visit` returns its remaining byte or entry budget.
     fn walk(
         &self,
         range: Range<Index>,
@@ -300,8 +304,8 @@ impl LogCore {
         Ok(())
     }
 
-    /// Reads the first entries of `range` from a single source, either the tail cache or one segment. The result is
-    /// empty if the log has no entries in the range.
+    /// Reads the first entries of `range` from a single source, either the tail cache or one
+    /// segment. The result is empty if the log has no entries in the range.
     fn read_chunk(&self, range: Range<Index>, mode: LogReadMode) -> io::Result<EntryChunk> {
         loop {
             let inner = self.lock();
@@ -356,8 +360,8 @@ impl LogCore {
         }
     }
 
-    /// Converts cached entries to the requested form. If a payload must be copied to set its base offset and leader
-    /// epoch, the copy is cached for later readers.
+    /// Converts cached entries to the requested form. If a payload must be copied to set its base
+    /// offset and leader epoch, the copy is cached for later readers.
     fn convert_cached(&self, cached: Vec<CachedEntry>, mode: LogReadMode) -> Vec<StoredEntry> {
         let mut entries = Vec::with_capacity(cached.len());
         for cached in cached {

@@ -1,8 +1,8 @@
 //! Replaces the batches of a sealed segment, which is how compaction modifies a log.
 //!
-//! Invariants: indexes, terms and offsets do not change. Only sealed segments are rewritten, one whole segment at a
-//! time. The commit thread is not involved, because a sealed segment is durable and receives no appends, and the engine
-//! handles a concurrent removal.
+//! Invariants: indexes, terms and offsets do not change. Only sealed segments are rewritten, one
+//! whole segment at a time. The commit thread is not involved, because a sealed segment is durable
+//! and receives no appends, and the engine handles a concurrent removal.
 
 use super::catalogue::SealedSegmentMeta;
 use super::core::LogCore;
@@ -76,7 +76,8 @@ impl LogCore {
         let segment = SegmentId { group: self.group(), first: sealed.first };
         let last = sealed.end.position.index;
         let new_pass = || SegmentPass { core: self, segment, last, next: sealed.first };
-        // Most segments do not change again after their first compaction, so write nothing until an entry changes.
+        // Most segments do not change again after their first compaction, so write nothing until an
+        // entry changes.
         let Some((changed, replacement)) = new_pass().first_change(edit)? else { return Ok(0) };
         let mut replacement = Some(replacement);
         let mut pass = new_pass();
@@ -111,7 +112,8 @@ impl LogCore {
         Ok(sealed.bytes.saturating_sub(bytes))
     }
 
-    /// Updates the catalogue after a segment was rewritten, and evicts its stale entries from the tail cache.
+    /// Updates the catalogue after a segment was rewritten, and evicts its stale entries from the
+    /// tail cache.
     fn record_rewrite(&self, updated: &SealedSegmentMeta) -> io::Result<()> {
         let mut inner = self.lock();
         let last = updated.end.position.index;
@@ -120,8 +122,8 @@ impl LogCore {
         let current = inner.catalogue.sealed.iter_mut().find(|sealed| sealed.end == updated.end);
         let Some(current) = current.filter(|_| self.failure().is_none()) else { return Ok(()) };
         *current = updated.clone();
-        // Write the row under the lock. A removal must first take the segment out of the catalogue, so it deletes the
-        // row only after this write.
+        // Write the row under the lock. A removal must first take the segment out of the catalogue,
+        // so it deletes the row only after this write.
         self.record_sealed(updated)
     }
 }
@@ -186,8 +188,9 @@ fn edit_pack(entry: &StoredEntry, edit: EntryRewriter<'_>) -> io::Result<Option<
     Ok(is_changed.then(|| pack::encode(&batches)))
 }
 
-/// Builds the frame for a rewritten entry. Its durability claim covers only earlier entries, although the whole segment
-/// was durable: later entries may be truncated, and a remaining frame must not claim them.
+/// Builds the frame for a rewritten entry. Its durability claim covers only earlier entries,
+/// although the whole segment was durable: later entries may be truncated, and a remaining frame
+/// must not claim them.
 fn rewritten_frame(entry: StoredEntry, edited: Option<Bytes>) -> io::Result<Frame> {
     let StoredEntry { mut header, payload } = entry;
     let payload = match edited {

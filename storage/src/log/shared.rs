@@ -12,8 +12,8 @@ use std::sync::{Arc, OnceLock, Weak};
 
 /// A driver of commit cycles that runs them on the calling thread.
 pub(crate) trait RunPending: Send + Sync {
-    /// Runs cycles until the queue is empty. Does nothing if called from a callback, because a cycle is already
-    /// running.
+    /// Runs cycles until the queue is empty. Does nothing if called from a callback, because a
+    /// cycle is already running.
     fn run_pending(&self);
 }
 
@@ -34,7 +34,8 @@ pub(crate) struct SharedLogResources<L> {
     pub(crate) space: Arc<DiskSpaceMonitor>,
     /// The failure that stopped the commit thread, if any.
     failure: OnceLock<(Fault, String)>,
-    /// The data directory lock. It is held until the last handle is dropped, because sled may write until then.
+    /// The data directory lock. It is held until the last handle is dropped, because sled may write
+    /// until then.
     _directory: Directory,
 }
 
@@ -74,8 +75,8 @@ impl<L> SharedLogResources<L> {
         self.failure.get()
     }
 
-    /// Runs the pending commit cycles on this thread if the store has no commit thread. Call it before blocking on a
-    /// commit.
+    /// Runs the pending commit cycles on this thread if the store has no commit thread. Call it
+    /// before blocking on a commit.
     pub(crate) fn run_pending(&self) {
         if let Some(driver) = self.manual_driver.get().and_then(Weak::upgrade) {
             driver.run_pending();

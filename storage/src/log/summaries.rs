@@ -1,7 +1,8 @@
-//! What a log remembers about its segments beyond the catalogue: the size of their batches, and their records.
+//! What a log remembers about its segments beyond the catalogue: the size of their batches, and
+//! their records.
 //!
-//! These rows can be computed again from the log. They are separate from the catalogue, whose rows earlier releases must
-//! be able to read.
+//! These rows can be computed again from the log. They are separate from the catalogue, whose rows
+//! earlier releases must be able to read.
 
 use super::catalogue::{Catalogue, SealedSegmentMeta};
 use super::core::LogCore;
@@ -13,7 +14,8 @@ use std::ops::Range;
 
 /// The rows that have a segment's size and the size of its data entries, by its first index.
 const BATCH_BYTES: &[u8] = b"batch-bytes/";
-/// The rows that have the start of a range of offsets and the number of its records, by the end of the range.
+/// The rows that have the start of a range of offsets and the number of its records, by the end of
+/// the range.
 const RECORD_COUNTS: &[u8] = b"record-counts/";
 /// The number of headers that are read at a time.
 const MEASURE_HEADERS: usize = 4096;
@@ -63,7 +65,8 @@ impl LogCore {
         delete_below(state, RECORD_COUNTS, self.group(), marker.next_offset.get() + 1)
     }
 
-    /// Removes the counts of the ranges that end above `end`, because the log no longer has those records.
+    /// Removes the counts of the ranges that end above `end`, because the log no longer has those
+    /// records.
     pub(super) fn truncate_record_counts(&self, end: Offset) -> io::Result<()> {
         let first = key(RECORD_COUNTS, self.group(), end.get() + 1);
         let last = key(RECORD_COUNTS, self.group(), u64::MAX);

@@ -5,14 +5,15 @@
 //!     engine only  |  engine and memory  |  memory only  |
 //! ```
 //!
-//! Only written entries are evicted, oldest first across the node (the commit thread tracks the order). Unwritten
-//! entries are therefore bounded by the commit queue, and written ones by [`TailCacheBudget`].
+//! Only written entries are evicted, oldest first across the node (the commit thread tracks the
+//! order). Unwritten entries are therefore bounded by the commit queue, and written ones by
+//! [`TailCacheBudget`].
 //!
-//! A small payload is copied, because otherwise it would retain the socket buffer that it arrived in, which is larger
-//! than the size accounted for here. A large payload is kept without copying. A data payload must be stamped with its
-//! base offset and leader epoch. This happens in place if the log holds the only reference. Otherwise the first
-//! consumer read makes a stamped copy and caches it for later reads, so a replica without consumers never copies large
-//! payloads.
+//! A small payload is copied, because otherwise it would retain the socket buffer that it arrived
+//! in, which is larger than the size accounted for here. A large payload is kept without copying. A
+//! data payload must be stamped with its base offset and leader epoch. This happens in place if the
+//! log holds the only reference. Otherwise the first consumer read makes a stamped copy and caches
+//! it for later reads, so a replica without consumers never copies large payloads.
 
 use crate::{EntryKind, Header, Index, MemoryPart, Offset, StoredEntry};
 use bytes::{Bytes, BytesMut};
@@ -64,7 +65,8 @@ pub(crate) struct CachedEntry {
 }
 
 impl CachedEntry {
-    /// Creates a cached entry, and stamps its payload unless that would require copying a large one.
+    /// Creates a cached entry, and stamps its payload unless that would require copying a large
+    /// one.
     pub(crate) fn new(header: Header, payload: Bytes) -> Self {
         let payload = if payload.len() <= COPIED_BYTES_MAX {
             Ok(BytesMut::from(payload.as_ref()))

@@ -3,8 +3,8 @@
 use crate::{Index, Position, Term};
 use serde::{Deserialize, Serialize};
 
-/// The last index of each term, ascending by both term and index. It corresponds to Kafka's leader epoch cache and to
-/// openraft's key log ids.
+/// The last index of each term, ascending by both term and index. It corresponds to Kafka's leader
+/// epoch cache and to openraft's key log ids.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Terms(Vec<(Term, Index)>);
 
@@ -24,7 +24,8 @@ impl Terms {
         }
     }
 
-    /// Removes the entries from `next` onwards. The entry before `next` must be covered by these terms.
+    /// Removes the entries from `next` onwards. The entry before `next` must be covered by these
+    /// terms.
     pub(crate) fn truncate(&mut self, next: Index) {
         let Some(last) = next.previous() else {
             self.0.clear();
@@ -45,10 +46,10 @@ impl Terms {
         self.0.retain(|(_, last)| *last >= first);
     }
 
-    /// Returns the last entry that is known to be committed, given that `committed` was: an entry of the same term, at
-    /// or before it. A term has a single leader with a single log, so a replica that has an entry of that term also has
-    /// all of that leader's earlier entries. An entry of an older term may belong to a divergent tail that no other
-    /// replica has.
+    /// Returns the last entry that is known to be committed, given that `committed` was: an entry
+    /// of the same term, at or before it. A term has a single leader with a single log, so a
+    /// replica that has an entry of that term also has all of that leader's earlier entries. An
+    /// entry of an older term may belong to a divergent tail that no other replica has.
     ///
     /// | the log's entries in the term of `committed` | result |
     /// |---|---|

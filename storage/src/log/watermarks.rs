@@ -5,8 +5,9 @@
 //!   flushed <= written
 //! ```
 //!
-//! A truncation takes effect immediately in memory, and later on disk, in queue order. In between, the commit thread
-//! still reports progress for entries that were removed, so a pending truncation caps that progress.
+//! A truncation takes effect immediately in memory, and later on disk, in queue order. In between,
+//! the commit thread still reports progress for entries that were removed, so a pending truncation
+//! caps that progress.
 
 use crate::Index;
 use std::collections::VecDeque;
@@ -67,8 +68,9 @@ impl Watermarks {
         self.pending_truncations.pop_front();
     }
 
-    /// Records that the log is empty and starts at `next`. A purge within the log does not move the watermarks: purging
-    /// an entry does not make it durable, and later frames use the durable watermark as their claim.
+    /// Records that the log is empty and starts at `next`. A purge within the log does not move the
+    /// watermarks: purging an entry does not make it durable, and later frames use the durable
+    /// watermark as their claim.
     pub(crate) fn restart(&mut self, next: Index) {
         self.durable = self.durable.max(next);
         self.written = self.written.max(next);

@@ -1,5 +1,5 @@
-//! Appends, truncations and purges. They take effect immediately in memory, and the commit thread applies them to disk
-//! in order.
+//! Appends, truncations and purges. They take effect immediately in memory, and the commit thread
+//! applies them to disk in order.
 
 use super::catalogue::ActiveSegmentMeta;
 use super::core::{Inner, LogCore};
@@ -55,7 +55,8 @@ impl LogCore {
         Ok(headers)
     }
 
-    /// Adds the entries to the in-memory state, and returns their headers and the work for the commit thread.
+    /// Adds the entries to the in-memory state, and returns their headers and the work for the
+    /// commit thread.
     fn append_in_memory(
         &self,
         inner: &mut Inner,
@@ -99,9 +100,9 @@ impl LogCore {
         (headers, OpKind::Append { steps, policy, next: inner.next_index(), records })
     }
 
-    /// Starts a new segment if there is no active one, if the active one has reached its limit, or if the entry trims all records
-    /// (`trims_all`). In the last case, the earlier records can then be removed with their segment even though it
-    /// is not full.
+    /// Starts a new segment if there is no active one, if the active one has reached its limit, or
+    /// if the entry trims all records (`trims_all`). In the last case, the earlier records can then
+    /// be removed with their segment even though it is not full.
     fn roll(&self, inner: &mut Inner, header: &Header, trims_all: bool) -> Option<AppendStep> {
         let roll = inner.roll;
         let should_roll = |active: &mut ActiveSegmentMeta| {
@@ -157,7 +158,8 @@ impl LogCore {
         if next >= end {
             return Ok(());
         }
-        // If no entry above the purge point remains, remove all segments, including one that was partially purged.
+        // If no entry above the purge point remains, remove all segments, including one that was
+        // partially purged.
         let last = next.previous().filter(|_| next > log_start);
         let last_header = last.map(|last| self.require_header(last)).transpose()?;
         let shortened = last.map(|last| self.recompute_summary(last)).transpose()?.flatten();
@@ -183,8 +185,8 @@ impl LogCore {
         self.truncate_record_counts(self.state().next_offset)
     }
 
-    /// Recomputes the summary of the segment that contains `last`, up to that entry. Returns `None` if a sealed segment
-    /// ends exactly at `last`.
+    /// Recomputes the summary of the segment that contains `last`, up to that entry. Returns `None`
+    /// if a sealed segment ends exactly at `last`.
     fn recompute_summary(&self, last: Index) -> io::Result<Option<ActiveSegmentMeta>> {
         let (first, base_offset, log_start, appended_ms) = {
             let inner = self.lock();
@@ -303,8 +305,8 @@ impl Inner {
     }
 }
 
-/// Returns whether `entry` is a trim that removes all records of a log that ends at `next_offset`. The result depends
-/// only on the log's contents, so every replica rolls at the same entry.
+/// Returns whether `entry` is a trim that removes all records of a log that ends at `next_offset`.
+/// The result depends only on the log's contents, so every replica rolls at the same entry.
 fn is_trim_of_everything(entry: &Entry, next_offset: Offset) -> bool {
     let trim_offset = || entry.payload.as_ref().try_into().map(u64::from_be_bytes).ok();
     entry.kind == EntryKind::Trim

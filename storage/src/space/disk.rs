@@ -1,6 +1,8 @@
-//! A disk wrapper that releases the reserve when an operation runs out of space, and then retries it once.
+//! A disk wrapper that releases the reserve when an operation runs out of space, and then retries
+//! it once.
 //!
-//! Syncs are never retried, because after a failed sync the kernel may have dropped the dirty pages.
+//! Syncs are never retried, because after a failed sync the kernel may have dropped the dirty
+//! pages.
 
 use super::DiskSpaceMonitor;
 use crate::Fault;
@@ -30,7 +32,8 @@ impl ReservedDisk {
     }
 }
 
-/// Runs `operation`. If it fails for lack of space and the reserve can be released, retries it once.
+/// Runs `operation`. If it fails for lack of space and the reserve can be released, retries it
+/// once.
 fn with_reserve<T>(
     space: &DiskSpaceMonitor,
     mut operation: impl FnMut() -> io::Result<T>,

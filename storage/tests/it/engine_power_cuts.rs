@@ -1,5 +1,6 @@
-//! Tests the segment engine on a faulty disk. Data covered by a completed barrier must survive every power cut byte for
-//! byte. Recovery must accept all intact data, never invent entries, and detect every corrupt durable byte.
+//! Tests the segment engine on a faulty disk. Data covered by a completed barrier must survive
+//! every power cut byte for byte. Recovery must accept all intact data, never invent entries, and
+//! detect every corrupt durable byte.
 
 #![allow(clippy::cast_precision_loss, reason = "the numbers in these tests are small")]
 
@@ -29,7 +30,8 @@ fn path(segment: SegmentId) -> PathBuf {
     format!("{DIR}/segments/{}/{:020}.log", segment.group, segment.first.get()).into()
 }
 
-/// Builds a frame. `version` distinguishes entries with the same index that were written before and after a truncation.
+/// Builds a frame. `version` distinguishes entries with the same index that were written before and
+/// after a truncation.
 fn frame(index: u64, version: u64, len: usize, durable: Option<u64>) -> Frame {
     let fill = |position: usize| (index as usize * 7 + version as usize * 13 + position) as u8;
     let payload: Bytes = (0..len).map(fill).collect();
@@ -169,7 +171,8 @@ impl Harness {
         self.engine.barrier(&dirty).unwrap();
     }
 
-    /// Truncates as a log does: removes whole segments from the end, then shortens the last remaining one.
+    /// Truncates as a log does: removes whole segments from the end, then shortens the last
+    /// remaining one.
     fn truncate(&mut self, group: u64, keep: prop::sample::Index) {
         let Some(log) = self.logs.get_mut(&group) else { return };
         let total: usize = log.values().map(|model| model.entries.len()).sum();
@@ -227,7 +230,8 @@ impl Harness {
         self.engine.remove(segment).unwrap();
     }
 
-    /// Fails a sync, and checks that the segment rejects writes and barriers until recovery makes its entries durable.
+    /// Fails a sync, and checks that the segment rejects writes and barriers until recovery makes
+    /// its entries durable.
     fn fail_sync(&mut self, group: u64) {
         let Some(log) = self.logs.get_mut(&group) else { return };
         let (segment, model) = log.last_entry_mut();
@@ -406,7 +410,8 @@ proptest! {
                 prop_assert!(place.contains("00000000000000000000.log"), "{place}");
             }
             Ok(_) => {
-                // Only a change to the padding may go undetected, because padding is not part of an entry.
+                // Only a change to the padding may go undetected, because padding is not part of an
+                // entry.
                 let read = engine.read(segment, Index::ZERO, usize::MAX).unwrap();
                 prop_assert_eq!(read, stored(&frames), "byte {} passed recovery", position);
             }
@@ -415,8 +420,8 @@ proptest! {
     }
 }
 
-/// Returns whether the read either failed with a CRC error that includes the byte position, or returned exactly the
-/// written bytes because only padding was corrupted.
+/// Returns whether the read either failed with a CRC error that includes the byte position, or
+/// returned exactly the written bytes because only padding was corrupted.
 fn is_intact_or_crc_error(read: std::io::Result<Vec<StoredEntry>>, frames: &[Frame]) -> bool {
     match read {
         Ok(entries) => entries == stored(frames),

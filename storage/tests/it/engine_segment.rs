@@ -68,7 +68,8 @@ fn indices(headers: &[Header]) -> Vec<(u64, u64)> {
     headers.iter().map(|h| (h.position.index.get(), h.position.term.get())).collect()
 }
 
-/// Writes frames 0 to 2 to one segment, closes the engine, applies `damage` to the file, and reopens the engine.
+/// Writes frames 0 to 2 to one segment, closes the engine, applies `damage` to the file, and
+/// reopens the engine.
 fn damaged_segment(
     damage: impl Fn(&File),
     durable: Option<u64>,

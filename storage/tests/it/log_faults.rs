@@ -1,4 +1,5 @@
-//! Tests logs on a faulty disk: a failed write is never reported as successful, and no acknowledged write is lost.
+//! Tests logs on a faulty disk: a failed write is never reported as successful, and no acknowledged
+//! write is lost.
 
 use crate::logs::{append, batch, data, done, options};
 use std::path::Path;

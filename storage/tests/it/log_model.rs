@@ -1,4 +1,5 @@
-//! Checks on both engines that a log matches its model after any sequence of appends, truncations, purges and reopens.
+//! Checks on both engines that a log matches its model after any sequence of appends, truncations,
+//! purges and reopens.
 
 use crate::logs::{Model, append, batch, data, open, position};
 use bytes::Bytes;
@@ -143,7 +144,8 @@ impl Harness {
         self.check_ends();
     }
 
-    /// Compacts a sealed segment: a third of the batches lose all their records, and another third lose some.
+    /// Compacts a sealed segment: a third of the batches lose all their records, and another third
+    /// lose some.
     fn rewrite(&mut self, selector: u8) {
         let ends = self.log().sealed_ends();
         let Some(end) = ends.get(usize::from(selector) % ends.len().max(1)) else { return };

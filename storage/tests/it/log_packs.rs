@@ -34,7 +34,8 @@ fn offsets(log: &Log) -> Vec<i64> {
     }
 }
 
-/// Writes ten batches of one record, and packs those at 1 and 4 for the offsets below 8. Returns the index entry.
+/// Writes ten batches of one record, and packs those at 1 and 4 for the offsets below 8. Returns
+/// the index entry.
 fn fill(log: &Log) -> Index {
     for index in 0..10 {
         append(log, vec![data(1, index, batch(1, 4000, index))]);

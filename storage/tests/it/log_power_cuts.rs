@@ -1,11 +1,13 @@
-//! Checks that a power cut loses no acknowledged write and never produces a state that the log never had.
+//! Checks that a power cut loses no acknowledged write and never produces a state that the log
+//! never had.
 //!
-//! The segments are on the faulty disk, which loses and tears writes that no barrier covered. The state store's sled
-//! database is on the real file system. It is snapshotted after every durable flush and restored at the power cut. Only
-//! acknowledgements that arrived before the power cut count.
+//! The segments are on the faulty disk, which loses and tears writes that no barrier covered. The
+//! state store's sled database is on the real file system. It is snapshotted after every durable
+//! flush and restored at the power cut. Only acknowledgements that arrived before the power cut
+//! count.
 //!
-//! The recovered log must match its state after the last acknowledged operation or a later one, or a state partway
-//! through a later append or truncation.
+//! The recovered log must match its state after the last acknowledged operation or a later one, or
+//! a state partway through a later append or truncation.
 
 #![allow(clippy::similar_names, reason = "the test compares similar states")]
 
@@ -58,13 +60,15 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Debug, Clone, Default)]
 struct ModelState {
     entries: BTreeMap<u64, (Header, Bytes)>,
-    /// The next index after the operation. `torn_next` is the lowest next index that a torn append may leave.
+    /// The next index after the operation. `torn_next` is the lowest next index that a torn append
+    /// may leave.
     next: u64,
     torn_next: u64,
     next_offset: Offset,
 }
 
-/// The state of the simulated machine: whether it has power, and the last acknowledged operation and vote.
+/// The state of the simulated machine: whether it has power, and the last acknowledged operation
+/// and vote.
 #[derive(Default)]
 struct Machine {
     powered_off: bool,
@@ -258,8 +262,8 @@ impl Harness {
         self.history.push(state);
     }
 
-    /// Rewrites a segment as compaction does. The segment is durable before and after, and never has any other
-    /// contents.
+    /// Rewrites a segment as compaction does. The segment is durable before and after, and never
+    /// has any other contents.
     fn rewrite(&mut self, selector: u8) {
         self.step(&Step::Wait);
         let ends = self.log().sealed_ends();
@@ -350,8 +354,8 @@ impl Harness {
                 || (acknowledged + 1..model.len()).any(|number| {
                     let before = &model[number - 1];
                     let after = &model[number];
-                    // An interrupted append may leave some of its entries, and an interrupted truncation some of those
-                    // that it removes.
+                    // An interrupted append may leave some of its entries, and an interrupted
+                    // truncation some of those that it removes.
                     matches(after, after.torn_next, after.next)
                         || matches(before, after.next, before.next)
                 });

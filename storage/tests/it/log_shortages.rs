@@ -1,5 +1,6 @@
-//! Tests transient and permanent faults: a full disk, exhausted file descriptors and corrupt segments. The affected log
-//! stops or reports the fault. It can always be removed, and it can be reopened once a transient fault has cleared.
+//! Tests transient and permanent faults: a full disk, exhausted file descriptors and corrupt
+//! segments. The affected log stops or reports the fault. It can always be removed, and it can be
+//! reopened once a transient fault has cleared.
 
 use crate::logs::{append, batch, data, done, options};
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Tests a store whose commit cycles the caller runs. Nothing is committed until the caller runs a cycle or an
-//! operation has to wait for one.
+//! Tests a store whose commit cycles the caller runs. Nothing is committed until the caller runs a
+//! cycle or an operation has to wait for one.
 
 use crate::logs::{batch, data, done, options};
 use std::path::Path;
@@ -68,7 +68,8 @@ fn a_blocking_call_runs_the_commit_cycle_and_data_survives_a_restart() {
     assert_eq!(store.groups().unwrap(), []);
 }
 
-/// A process that is killed while creating a segment may leave a file whose directory entry is only in the page cache.
+/// A process that is killed while creating a segment may leave a file whose directory entry is only
+/// in the page cache.
 #[test]
 fn a_segment_reopened_after_a_kill_survives_a_power_cut() {
     // The seed determines which of the last directory changes survive the power cut.

@@ -235,8 +235,9 @@ fn checkpoints_are_restored_whole_or_not_at_all() {
     }
 }
 
-/// A power cut may preserve the saved committed position but lose the entries that it refers to, together with the
-/// truncation that preceded them. The older leader's entries that remain were never committed.
+/// A power cut may preserve the saved committed position but lose the entries that it refers to,
+/// together with the truncation that preceded them. The older leader's entries that remain were
+/// never committed.
 #[test]
 fn a_tail_of_an_older_term_is_not_treated_as_committed() {
     for engine in ENGINES {
@@ -291,7 +292,8 @@ fn the_tail_cache_stays_within_its_budget() {
     for log in &logs {
         fill(log, 10);
     }
-    // A cycle runs its callbacks before it evicts. Once this sync returns, the previous cycle's eviction is complete.
+    // A cycle runs its callbacks before it evicts. Once this sync returns, the previous cycle's
+    // eviction is complete.
     logs[0].sync().unwrap();
     let cached = store.counters().cache_bytes;
     assert!(cached <= budget as u64, "{cached} of {budget}");

@@ -1,5 +1,6 @@
-//! The integration tests of the `storage` crate. Two others have their own binaries, because concurrent tests would
-//! disturb what they observe: `log_lines` captures tracing events, and `state_flush` counts the flushes of a device.
+//! The integration tests of the `storage` crate. Two others have their own binaries, because
+//! concurrent tests would disturb what they observe: `log_lines` captures tracing events, and
+//! `state_flush` counts the flushes of a device.
 
 #![allow(
     clippy::unwrap_used,

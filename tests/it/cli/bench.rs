@@ -1,5 +1,6 @@
-//! `ottla bench` on temporary nodes: the reports are plausible, and all acknowledged records are consumed. These tests
-//! do not check performance. They run one at a time and leave the other test threads idle, so most run in `.ci/nightly`.
+//! `ottla bench` on temporary nodes: the reports are plausible, and all acknowledged records are
+//! consumed. These tests do not check performance. They run one at a time and leave the other test
+//! threads idle, so most run in `.ci/nightly`.
 
 use crate::harness::cli::ottla;
 use crate::harness::{Cluster, Options};
@@ -10,7 +11,8 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
 use tokio::task::block_in_place;
 
-/// Serializes the runs, because a two-second run that competes with four other clusters may complete no requests.
+/// Serializes the runs, because a two-second run that competes with four other clusters may
+/// complete no requests.
 static RUN_LOCK: Mutex<()> = Mutex::new(());
 
 fn bench_command(line: &str) -> Command {
@@ -29,7 +31,8 @@ fn run_exclusively(line: &str) -> Output {
     bench_command(line).output().unwrap()
 }
 
-/// Starts a run, sends it `signal` once its standard error contains `marker`, and returns its exit code.
+/// Starts a run, sends it `signal` once its standard error contains `marker`, and returns its exit
+/// code.
 fn signal_after(marker: &str, line: &str, signal: Signal) -> Option<i32> {
     let _guard = RUN_LOCK.lock();
     let mut child =
@@ -57,8 +60,8 @@ fn assert_consumed_matches_acked(report: &Value) {
     assert!(comparison["acknowledged"]["records"].as_u64().unwrap() > 0, "{comparison}");
 }
 
-/// Asserts that the figures of a flow are consistent. On a slow machine, the measurement window may contain no
-/// requests.
+/// Asserts that the figures of a flow are consistent. On a slow machine, the measurement window may
+/// contain no requests.
 fn assert_flow(flow: &Value) {
     let number = |name: &str| flow[name].as_f64().unwrap();
     assert!(!flow["timeline"].as_array().unwrap().is_empty(), "{flow}");

@@ -14,7 +14,8 @@ use uuid::Uuid;
 
 const ONE_NODE: Options = Options { nodes: 1, engine: "segment", flags: Vec::new() };
 
-/// Runs a line of arguments that are separated by spaces. Returns the exit code, and the JSON result or error.
+/// Runs a line of arguments that are separated by spaces. Returns the exit code, and the JSON
+/// result or error.
 async fn code_and_json(line: &str) -> (i32, Value) {
     let mut command = Command::from(ottla());
     let output = command.args(line.split(' ')).args(["--format", "json"]).output().await.unwrap();
@@ -22,7 +23,8 @@ async fn code_and_json(line: &str) -> (i32, Value) {
     (output.status.code().unwrap(), serde_json::from_slice(json).unwrap())
 }
 
-/// Checks that a read and a write both fail with `message` and `hint`. Returns the error of the write.
+/// Checks that a read and a write both fail with `message` and `hint`. Returns the error of the
+/// write.
 async fn assert_rejected(flags: &str, message: &str, hint: &str) -> Value {
     let mut error = Value::Null;
     for command in ["topic list", "topic create t"] {

@@ -1,4 +1,5 @@
-//! How `ottla produce` batches and accounts for records, and how both it and `ottla consume` handle failures.
+//! How `ottla produce` batches and accounts for records, and how both it and `ottla consume` handle
+//! failures.
 
 use crate::harness::demo::Demo;
 use rustix::process::{Pid, Signal, kill_process};

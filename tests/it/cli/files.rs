@@ -36,7 +36,8 @@ struct Topic {
 }
 
 impl Topic {
-    /// Produces a file, and returns the exit code, standard error and the new records as `key=value` lines.
+    /// Produces a file, and returns the exit code, standard error and the new records as
+    /// `key=value` lines.
     fn produce_file(&mut self, flags: &str, content: impl AsRef<[u8]>) -> (i32, String, Vec<u8>) {
         let (code, stderr) = run_with_file(&self.demo, &format!("produce t {flags}"), content);
         let mut all = self.demo.run(&["consume", "t", "--no-follow", "-f", "%k=%v\n"]).stdout;

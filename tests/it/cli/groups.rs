@@ -1,5 +1,5 @@
-//! Consumer groups from the CLI: `ottla group`, and `ottla consume -g` while consumers are stopped and brokers are
-//! killed.
+//! Consumer groups from the CLI: `ottla group`, and `ottla consume -g` while consumers are stopped
+//! and brokers are killed.
 
 use crate::harness::cli::{expect_success, ottla};
 use crate::harness::records::numbered_records;

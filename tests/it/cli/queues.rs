@@ -5,7 +5,8 @@ use crate::copies::site::{Site, backup_dir};
 use serde_json::json;
 
 impl Site {
-    /// Creates queue `q` on topic `t`, which has one partition of four records, with the dead-letter topic `dead`.
+    /// Creates queue `q` on topic `t`, which has one partition of four records, with the
+    /// dead-letter topic `dead`.
     pub async fn create_work_queue(&self) {
         self.run_ok("topic create t -p 1").await;
         self.run_ok("topic create dead -p 1").await;

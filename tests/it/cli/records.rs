@@ -1,4 +1,5 @@
-//! Producing and consuming with the CLI: file encodings, line endings, keys, nulls and JSON round trips.
+//! Producing and consuming with the CLI: file encodings, line endings, keys, nulls and JSON round
+//! trips.
 
 use crate::harness::demo::Demo;
 use serde_json::{Value, json};
@@ -10,8 +11,8 @@ fn consume_values(demo: &Demo, topic: &str) -> Vec<String> {
     stdout.lines().map(str::to_owned).collect()
 }
 
-/// Returns the records of a topic, sorted by partition and offset. The topic name is removed so that copies compare
-/// equal.
+/// Returns the records of a topic, sorted by partition and offset. The topic name is removed so
+/// that copies compare equal.
 fn consume_json(demo: &Demo, topic: &str) -> Vec<Value> {
     let stdout = demo.stdout_of(&["consume", topic, "--no-follow", "--format", "json"]);
     let mut records: Vec<Value> =

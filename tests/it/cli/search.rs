@@ -60,7 +60,8 @@ fn a_search_prints_the_matching_records_and_exits_like_grep() {
     }
 }
 
-/// Starts a proxy for `broker` that closes each connection after `bytes` bytes of responses. Returns its address.
+/// Starts a proxy for `broker` that closes each connection after `bytes` bytes of responses.
+/// Returns its address.
 fn start_truncating_proxy(broker: String, bytes: u64) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -1,4 +1,5 @@
-//! `ottla consume` without a group: several topics, patterns, and topics and partitions that appear later.
+//! `ottla consume` without a group: several topics, patterns, and topics and partitions that appear
+//! later.
 
 use crate::harness::DEADLINE;
 use crate::harness::demo::Demo;

@@ -1,4 +1,5 @@
-//! The spellings of `rpk`, `kcat` and Kafka's tools: each one works, or its error names the equivalent.
+//! The spellings of `rpk`, `kcat` and Kafka's tools: each one works, or its error names the
+//! equivalent.
 
 use super::selection::{produce_lines, run_failing, single_node, words};
 use serde_json::Value;

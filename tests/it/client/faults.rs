@@ -1,4 +1,5 @@
-//! The client library loses no records, duplicates none and preserves their order while brokers are killed.
+//! The client library loses no records, duplicates none and preserves their order while brokers are
+//! killed.
 
 use crate::harness::{Cluster, DEADLINE, Options};
 use client::consumer::StartPosition;
@@ -66,7 +67,8 @@ async fn an_idempotent_producer_and_a_consumer_survive_leader_kills() {
             _ => {}
         }
         let sent = send_numbers(&producer, first..first + RECORDS_PER_STEP).await;
-        // Stay close to the acknowledgements, so that leaders are killed while records are in flight.
+        // Stay close to the acknowledgements, so that leaders are killed while records are in
+        // flight.
         sent[0].1.clone().await.unwrap();
         deliveries.extend(sent);
     }

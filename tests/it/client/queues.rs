@@ -14,7 +14,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Starts a cluster with a queue on one partition that has these records. No lock expires by default.
+/// Starts a cluster with a queue on one partition that has these records. No lock expires by
+/// default.
 async fn start_with_declared_queue(nodes: usize, records: &str) -> (Site, Client, Queue) {
     let site = Site::start(nodes, &["--election-min-ms=3000", "--election-max-ms=5000"]).await;
     site.run_ok("topic create t -p 1").await;

@@ -1,4 +1,5 @@
-//! Transactions in the client library: atomic writes, lost responses, and the offsets of a consumer.
+//! Transactions in the client library: atomic writes, lost responses, and the offsets of a
+//! consumer.
 
 use crate::harness::embedded::{Cluster, DEADLINE};
 use crate::harness::eventually;

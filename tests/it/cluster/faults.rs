@@ -1,4 +1,5 @@
-//! Kills and pauses real node processes, and checks that no acknowledged record is lost and that writes resume.
+//! Kills and pauses real node processes, and checks that no acknowledged record is lost and that
+//! writes resume.
 
 use crate::harness::load::Load;
 use crate::harness::{Cluster, Options, eventually, on_engines};
@@ -20,7 +21,8 @@ on_engines! {
     a_node_of_another_cluster_is_rejected_with_a_clear_message: segment sled;
 }
 
-/// Reads every partition through every running node, and compares the result with the acknowledged records.
+/// Reads every partition through every running node, and compares the result with the acknowledged
+/// records.
 async fn verify_logs(cluster: &Cluster, topic: &str, history: &crate::harness::load::WriteHistory) {
     for partition in 0..PARTITIONS {
         let mut first_log = None;
@@ -290,7 +292,8 @@ async fn a_node_of_another_cluster_is_rejected_with_a_clear_message(engine: &'st
     assert!(log.contains("node 1"), "the error names the disk's owner: {log}");
 }
 
-/// Stops the single-node cluster `other_cluster`, and restarts the third node of `cluster` with its data directory.
+/// Stops the single-node cluster `other_cluster`, and restarts the third node of `cluster` with its
+/// data directory.
 async fn restart_with_foreign_disk(mut other_cluster: Cluster, cluster: &mut Cluster) {
     other_cluster.terminate(0).await;
     cluster.kill(2);

@@ -1,4 +1,5 @@
-//! A cluster of five nodes with five replicas survives two node failures without losing records or availability.
+//! A cluster of five nodes with five replicas survives two node failures without losing records or
+//! availability.
 
 use crate::harness::load::Load;
 use crate::harness::{Cluster, Options};

@@ -1,5 +1,5 @@
-//! Idempotent producers against real processes, with lost responses, kills and purges. Every record must be in the log
-//! exactly once and in order, and the producer must learn its offset.
+//! Idempotent producers against real processes, with lost responses, kills and purges. Every record
+//! must be in the log exactly once and in order, and the producer must learn its offset.
 
 use crate::harness::proxy::Proxy;
 use crate::harness::{Cluster, Options, eventually, on_engines};
@@ -37,7 +37,8 @@ struct SharedState {
 /// The acknowledged offset of each record of one producer, by value.
 type AckedOffsets = BTreeMap<String, u64>;
 
-/// Producers that run in the background until they are stopped, some with several batches in flight.
+/// Producers that run in the background until they are stopped, some with several batches in
+/// flight.
 struct Producers {
     shared: Arc<SharedState>,
     tasks: Vec<JoinHandle<(u32, AckedOffsets)>>,
@@ -77,7 +78,8 @@ impl Producers {
         .await;
     }
 
-    /// Stops the producers and compares the acknowledged offsets with the log, read through each running node.
+    /// Stops the producers and compares the acknowledged offsets with the log, read through each
+    /// running node.
     async fn stop_and_verify(self, cluster: &Cluster, topic: &str) {
         self.shared.stop.store(true, Ordering::Relaxed);
         let mut acked: BTreeMap<u32, Vec<AckedOffsets>> = BTreeMap::new();
@@ -94,7 +96,8 @@ impl Producers {
                     log.iter().map(|(offset, value)| (value.as_str(), *offset)).collect();
                 assert_eq!(at.len(), log.len(), "no record is duplicated");
                 for offsets in &producers {
-                    // Values sort in the order in which they were produced, so their offsets must increase.
+                    // Values sort in the order in which they were produced, so their offsets must
+                    // increase.
                     let mut previous = None;
                     for (value, offset) in offsets {
                         assert_eq!(at.get(value.as_str()), Some(offset), "{value}");
@@ -122,7 +125,8 @@ async fn run_producer(
     let mut acked = AckedOffsets::new();
     let mut batch = 0;
     while !shared.stop.load(Ordering::Relaxed) {
-        // Send the first batch alone, because the broker accepts any sequence number from an unknown producer.
+        // Send the first batch alone, because the broker accepts any sequence number from an
+        // unknown producer.
         let count = if batch == 0 { 1 } else { window };
         let in_flight = (batch..batch + count).rev().map(|batch| {
             let pending = PendingBatch { topic, partition, name: &producer_id, batch };
@@ -193,7 +197,8 @@ impl PendingBatch<'_> {
         unreachable!("the loop only exits by returning")
     }
 
-    /// Returns the base offset if the response is an acknowledgement, or `None` if the batch must be retried.
+    /// Returns the base offset if the response is an acknowledgement, or `None` if the batch must
+    /// be retried.
     async fn acked_offset(&self, shared: &SharedState, response: reqwest::Response) -> Option<u64> {
         let status = response.status().as_u16();
         let duplicate = response.headers().contains_key("duplicate");
@@ -230,7 +235,8 @@ async fn lost_responses_and_leader_kills_cause_no_duplicates(engine: &'static st
 }
 
 async fn lost_responses_and_whole_cluster_kills_cause_no_duplicates(engine: &'static str) {
-    // With small segments, part of the producer state comes from checkpoints and part from replaying the log.
+    // With small segments, part of the producer state comes from checkpoints and part from
+    // replaying the log.
     let options = Options::three(engine).with_flag("--segment-bytes", 65_536);
     let mut cluster = Cluster::start(options).await;
     cluster.create_topic("all", 2, json!({})).await;
@@ -249,8 +255,8 @@ async fn lost_responses_and_whole_cluster_kills_cause_no_duplicates(engine: &'st
     producers.stop_and_verify(&cluster, "all").await;
 }
 
-/// Sends a record from producer `p` through node `node`, retrying connection errors, 503 and 504. Returns the status and
-/// body.
+/// Sends a record from producer `p` through node `node`, retrying connection errors, 503 and 504.
+/// Returns the status and body.
 async fn produce_with_seq(cluster: &Cluster, node: usize, topic: &str, seq: u32) -> (u16, Value) {
     let url = cluster.url(node, &format!("/v1/topics/{topic}/partitions/0/records"));
     eventually("the response is not a transient error", async || {
@@ -297,7 +303,8 @@ async fn producer_state_survives_catching_up_from_a_snapshot(engine: &'static st
     })
     .await;
     assert!(cluster.read_all(preferred, "purged", 0).await[0].0 >= 400, "the records are gone");
-    // The leader never received these records, yet it knows the offsets of exactly the last five batches.
+    // The leader never received these records, yet it knows the offsets of exactly the last five
+    // batches.
     for (seq, offset) in &offsets[2..] {
         let (status, body) = produce_with_seq(&cluster, other, "purged", *seq).await;
         assert_eq!(status, 200, "{body}");

@@ -514,7 +514,8 @@ async fn a_request_to_a_permanently_removed_broker_is_rerouted() {
         (!is_listed).then_some(())
     })
     .await;
-    // A removed broker normally exits. This one keeps running, like a broker that has not yet learned of its removal.
+    // A removed broker normally exits. This one keeps running, like a broker that has not yet
+    // learned of its removal.
     let rejected = removed.produce("t", &["a"]).await;
     assert_eq!(rejected.status(), StatusCode::SERVICE_UNAVAILABLE);
     let error: serde_json::Value = rejected.json().await.unwrap();

@@ -222,7 +222,8 @@ async fn reassignments_can_be_planned_listed_cancelled_and_rejected() {
     assert!(stderr.contains("Start another node"), "{stderr}");
     ottla_json(&cluster, 0, &["broker", "undrain", &spare.to_string()]).await;
 
-    // A target broker that hangs before it has any data blocks the move, and the move's status reports that.
+    // A target broker that hangs before it has any data blocks the move, and the move's status
+    // reports that.
     let spare_index = usize::try_from(spare).unwrap() - 1;
     cluster.pause(spare_index).await;
     let started =
@@ -433,7 +434,8 @@ async fn an_empty_node_replaces_each_successive_lost_disk_in_a_three_node_cluste
         history.check(partition, &cluster.read_all(4, "kept", partition).await);
     }
 
-    // The dead brokers have no replicas left. Remove one through the Kafka protocol and one with the CLI.
+    // The dead brokers have no replicas left. Remove one through the Kafka protocol and one with
+    // the CLI.
     wait_for_moves(&cluster, 0).await;
     let mut kafka = Connection::connect(&cluster.nodes[0].kafka).await;
     let response = kafka.call(0, &unregister_broker::Request { broker_id: 3 }).await;

@@ -1,5 +1,5 @@
-//! Behaviour while brokers are down: reporting a lost quorum, placing new partitions, and the responses of a node that
-//! has not loaded the metadata yet.
+//! Behaviour while brokers are down: reporting a lost quorum, placing new partitions, and the
+//! responses of a node that has not loaded the metadata yet.
 
 use crate::harness::cli::ottla;
 use crate::harness::embedded::{Client, Cluster, eventually};
@@ -19,7 +19,8 @@ async fn get_status(client: &Client, path: &str) -> StatusCode {
     client.get(path).send().await.unwrap().status()
 }
 
-/// Returns whether a node reports the lost quorum in its probes, health report and metrics, with `alive` live brokers.
+/// Returns whether a node reports the lost quorum in its probes, health report and metrics, with
+/// `alive` live brokers.
 async fn reports_lost_quorum(client: &Client, alive: u64) -> bool {
     let readiness = client.get("/readyz").send().await.unwrap();
     let is_ready = readiness.status() == StatusCode::OK;
@@ -44,7 +45,8 @@ async fn every_remaining_node_reports_a_lost_quorum() {
     for stopped in 0..3 {
         cluster.stop_node(stopped).await;
     }
-    // One of the two survivors may still receive heartbeats from the other, which leads without a quorum.
+    // One of the two survivors may still receive heartbeats from the other, which leads without a
+    // quorum.
     for survivor in 3..5 {
         let client = cluster.client(survivor);
         eventually("a surviving node reports that the quorum is lost", async || {
@@ -153,7 +155,8 @@ async fn readable_paths(client: &Client) -> Vec<String> {
     paths.collect()
 }
 
-/// One of three initial members, running alone on an empty disk, cannot know whether a resource exists.
+/// One of three initial members, running alone on an empty disk, cannot know whether a resource
+/// exists.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_metadata_yet_never_returns_not_found() {
     let mut cluster = Cluster::prepare(3, |_| {});

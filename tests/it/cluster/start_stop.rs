@@ -1,5 +1,5 @@
-//! Starting and stopping nodes: rejecting invalid configurations, restarting after all addresses have changed, and
-//! shutting down without affecting clients.
+//! Starting and stopping nodes: rejecting invalid configurations, restarting after all addresses
+//! have changed, and shutting down without affecting clients.
 
 use crate::harness::cli::ottla;
 use crate::harness::load::Load;

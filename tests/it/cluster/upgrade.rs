@@ -1,4 +1,5 @@
-//! An upgrade by rolling restart. The newer version is simulated by this binary with a higher feature level.
+//! An upgrade by rolling restart. The newer version is simulated by this binary with a higher
+//! feature level.
 
 use crate::cluster::moves::options_with_nodes;
 use crate::harness::cli::ottla_json;
@@ -10,7 +11,8 @@ use server::config::FEATURE_LEVEL;
 const OLD_LEVEL: u32 = FEATURE_LEVEL;
 const NEW_LEVEL: u32 = FEATURE_LEVEL + 1;
 
-/// Restarts a node with another version, following `docs/operate/upgrades.md`: drain it, then wait until it is safe to stop.
+/// Restarts a node with another version, following `docs/operate/upgrades.md`: drain it, then wait
+/// until it is safe to stop.
 async fn restart_at_level(cluster: &mut Cluster, node: usize, version: u32) {
     let id = cluster.nodes[node].id.to_string();
     let other = (node + 1) % cluster.nodes.len();

@@ -27,7 +27,8 @@ impl World {
         }
     }
 
-    /// Fails unless transactional batches pass through the pacer. It writes new ones, because a restart resets the counter.
+    /// Fails unless transactional batches pass through the pacer. It writes new ones, because a
+    /// restart resets the counter.
     pub async fn check_pacing(&mut self) {
         agree("pacing", async || {
             self.write_in_transaction().await;
@@ -132,7 +133,8 @@ impl World {
         }
     }
 
-    /// Checks that compaction and retention bound the size of each log, whatever has passed through it.
+    /// Checks that compaction and retention bound the size of each log, whatever has passed through
+    /// it.
     pub async fn check_sizes(&mut self) {
         for at in self.model.logs.keys().copied().collect::<Vec<_>>() {
             let cleanup = self.model.log(at).cleanup;

@@ -1,5 +1,5 @@
-//! A static member that copies the inputs to the output by the manual's recipe for exactly-once processing, and a group
-//! that only commits offsets.
+//! A static member that copies the inputs to the output by the manual's recipe for exactly-once
+//! processing, and a group that only commits offsets.
 
 use super::Feature;
 use super::model::Write;
@@ -41,7 +41,8 @@ impl World {
         self.model.log(at).offsets.insert(READER, offset);
     }
 
-    /// Copies one poll. Sometimes the node that delivered it then stops, and the copier continues through another.
+    /// Copies one poll. Sometimes the node that delivered it then stops, and the copier continues
+    /// through another.
     pub async fn copy(&mut self) {
         let node = self.any_node();
         let has_copied = self.copy_through(node, 3).await;

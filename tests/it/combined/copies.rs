@@ -1,4 +1,5 @@
-//! Backups with restores to a point in time, and mirrors over both protocols that are finally promoted.
+//! Backups with restores to a point in time, and mirrors over both protocols that are finally
+//! promoted.
 
 use super::Feature;
 use super::copier::COPIER;
@@ -173,7 +174,8 @@ impl World {
         self.check_schemas(target).await;
     }
 
-    /// Checks that a copier which resumes in the target skips no input whose output the target lacks.
+    /// Checks that a copier which resumes in the target skips no input whose output the target
+    /// lacks.
     async fn check_copied_offsets(&self, target: &Site) {
         let output = read_whole_partition(target, OUTPUT).await.unwrap();
         let outputs: BTreeSet<i64> =
@@ -190,7 +192,8 @@ impl World {
     }
 }
 
-/// Removes what compaction would. A mirror writes tombstones of its own for keys that it has seen disappear.
+/// Removes what compaction would. A mirror writes tombstones of its own for keys that it has seen
+/// disappear.
 fn apply_tombstones(page: &mut Page) {
     let tombstones: Vec<Value> =
         page.records.iter().filter(|it| it["value"].is_null()).cloned().collect();

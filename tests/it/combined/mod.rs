@@ -1,11 +1,13 @@
-//! The combined model test: each seed switches on a random subset of the product's features, and uses them together.
+//! The combined model test: each seed switches on a random subset of the product's features, and
+//! uses them together.
 //!
-//! A [model](model) records every write and decision, and predicts what users can see. Retention and compaction run in the
-//! background, so it distinguishes the records that a reader must find from those that it may find. The seed fixes the
-//! features and the random choices, but not the timing of the processes.
+//! A [model](model) records every write and decision, and predicts what users can see. Retention
+//! and compaction run in the background, so it distinguishes the records that a reader must find
+//! from those that it may find. The seed fixes the features and the random choices, but not the
+//! timing of the processes.
 //!
-//! `COMBINED_SEEDS=FIRST..END` chooses the seeds, and `COMBINED_FEATURES=queues,trims` the features. Seed 0 has all of them.
-//! `COMBINED_TRACE=1` prints each step as it happens.
+//! `COMBINED_SEEDS=FIRST..END` chooses the seeds, and `COMBINED_FEATURES=queues,trims` the
+//! features. Seed 0 has all of them. `COMBINED_TRACE=1` prints each step as it happens.
 //!
 //! To add a feature, give it a [`Feature`], a row in [`STEPS`], and a prediction in the model.
 //! If it rewrites or relocates a log, also add it to [`rewrites`].
@@ -32,7 +34,8 @@ use std::collections::BTreeSet;
 use world::{ARCHIVE, World};
 
 const STEPS_PER_SEED: usize = 110;
-/// Enough transactions for their headers and markers to exceed the bound on the size of a compacted log.
+/// Enough transactions for their headers and markers to exceed the bound on the size of a compacted
+/// log.
 const RESIDUE_TRANSACTIONS: usize = 400;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -219,7 +222,8 @@ impl World {
         }
     }
 
-    /// Ends all transactions and lets every consumer catch up, so that nothing can have been skipped.
+    /// Ends all transactions and lets every consumer catch up, so that nothing can have been
+    /// skipped.
     async fn finish(&mut self) {
         if self.has(Feature::Pacing) && self.has(Feature::Transactions) {
             self.check_pacing().await;

@@ -80,7 +80,8 @@ pub struct Log {
     pub offsets: BTreeMap<&'static str, u64>,
     /// The highest high watermark that was seen in each leader epoch.
     pub epoch_ends: BTreeMap<u64, u64>,
-    /// The offsets of the jobs that may have been removed before a decision or a redrive reached them.
+    /// The offsets of the jobs that may have been removed before a decision or a redrive reached
+    /// them.
     pub finished_late: BTreeSet<u64>,
     /// The offsets of the jobs that were ever rejected.
     pub rejected: BTreeSet<u64>,
@@ -158,7 +159,8 @@ impl Log {
             || self.cleanup.age.is_some_and(|age| write.sent_at.elapsed() >= age)
     }
 
-    /// Returns the write that a consumer has received as `record`. Panics if no committed read may return it.
+    /// Returns the write that a consumer has received as `record`. Panics if no committed read may
+    /// return it.
     pub fn identify(&mut self, at: At, record: &Value) -> &mut Write {
         self.assert_readable(at, record);
         self.writes.iter_mut().find(|write| record["offset"] == write.offset).unwrap()

@@ -62,7 +62,8 @@ impl World {
         }
     }
 
-    /// Waits until the sealed segments of all tiered partitions are evicted, so that the next checks read the tier.
+    /// Waits until the sealed segments of all tiered partitions are evicted, so that the next
+    /// checks read the tier.
     pub async fn await_eviction(&self) {
         for ((topic, partition), _) in
             self.model.logs.iter().filter(|(_, log)| !log.cleanup.is_compacted)

@@ -169,7 +169,8 @@ impl World {
         }
     }
 
-    /// Runs the workers of a copy, which must get each job that is unfinished in the source, and no other.
+    /// Runs the workers of a copy, which must get each job that is unfinished in the source, and no
+    /// other.
     pub async fn drain_copied_queue(&self, target: &Site, is_complete: bool) {
         let mut model = self.model.clone();
         let mut receipts = json!([]);
@@ -212,7 +213,8 @@ impl World {
         .await;
     }
 
-    /// Checks that a queue which was copied as a share group starts at or before every unfinished job.
+    /// Checks that a queue which was copied as a share group starts at or before every unfinished
+    /// job.
     pub async fn check_migrated_queue(&self, target: &Site) {
         agree("the migrated queue skips no job", async || {
             let view = target.get(&format!("/v1/queues/{QUEUE}")).await;
@@ -285,8 +287,8 @@ impl World {
     }
 }
 
-/// Checks that no job with the key of a delivered `record` is locked, or is earlier and ready. A scheduled job takes its
-/// place in the order when the queue finds it due.
+/// Checks that no job with the key of a delivered `record` is locked, or is earlier and ready. A
+/// scheduled job takes its place in the order when the queue finds it due.
 fn assert_in_order(at: At, log: &Log, record: &Value) {
     let has_key = |write: &&Write| record["key"] == write.key;
     let locked = log.writes.iter().filter(has_key).find(|it| matches!(it.job, Job::Locked { .. }));
@@ -297,7 +299,8 @@ fn assert_in_order(at: At, log: &Log, record: &Value) {
     assert!(other.is_none(), "{record} of {at:?} is delivered despite {other:?}");
 }
 
-/// Predicts a queue's counts in a log that starts at `start`. They are exact unless compaction or retention is involved.
+/// Predicts a queue's counts in a log that starts at `start`. They are exact unless compaction or
+/// retention is involved.
 fn expected_counts(log: &Log, start: u64) -> [(&'static str, RangeInclusive<u64>); 7] {
     let in_state = |is_in_state: fn(&Job) -> bool| {
         let jobs = || log.readable().filter(|write| is_in_state(&write.job));

@@ -78,7 +78,8 @@ impl World {
         Bounds { start: log_start(&self.source, at).await, local_start: local_start.unwrap_or(0) }
     }
 
-    /// Counts the rewrites that a read of the source shows by its `records` and its `absent` writes.
+    /// Counts the rewrites that a read of the source shows by its `records` and its `absent`
+    /// writes.
     pub fn count_rewrites(
         &self,
         read: &Read,

@@ -1,5 +1,6 @@
-//! With [`Feature::Schemas`], the topics validate schema ids, and every value carries the id of the latest registration.
-//! Transactions, queues, compaction and copies therefore all handle records that depend on the registry.
+//! With [`Feature::Schemas`], the topics validate schema ids, and every value carries the id of the
+//! latest registration. Transactions, queues, compaction and copies therefore all handle records
+//! that depend on the registry.
 
 use super::Feature;
 use super::world::{INPUTS, TOPICS, World};
@@ -26,7 +27,8 @@ impl World {
         self.writers.schema_id = Some(id.try_into().unwrap());
     }
 
-    /// Sends a record without a schema. The model does not get it, so a later check fails if it was stored.
+    /// Sends a record without a schema. The model does not get it, so a later check fails if it was
+    /// stored.
     pub async fn produce_without_schema(&mut self) {
         let (topic, _) = self.any_input();
         self.note(format!("produce to {topic} without a schema"));

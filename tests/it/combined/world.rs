@@ -142,7 +142,8 @@ impl World {
         *self.model.logs.keys().filter(|at| is_input(**at)).choose(&mut self.rng).unwrap()
     }
 
-    /// Sends a request such as `GET topics` to one node, and repeats it unchanged while its error is retriable.
+    /// Sends a request such as `GET topics` to one node, and repeats it unchanged while its error
+    /// is retriable.
     pub async fn send(
         &self,
         node: usize,
@@ -206,7 +207,8 @@ pub async fn read_whole_partition(site: &Site, at: At) -> Option<Page> {
     .await
 }
 
-/// Repeats a check until it passes, because markers, compaction and counts follow a moment after a response.
+/// Repeats a check until it passes, because markers, compaction and counts follow a moment after a
+/// response.
 pub async fn agree(subject: &str, mut check: impl AsyncFnMut() -> Result<(), String>) {
     let started_at = Instant::now();
     while let Err(difference) = check().await {

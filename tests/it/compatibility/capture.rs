@@ -76,7 +76,8 @@ async fn write_data(release: &str, binary: Binary, layout: Layout) {
     fs::write(layout.file(release, "tar.zst"), archive).unwrap();
 }
 
-/// Returns the journals and segment files of the nodes that have a journal, with their current bytes.
+/// Returns the journals and segment files of the nodes that have a journal, with their current
+/// bytes.
 fn snapshot_journaled_files(deployment: &Deployment) -> Vec<(PathBuf, Vec<u8>)> {
     let list = |dir: PathBuf| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let dirs = deployment.cluster.nodes.iter().map(|node| &node.data);
@@ -86,7 +87,8 @@ fn snapshot_journaled_files(deployment: &Deployment) -> Vec<(PathBuf, Vec<u8>)> 
     files.filter_map(|path| Some((path.clone(), fs::read(&path).ok()?))).collect()
 }
 
-/// Removes the last write from the segment files, as a power cut would by losing their unsynced pages.
+/// Removes the last write from the segment files, as a power cut would by losing their unsynced
+/// pages.
 fn revert_last_write(before: &[(PathBuf, Vec<u8>)]) {
     let mut reverted = 0;
     for (path, old) in before {

@@ -8,10 +8,12 @@ use serde_json::{Map, Value, json};
 
 /// The password of the user `alice`.
 pub const PASSWORD: &str = "the password of a fixture";
-/// The longest session. Every group keeps a member, because a group without members expires as the fixture ages.
+/// The longest session. Every group keeps a member, because a group without members expires as the
+/// fixture ages.
 pub const SESSION_MS: u32 = 3_600_000;
 
-/// Creates topics, records, groups, settings and users. Returns the generated values that a client would keep.
+/// Creates topics, records, groups, settings and users. Returns the generated values that a client
+/// would keep.
 pub async fn fill(deployment: &Deployment) -> Value {
     create_topics(deployment).await;
     let producer = deployment.call(Method::POST, "/v1/producers", &json!({})).await;
@@ -42,7 +44,8 @@ pub fn idempotent_requests(deployment: &Deployment, client_state: &Value) -> [Re
         let path = format!("/v1/topics/{topic}/partitions/0/records");
         deployment.request(Method::POST, &path).json(&json!({ "records": [{ "value": value }] }))
     };
-    // The first record is trimmed later, so its producer's state survives only in a checkpoint or a trim entry.
+    // The first record is trimmed later, so its producer's state survives only in a checkpoint or a
+    // trim entry.
     let sequenced = request("trimmed", "numbered")
         .header("producer-id", client_state["producer_id"].to_string())
         .header("producer-seq", 0);
@@ -54,7 +57,8 @@ pub async fn append(deployment: &Deployment, target: &str, records: Value) -> Va
     deployment.call(Method::POST, &path, &json!({ "records": records })).await
 }
 
-/// Returns the settings of a topic that is compacted whenever a segment is sealed, and keeps its tombstones.
+/// Returns the settings of a topic that is compacted whenever a segment is sealed, and keeps its
+/// tombstones.
 pub fn compacted_config() -> Value {
     json!({
         "cleanup.policy": "compact", "segment.bytes": "65536", "min.cleanable.dirty.ratio": "0",
@@ -196,7 +200,8 @@ async fn create_admin_state(deployment: &Deployment) -> Value {
     deployment.run_json("token create alice import").await
 }
 
-/// Writes enough commands to seal a segment of the metadata and of both coordinators, so that they take checkpoints.
+/// Writes enough commands to seal a segment of the metadata and of both coordinators, so that they
+/// take checkpoints.
 pub async fn force_checkpoints(deployment: &Deployment) {
     let topic = "c".repeat(249);
     let path = format!("/v1/topics/{topic}");

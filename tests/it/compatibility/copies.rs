@@ -11,7 +11,8 @@ use serde_json::json;
 use std::path::Path;
 use std::process::Command;
 
-/// The settings of a compacted topic in which one large record triggers compaction, in every release.
+/// The settings of a compacted topic in which one large record triggers compaction, in every
+/// release.
 const COMPACTED: &str =
     "-c cleanup.policy=compact -c segment.bytes=65536 -c min.cleanable.dirty.ratio=0";
 
@@ -57,7 +58,8 @@ async fn assert_copies_continue(release: &str) {
     );
     source.run_ok(&format!("backup verify {location}")).await;
     let has_level_five = source.get("/v1/cluster").await["feature_level"].as_u64() >= Some(5);
-    // Such a backup records that it ends inside a transaction, which holds the offsets of groups back.
+    // Such a backup records that it ends inside a transaction, which holds the offsets of groups
+    // back.
     let flags = if has_level_five { "--latest-offsets billing" } else { "" };
     let restored = fresh.run_ok(&format!("backup restore {location} {flags}")).await;
     for topic in ["orders", "table"] {
@@ -93,7 +95,8 @@ async fn assert_copies_continue(release: &str) {
         assert_copied(&source, &target, "table").await;
     }
 
-    // A new backup goes to the same location, and continues the topics that the old one has restored.
+    // A new backup goes to the same location, and continues the topics that the old one has
+    // restored.
     source.run_ok(&format!("backup create {location} --keep 2")).await;
     fresh.run_ok(&format!("backup restore {location}")).await;
     assert_copied(&source, &fresh, "orders").await;
@@ -104,8 +107,8 @@ async fn assert_copies_continue(release: &str) {
     }
 }
 
-/// Writes a committed and an aborted transaction to `ledger`, and a third one that spans the first record of an open one.
-/// Returns the producer of the open one.
+/// Writes a committed and an aborted transaction to `ledger`, and a third one that spans the first
+/// record of an open one. Returns the producer of the open one.
 async fn write_transactions(source: &Site) -> TransactionalProducer {
     let mut producer = source.transactional_producer("app").await;
     let mut other = source.transactional_producer("other").await;

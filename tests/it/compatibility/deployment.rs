@@ -57,7 +57,8 @@ impl Binary {
 #[derive(Debug, Clone, Copy)]
 pub struct Layout {
     pub engine: &'static str,
-    /// One node is stopped cleanly and has checkpoints. Three nodes are killed and replay their logs.
+    /// One node is stopped cleanly and has checkpoints. Three nodes are killed and replay their
+    /// logs.
     pub nodes: usize,
 }
 
@@ -91,7 +92,8 @@ pub struct Deployment {
 impl Deployment {
     /// Chooses addresses and data directories, and starts nothing.
     pub fn prepare(binary: Binary, Layout { engine, nodes }: Layout) -> Self {
-        // Small segments give checkpoints. Large ones give a journal that is not reused during a capture.
+        // Small segments give checkpoints. Large ones give a journal that is not reused during a
+        // capture.
         let segment_bytes = if nodes == 1 { 64 << 10 } else { 4 << 20 };
         let options = Options { nodes, engine, flags: Vec::new() }
             .with_flag("--segment-bytes", segment_bytes)
@@ -102,7 +104,8 @@ impl Deployment {
         Self { cluster: Cluster::prepare(options), binary, files, is_secure: false }
     }
 
-    /// Creates certificates, for the existing cluster `id` if one is given. The nodes then accept both TLS and plaintext.
+    /// Creates certificates, for the existing cluster `id` if one is given. The nodes then accept
+    /// both TLS and plaintext.
     pub fn secure(&mut self, id: Option<&str>) {
         let mut init = self.binary.command();
         init.args(["security", "init"]).arg(self.file("security"));
@@ -185,7 +188,8 @@ impl Deployment {
         self.cluster.client.request(method, self.cluster.url(0, path))
     }
 
-    /// Sends a request until the response is not a server error, checks that it succeeded, and returns its JSON body.
+    /// Sends a request until the response is not a server error, checks that it succeeded, and
+    /// returns its JSON body.
     pub async fn send(&self, request: RequestBuilder) -> Value {
         let response = eventually("the cluster serves the request", async || {
             let response = request.try_clone().unwrap().send().await.unwrap();

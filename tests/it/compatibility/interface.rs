@@ -1,6 +1,7 @@
 //! The commands, flags, routes, JSON fields and metrics of earlier releases still exist.
 //!
-//! An interface is a list of subjects, each with the names that it offers. `interface.txt` has one `subject: names` per line.
+//! An interface is a list of subjects, each with the names that it offers. `interface.txt` has one
+//! `subject: names` per line.
 
 use super::contents::append;
 use super::deployment::{Binary, Deployment, Layout, release_dir};
@@ -13,8 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Interface = BTreeMap<String, BTreeSet<String>>;
 
-/// The one conflict between the releases, in which the later one wins. In REST Proxy v2 responses a record header was
-/// `{name, value, encoding}` in `86fdaec`, and has been Karapace's `{key, value}` with a base64 value since.
+/// The one conflict between the releases, in which the later one wins. In REST Proxy v2 responses a
+/// record header was `{name, value, encoding}` in `86fdaec`, and has been Karapace's `{key, value}`
+/// with a base64 value since.
 const SUPERSEDED: &[(&str, &str)] = &[("86fdaec", "headers.name"), ("86fdaec", "headers.encoding")];
 /// The depth to which the fields of nested schemas are listed.
 const SCHEMA_DEPTH_MAX: usize = 8;
@@ -83,7 +85,8 @@ pub async fn capture(binary: &Binary) -> String {
     interface.into_iter().map(line).collect()
 }
 
-/// Lists the subcommands, flags, flag values and variables in a command's help, without those that it inherits.
+/// Lists the subcommands, flags, flag values and variables in a command's help, without those that
+/// it inherits.
 fn documented_commands(
     binary: &Binary,
     args: &[&str],
@@ -193,7 +196,8 @@ async fn runtime_interface(binary: &Binary) -> Interface {
 async fn metrics(node: &Deployment, interface: &mut Interface) {
     let scrape =
         async |path| node.request(Method::GET, path).send().await.unwrap().text().await.unwrap();
-    // These two appear after the node's first periodic checks. Releases with a Kafka listener have them.
+    // These two appear after the node's first periodic checks. Releases with a Kafka listener have
+    // them.
     let exposition = eventually("every metric is reported", async || {
         let text = scrape("/metrics").await;
         let periodic = ["\nottla_cluster_healthy ", "\nottla_group_lag_records{"];
@@ -215,7 +219,8 @@ async fn metrics(node: &Deployment, interface: &mut Interface) {
     }
 }
 
-/// Lists the parameters, headers, media types and JSON fields of each operation in an `OpenAPI` description.
+/// Lists the parameters, headers, media types and JSON fields of each operation in an `OpenAPI`
+/// description.
 fn routes(api: &Value, interface: &mut Interface) {
     let path_parameter = Regex::new(r"\{\w+\}").unwrap();
     for (path, item) in entries(&api["paths"]) {

@@ -1,4 +1,5 @@
-//! Programs and data of earlier releases keep working. `tests/releases/README.md` describes the fixtures.
+//! Programs and data of earlier releases keep working. `tests/releases/README.md` describes the
+//! fixtures.
 
 mod capture;
 mod contents;

@@ -1,4 +1,5 @@
-//! The ports of earlier releases: the first had no Kafka listener, and the demo's third node had another HTTP port.
+//! The ports of earlier releases: the first had no Kafka listener, and the demo's third node had
+//! another HTTP port.
 
 use super::deployment::Binary;
 use crate::harness::{Cluster, Options, eventually, free_addresses};

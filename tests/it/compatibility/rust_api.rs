@@ -1,4 +1,5 @@
-//! The Rust API of the first release behaves as it did. `tests/releases/examples.rs` checks that it compiles.
+//! The Rust API of the first release behaves as it did. `tests/releases/examples.rs` checks that it
+//! compiles.
 
 use crate::harness::{DEADLINE, eventually, free_addresses};
 use ottla::broker::{Fetch, FetchFrom, Freshness, NewTopic, Produce};
@@ -96,7 +97,8 @@ fn overrides_take_precedence_over_a_file_and_the_file_over_the_defaults() {
     }
 }
 
-/// Fails to compile if `Config` gains or loses a field, as a program with a complete struct literal would.
+/// Fails to compile if `Config` gains or loses a field, as a program with a complete struct literal
+/// would.
 #[test]
 fn a_config_literal_with_every_field_of_0ca5845a_compiles() {
     use ::server::config::Config;

@@ -1,7 +1,8 @@
-//! Transactions and queues in a fixture, including those that were unfinished when the release stopped.
+//! Transactions and queues in a fixture, including those that were unfinished when the release
+//! stopped.
 //!
-//! A fixture ages, so its open transaction may time out at any moment of a test, and its locks and delays may have ended.
-//! The checks hold either way.
+//! A fixture ages, so its open transaction may time out at any moment of a test, and its locks and
+//! delays may have ended. The checks hold either way.
 
 use super::contents::{self, append};
 use super::deployment::Deployment;
@@ -10,7 +11,8 @@ use crate::harness::transactions::TransactionalProducer;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
-/// The name of the topic and of the group that the open transaction writes to. They change when it ends.
+/// The name of the topic and of the group that the open transaction writes to. They change when it
+/// ends.
 pub const UNSETTLED: &str = "unsettled";
 /// The longest lock.
 const LOCK_MS: u64 = 12 * 3_600_000;
@@ -75,7 +77,8 @@ async fn leave_transaction_open(deployment: &Deployment, producer: &mut Transact
     deployment.call(Method::POST, &format!("/v1/groups/{UNSETTLED}/members"), &member).await;
 }
 
-/// Leaves the offsets 0 to 4 of a queue acknowledged, dead, delayed, locked and unread. Returns the receipt of the lock.
+/// Leaves the offsets 0 to 4 of a queue acknowledged, dead, delayed, locked and unread. Returns the
+/// receipt of the lock.
 async fn work_on_queue(deployment: &Deployment) -> Value {
     let jobs = ["acknowledged", "dead", "delayed", "locked", "unread"];
     append(deployment, "jobs/records", jobs.map(|value| json!({ "value": value })).into()).await;
@@ -139,7 +142,8 @@ pub async fn check_transactions(deployment: &Deployment) {
     assert_eq!(rows.find(|it| it["partition"] == 1).unwrap()["offset"], 1, "{offsets}");
 }
 
-/// Checks that the locked record can be acknowledged, the delayed one is unfinished, and the dead one can be redriven.
+/// Checks that the locked record can be acknowledged, the delayed one is unfinished, and the dead
+/// one can be redriven.
 pub async fn check_queue(deployment: &Deployment, receipt: &Value) {
     settle_until_known(deployment, "mailer/ack", json!({ "receipts": [receipt] })).await;
     deployment.send(deployment.request(Method::POST, "/v1/queues/mailer/redrive")).await;

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Returns a command that connects to `node` with the credentials in this file. Contexts are stored under `home`.
+/// Returns a command that connects to `node` with the credentials in this file. Contexts are stored
+/// under `home`.
 fn command_as(node: &Node, credentials: &Path, home: &Path, line: &str) -> Command {
     let mut command = ottla();
     command.args(["--server", &node.url(""), "--format", "json"]).args(line.split_whitespace());

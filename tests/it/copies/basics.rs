@@ -1,4 +1,5 @@
-//! Backups and mirrors copy records to another cluster, and preserve their offsets, timestamps, keys and headers.
+//! Backups and mirrors copy records to another cluster, and preserve their offsets, timestamps,
+//! keys and headers.
 
 use crate::harness::cli::{code_and_stderr, expect_success, ottla, output_of};
 use crate::harness::{Cluster, Options, eventually};
@@ -138,7 +139,8 @@ async fn a_restore_preserves_offsets_even_if_a_broker_is_killed() {
     .await;
     target.kill(2);
     let output = tokio::task::spawn_blocking(|| restore.wait_with_output().unwrap()).await.unwrap();
-    // The restore may have failed because of the killed broker. A second run resumes where the first stopped.
+    // The restore may have failed because of the killed broker. A second run resumes where the
+    // first stopped.
     if !output.status.success() {
         target.start_node(2);
         target.wait_until_healthy().await;
@@ -192,7 +194,8 @@ fn any_record_file(location: &Path) -> PathBuf {
     path
 }
 
-/// Corrupts every file below `path`, because some belong only to older backups, which `verify` does not read.
+/// Corrupts every file below `path`, because some belong only to older backups, which `verify` does
+/// not read.
 fn corrupt_record_files(path: &Path) {
     if path.is_dir() {
         for entry in std::fs::read_dir(path).unwrap() {

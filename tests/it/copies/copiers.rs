@@ -1,4 +1,5 @@
-//! The group offsets of a backup or a mirror are never ahead of the output that was committed with them.
+//! The group offsets of a backup or a mirror are never ahead of the output that was committed with
+//! them.
 
 use super::site::{Site, backup_dir};
 use crate::harness::eventually;

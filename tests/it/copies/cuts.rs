@@ -8,7 +8,8 @@ use protocol::batch::Record;
 use serde_json::json;
 
 impl Site {
-    /// Returns the values that a committed read of a partition gets now, each shortened to its first word.
+    /// Returns the values that a committed read of a partition gets now, each shortened to its
+    /// first word.
     pub async fn visible(&self, topic: &str, partition: usize) -> String {
         let mut words = Vec::new();
         let mut next = "earliest".to_owned();
@@ -57,8 +58,9 @@ async fn start_with_two_producers(
     (source, target, first, second)
 }
 
-/// Commits a transaction of three large records and a small one to a partition, and leaves another one open before the
-/// small one. A mirror needs several requests for the large ones, and then cannot read on.
+/// Commits a transaction of three large records and a small one to a partition, and leaves another
+/// one open before the small one. A mirror needs several requests for the large ones, and then
+/// cannot read on.
 async fn write_large(partition: i32, a: &mut TransactionalProducer, b: &mut TransactionalProducer) {
     for _ in 0..3 {
         a.produce("t", partition, &[&format!("large {}", "x".repeat(300_000))]).await;
@@ -185,7 +187,8 @@ async fn a_forced_promotion_aborts_a_transaction_that_was_copied_in_part() {
     target.wait_for_stable_offset(5).await;
     assert_eq!(target.visible("t", 0).await, "plain");
 
-    // Neither cluster can continue from the other: one has the transaction, and the other has aborted it.
+    // Neither cluster can continue from the other: one has the transaction, and the other has
+    // aborted it.
     b.commit().await;
     target.run_failing(&source.mirror_command("--once --adopt t"), 5, "then aborted").await;
     target.produce("t", 0, "k=own").await;

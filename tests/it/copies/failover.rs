@@ -51,7 +51,8 @@ async fn a_write_after_a_mirror_is_killed_succeeds_and_is_detected_as_a_conflict
     drop(mirror);
     assert_eq!(target.try_produce("t").await, StatusCode::OK);
 
-    // The source trims the offset that the other writer used, so comparing records cannot detect that write.
+    // The source trims the offset that the other writer used, so comparing records cannot detect
+    // that write.
     source.produce("t", 0, "k=3 k=4").await;
     source.run_ok("topic trim t -p 0 --before 3").await;
     target.run_failing(&source.mirror_command("--once"), 5, "another writer").await;

@@ -1,4 +1,5 @@
-//! Mirrors that read the Kafka protocol. The source is Ottla's own listener; `tests/clients/migration` uses Apache Kafka.
+//! Mirrors that read the Kafka protocol. The source is Ottla's own listener;
+//! `tests/clients/migration` uses Apache Kafka.
 
 use super::site::{COMPACTED, Site, assert_copied};
 use crate::harness::eventually;
@@ -6,7 +7,8 @@ use crate::security::access_control::node::{Node, PASSWORD};
 use serde_json::{Value, json};
 
 impl Site {
-    /// Returns the command line of `ottla mirror` or one of its subcommands, with this cluster as a Kafka source.
+    /// Returns the command line of `ottla mirror` or one of its subcommands, with this cluster as a
+    /// Kafka source.
     pub fn migration_command(&self, arguments: &str) -> String {
         let brokers: Vec<&str> =
             self.cluster.nodes.iter().map(|node| node.kafka.as_str()).collect();
@@ -48,7 +50,8 @@ async fn topics_are_promoted_a_few_at_a_time_once_their_clients_have_stopped() {
         .await;
     assert!(refused.stderr.contains("app") && refused.stderr.contains("readers"), "{refused:?}");
 
-    // The open transaction holds back the offsets of the running mirror, but not the cutover of another topic.
+    // The open transaction holds back the offsets of the running mirror, but not the cutover of
+    // another topic.
     target.run_ok(&source.migration_command("promote --topics early")).await;
     assert_copied(&source, &target, "early").await;
     assert!(target.try_produce("early").await.is_success());

@@ -8,7 +8,8 @@ use serde_json::json;
 async fn a_mirror_recognizes_its_copy_after_compaction_and_retention() {
     let source = Site::start(1, &[]).await;
     let settings = "-c cleanup.policy=compact -c delete.retention.ms=100";
-    // At feature level 1 the target records no origins, so only the records can show that a topic is a copy.
+    // At feature level 1 the target records no origins, so only the records can show that a topic
+    // is a copy.
     for level in ["1", "2"] {
         let target = Site::start(1, &["--feature-level", level]).await;
         let [compacted, single, aged] =
@@ -154,7 +155,8 @@ async fn a_mirror_survives_bootstrap_broker_loss_and_errors_in_other_topics() {
         assert!(metrics.contains(series), "{series}");
     }
 
-    // Once the conflicting topic is deleted, the mirror copies the source's topic without a restart.
+    // Once the conflicting topic is deleted, the mirror copies the source's topic without a
+    // restart.
     target.run_ok("topic delete foreign --yes").await;
     target
         .wait_for_status("foreign", |view| view["state"] == "mirroring" && view["lag_records"] == 0)

@@ -1,4 +1,5 @@
-//! Backups, restores and mirrors: the target equals the source, or the command fails and changes nothing.
+//! Backups, restores and mirrors: the target equals the source, or the command fails and changes
+//! nothing.
 
 mod access;
 mod backups;

@@ -1,12 +1,13 @@
 //! A seeded test of backups, restores and mirrors on real clusters.
 //!
-//! Each seed interleaves writes, tombstones, compaction, trims, recreated topics, one recovery and commits with
-//! backups, restores and mirrors, some of which are killed. The model tracks only which write is at each offset in the
-//! source, in each backup and in the target. This determines whether a target topic is a prefix of the data that is
-//! copied into it. If it is, the command must make the two equal. If not, the command must fail, name the topic and
-//! leave it unchanged.
+//! Each seed interleaves writes, tombstones, compaction, trims, recreated topics, one recovery and
+//! commits with backups, restores and mirrors, some of which are killed. The model tracks only
+//! which write is at each offset in the source, in each backup and in the target. This determines
+//! whether a target topic is a prefix of the data that is copied into it. If it is, the command
+//! must make the two equal. If not, the command must fail, name the topic and leave it unchanged.
 //!
-//! `COPY_SEEDS=FIRST..END` chooses other seeds. `.ci/nightly copies` runs many, and checks that planted bugs are found.
+//! `COPY_SEEDS=FIRST..END` chooses other seeds. `.ci/nightly copies` runs many, and checks that
+//! planted bugs are found.
 #![expect(clippy::print_stdout, reason = "the output of a failed test lists its steps")]
 
 use super::site::{COMPACTED, CommandOutput, Site, Topic, age_files, backup_dir};
@@ -21,10 +22,12 @@ use std::time::Duration;
 const TOPICS: [&str; 2] = ["events", "table"];
 const PARTITIONS: usize = 2;
 const STEPS: usize = 60;
-/// The number of steps for which node 1 is down before the cluster is recovered from that node alone.
+/// The number of steps for which node 1 is down before the cluster is recovered from that node
+/// alone.
 const LAGGING_STEPS: usize = 8;
 
-/// The history of a topic: its id in the source, and the number of the write at each offset of each partition.
+/// The history of a topic: its id in the source, and the number of the write at each offset of each
+/// partition.
 #[derive(Debug, Clone, Default)]
 struct History {
     source_id: String,
@@ -120,8 +123,8 @@ impl Model {
             // A key that is never overwritten keeps the log start from moving past deleted ones.
             self.append(topic, 0, &[Some(9)]).await;
         }
-        // Sometimes grow the new topic past the old one and trim the overlap, so that comparing records cannot
-        // distinguish them.
+        // Sometimes grow the new topic past the old one and trim the overlap, so that comparing
+        // records cannot distinguish them.
         if let Some(previous) = previous.filter(|_| topic == "events" && self.rng.random()) {
             for (partition, old) in previous.partitions.iter().enumerate() {
                 self.append(topic, partition, &vec![Some(0); old.len() + 1]).await;
@@ -132,7 +135,8 @@ impl Model {
         }
     }
 
-    /// Appends a value for each `Some(key)`, and a tombstone for the first live key for each `None`.
+    /// Appends a value for each `Some(key)`, and a tombstone for the first live key for each
+    /// `None`.
     async fn append(&mut self, topic: &'static str, partition: usize, keys: &[Option<u8>]) {
         let mut records = Vec::new();
         for key in keys {
@@ -152,8 +156,8 @@ impl Model {
             });
         }
         println!("produce {topic}-{partition}: {records:?}");
-        // A write with an unknown outcome is retried and may be duplicated, so extend the model to the actual end
-        // offset.
+        // A write with an unknown outcome is retried and may be duplicated, so extend the model to
+        // the actual end offset.
         self.source.produce(topic, partition, &records.join(" ")).await;
         let end = usize::try_from(self.source.partition(topic, partition).await.end).unwrap();
         self.source_history.get_mut(topic).unwrap().partitions[partition]
@@ -227,8 +231,9 @@ impl Model {
         writes.push(self.write_count);
     }
 
-    /// Backs up and mirrors the source, then recovers it from its first node, which loses the records written since
-    /// that node went down. Most partitions are then written past their previous end offsets.
+    /// Backs up and mirrors the source, then recovers it from its first node, which loses the
+    /// records written since that node went down. Most partitions are then written past their
+    /// previous end offsets.
     async fn recover(&mut self) {
         self.back_up().await;
         self.mirror().await;
@@ -255,7 +260,8 @@ impl Model {
         state
     }
 
-    /// Kills a command at a random point. During a restore or a mirror, sometimes kills the target's node too.
+    /// Kills a command at a random point. During a restore or a mirror, sometimes kills the
+    /// target's node too.
     async fn kill_midway(&mut self, line: &str, is_on_target: bool) {
         let delay = self.rng.random_range(0..250);
         let kills_node = self.rng.random_bool(0.3);
@@ -357,8 +363,8 @@ impl Model {
             Some(self.target.run(&line).await)
         };
         if let Some(output) = &output {
-            // A valid copy cannot be distinguished from a diverged one once a recovered source has removed the records
-            // to compare.
+            // A valid copy cannot be distinguished from a diverged one once a recovered source has
+            // removed the records to compare.
             let unverifiable = TOPICS
                 .into_iter()
                 .filter(|it| reports_topic(output, it, "the source was recovered"));
@@ -404,7 +410,8 @@ fn is_empty(topic: &Topic) -> bool {
     topic.partitions.iter().all(|partition| partition.end == 0)
 }
 
-/// Returns whether each offset of `copy`, whose history is `copied`, holds the same write as in `source`.
+/// Returns whether each offset of `copy`, whose history is `copied`, holds the same write as in
+/// `source`.
 fn is_prefix(copy: &Topic, copied: &History, source: &History) -> bool {
     let partitions = copy.partitions.iter().zip(&copied.partitions).zip(&source.partitions);
     let mut pairs = partitions.map(|((log, copy_writes), source_writes)| {

@@ -1,4 +1,5 @@
-//! Queues in backups and mirrors: a copy has the progress of its source, and the work of its own workers is not undone.
+//! Queues in backups and mirrors: a copy has the progress of its source, and the work of its own
+//! workers is not undone.
 
 use super::site::{Site, backup_dir};
 use crate::harness::eventually;

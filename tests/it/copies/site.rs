@@ -1,4 +1,5 @@
-//! Test helpers for the source or target cluster of a copy: running commands and reading back topics.
+//! Test helpers for the source or target cluster of a copy: running commands and reading back
+//! topics.
 
 use crate::harness::cli::{ottla, output_of};
 use crate::harness::http::metric_value;
@@ -108,7 +109,8 @@ impl Site {
         format!("mirror --from {} {flags}", self.address())
     }
 
-    /// Sends a request such as `GET /v1/topics`, and retries until the response is not a transient error.
+    /// Sends a request such as `GET /v1/topics`, and retries until the response is not a transient
+    /// error.
     pub async fn send(&self, line: &str, body: Value) -> (StatusCode, Value) {
         let client = self.cluster.http(self.running_node());
         eventually(line, async || {
@@ -306,8 +308,8 @@ impl Partition {
 }
 
 impl Topic {
-    /// Returns what must be equal in a copy and its source: the settings, offsets and records. For a compacted topic,
-    /// only the latest value of each key counts.
+    /// Returns what must be equal in a copy and its source: the settings, offsets and records. For
+    /// a compacted topic, only the latest value of each key counts.
     pub fn content(&self) -> (Value, Vec<Partition>) {
         let mut partitions = self.partitions.clone();
         if self.config["cleanup.policy"] == "compact" {

@@ -21,8 +21,8 @@ impl Site {
         .await;
     }
 
-    /// Creates topic `t` with a committed, an aborted and an open transaction, and a plain record after them. Returns the
-    /// producer `app`, whose transaction is open at offset 4.
+    /// Creates topic `t` with a committed, an aborted and an open transaction, and a plain record
+    /// after them. Returns the producer `app`, whose transaction is open at offset 4.
     pub async fn write_transactions(&self) -> TransactionalProducer {
         self.run_ok("topic create t -p 1").await;
         let mut producer = self.transactional_producer("app").await;

@@ -7,7 +7,8 @@ use crate::harness::{Cluster, eventually};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-/// Returns the commands in the shell examples of a page, with continuation lines joined and comments removed.
+/// Returns the commands in the shell examples of a page, with continuation lines joined and
+/// comments removed.
 fn commands(page: &str) -> Vec<String> {
     let mut commands = Vec::new();
     for (number, part) in page.split("```").enumerate() {
@@ -46,7 +47,8 @@ fn every_documented_command_parses() {
     assert!(count > 20, "only {count} commands were found");
 }
 
-/// Groups of pages whose commands run as one script, in this order, each with a text that the output must contain.
+/// Groups of pages whose commands run as one script, in this order, each with a text that the
+/// output must contain.
 const SCRIPTS: &[(&[&str], &str)] = &[
     (&["README.md"], r#"\"count\":2"#),
     (&["docs/start/tutorial.md"], "milk"),
@@ -72,8 +74,8 @@ const SCRIPTS: &[(&[&str], &str)] = &[
 const FIRST_LINE: &str =
     r#"first_line() { exec 3< <(exec "$@"); read -r line <&3; kill $!; echo "$line"; }"#;
 
-/// Adapts a documented command to the test. Returns `None` for the commands that build the binary, start the demo and
-/// select the cluster, because the test does that itself.
+/// Adapts a documented command to the test. Returns `None` for the commands that build the binary,
+/// start the demo and select the cluster, because the test does that itself.
 fn adapt(command: &str) -> Option<String> {
     if ["cargo ", "ottla demo", "export OTTLA"].iter().any(|prefix| command.starts_with(prefix)) {
         return None;
@@ -117,7 +119,8 @@ fn script(pages: &[&str]) -> Vec<String> {
     pages.iter().flat_map(|page| commands(&read(page))).filter_map(|it| adapt(&it)).collect()
 }
 
-/// Runs commands in a shell and returns their output. The `OTTLA` variable can select another binary.
+/// Runs commands in a shell and returns their output. The `OTTLA` variable can select another
+/// binary.
 fn run_script(
     commands: &[String],
     setup: &str,
@@ -260,7 +263,8 @@ fn the_tiering_examples_work() {
     assert!(output.contains("\n1\n2\n3\n"), "{output}");
 }
 
-/// These pages need a cluster of their own, because they make `orders` reject records without a schema.
+/// These pages need a cluster of their own, because they make `orders` reject records without a
+/// schema.
 #[test]
 fn the_schema_examples_work() {
     let demo = Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1"]);

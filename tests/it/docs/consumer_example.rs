@@ -4,7 +4,8 @@ use super::read;
 use crate::harness::demo::Demo;
 use std::process::Command;
 
-/// Runs the example with another body for its `process` function, and returns the values that it processed.
+/// Runs the example with another body for its `process` function, and returns the values that it
+/// processed.
 fn run_worker(demo: &Demo, before_processing: &str) -> Vec<u32> {
     let page = read("docs/develop/http-consumers.md");
     let example = page.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();

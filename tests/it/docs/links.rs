@@ -1,4 +1,5 @@
-//! Checks that the links of the manual resolve, and that the tests and planted bugs that it names exist.
+//! Checks that the links of the manual resolve, and that the tests and planted bugs that it names
+//! exist.
 
 use super::{files, pages, read, root};
 use std::collections::BTreeSet;

@@ -1,4 +1,5 @@
-//! Checks the manual: its commands work, its links resolve, and its generated references are current.
+//! Checks the manual: its commands work, its links resolve, and its generated references are
+//! current.
 
 mod commands;
 mod consumer_example;

@@ -1,5 +1,5 @@
-//! Polled records count as received only once the response has reached the client. If the response is lost, the records
-//! are redelivered, and their offsets are not committed.
+//! Polled records count as received only once the response has reached the client. If the response
+//! is lost, the records are redelivered, and their offsets are not committed.
 
 use crate::harness::broker::{
     Member, committed, coordinator, create_topic, deadline, group, join_request, polled_values,
@@ -42,8 +42,8 @@ async fn partition_led_elsewhere(cluster: &Cluster, excluded: usize) -> (u32, us
 /// Starts three nodes whose responses to each other can be dropped, and creates the topic `t`.
 async fn start_with_proxies() -> (Cluster, PeerProxies) {
     let mut cluster = Cluster::prepare(3, |config| {
-        // Use long election timeouts so that a busy machine causes no coordinator failover, which would redeliver
-        // uncommitted records.
+        // Use long election timeouts so that a busy machine causes no coordinator failover, which
+        // would redeliver uncommitted records.
         config.election_min = Duration::from_secs(3);
         config.election_max = Duration::from_secs(5);
     });
@@ -178,7 +178,8 @@ impl<'a> HttpMember<'a> {
         Self { cluster, path, native_path, accept, wait_query: "timeout=30000" }
     }
 
-    /// Polls through `node` on a new connection, and returns the record values, or `None` if the poll failed.
+    /// Polls through `node` on a new connection, and returns the record values, or `None` if the
+    /// poll failed.
     async fn poll(&self, node: usize) -> Option<Vec<Value>> {
         let path = format!("{}/records", self.path);
         let response = self
@@ -227,8 +228,8 @@ impl<'a> HttpMember<'a> {
         .await;
     }
 
-    /// Returns the coordinator's Raft term, which is encoded in delivery numbers. This polls, so call it only when no
-    /// records are pending.
+    /// Returns the coordinator's Raft term, which is encoded in delivery numbers. This polls, so
+    /// call it only when no records are pending.
     async fn term(&self) -> u64 {
         let path = format!("{}/records", self.native_path);
         let response = send_until_status(&[200], || self.cluster.client(0).get(&path)).await;
@@ -263,7 +264,8 @@ async fn a_partially_read_response_is_redelivered() {
     let large_value = "x".repeat(800 << 10);
     produce(cluster.broker(0), &topic_partition("t", 0), &[&json!(large_value).to_string()]).await;
     for (name, member) in [("native", &native), ("v2", &v2)] {
-        // Poll both through the node that sent the previous response and through another node, which has to query it.
+        // Poll both through the node that sent the previous response and through another node,
+        // which has to query it.
         for node in [1, 2, 1] {
             member.poll_and_disconnect(node).await;
         }
@@ -286,7 +288,8 @@ async fn a_leaving_member_commits_only_fully_delivered_records() {
         if is_delivered {
             member.next_records(1).await;
         } else {
-            // The partition must be in the target assignment first. The member acquires it with its next poll.
+            // The partition must be in the target assignment first. The member acquires it with its
+            // next poll.
             eventually("the target assignment has all partitions", async || {
                 let view = cluster.client(0).json(&format!("/v1/groups/{name}")).await;
                 let target = view["members"][0]["target"].as_array()?.len();

@@ -97,7 +97,8 @@ async fn two_groups_lose_nothing_while_members_and_coordinators_fail() {
     pollers.push(poll_task(&cluster));
     wait_for_records(&trackers, 100).await;
 
-    // One member of each group pauses for longer than its session timeout, then resumes with stale state.
+    // One member of each group pauses for longer than its session timeout, then resumes with stale
+    // state.
     fetchers[0].send(MemberCommand::Pause);
     pollers[0].send(MemberCommand::Pause);
     wait_for_eviction(&cluster, FETCHERS, &fetchers[0]).await;

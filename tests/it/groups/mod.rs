@@ -125,7 +125,8 @@ async fn a_stale_generation_is_fenced_and_revocation_precedes_reassignment() {
     let old_generation = one.assignment.generation;
     let mut two = ClientMember::join(broker, join_request("g", topics(&["t"]))).await;
 
-    // Member one is asked to revoke a partition, and owns it until it acknowledges the new generation.
+    // Member one is asked to revoke a partition, and owns it until it acknowledges the new
+    // generation.
     let assignment = eventually("one receives the new generation", async || {
         let assignment = one.try_heartbeat(Some(old_generation)).await.unwrap();
         (assignment.generation > old_generation).then_some(assignment)
@@ -471,7 +472,8 @@ fn segment_starts(cluster: &Cluster, node: usize, raft_group: u64) -> Vec<u64> {
     starts
 }
 
-/// Alters many settings of a topic `times` times. Each change writes a metadata command of about 500 bytes.
+/// Alters many settings of a topic `times` times. Each change writes a metadata command of about
+/// 500 bytes.
 async fn alter_repeatedly(broker: &Broker, name: &str, times: u64) {
     for round in 1..=times {
         let number = (u64::MAX / 4 + round).to_string();
@@ -508,7 +510,8 @@ async fn commit_repeatedly(broker: &Broker, name: &str, at: &TopicPartition, las
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn command_logs_stay_short_and_a_returning_node_catches_up_from_checkpoints() {
-    /// The Raft group ids of the metadata and of the only coordinator. Group 1 is the topic's partition.
+    /// The Raft group ids of the metadata and of the only coordinator. Group 1 is the topic's
+    /// partition.
     const LOGS: [u64; 2] = [0, 2];
     const COMMITS: u64 = 100;
     const ALTERATIONS: u64 = 400;

@@ -36,7 +36,8 @@ pub fn topics(names: &[&str]) -> Subscription {
     Subscription::Topics(names.iter().map(|name| topic(name)).collect())
 }
 
-/// Returns a join request for a member with server-side delivery and auto-commit that starts at the earliest offset.
+/// Returns a join request for a member with server-side delivery and auto-commit that starts at the
+/// earliest offset.
 pub fn join_request(name: &str, subscription: Subscription) -> JoinGroup {
     JoinGroup {
         group: group(name),
@@ -130,7 +131,8 @@ impl Member {
         Ok(delivery.answer)
     }
 
-    /// Polls, and retries on retriable errors, because the coordinator may be slow on a busy machine.
+    /// Polls, and retries on retriable errors, because the coordinator may be slow on a busy
+    /// machine.
     pub async fn poll(&mut self, wait: Duration) -> PolledRecords {
         eventually("the poll succeeds", async || match self.try_poll(wait).await {
             Err(error) if error.row().retriable => None,
@@ -162,7 +164,8 @@ impl Member {
             .collect()
     }
 
-    /// Polls until the member's assignment satisfies `predicate`, and discards the records received.
+    /// Polls until the member's assignment satisfies `predicate`, and discards the records
+    /// received.
     pub async fn poll_until(
         &mut self,
         description: &str,
@@ -219,7 +222,8 @@ impl ClientMember {
         self.broker.groups().heartbeat(heartbeat, deadline()).await
     }
 
-    /// Sends a heartbeat that acknowledges the current generation, and stores the returned assignment.
+    /// Sends a heartbeat that acknowledges the current generation, and stores the returned
+    /// assignment.
     pub async fn heartbeat(&mut self) {
         self.assignment = self.try_heartbeat(Some(self.assignment.generation)).await.unwrap();
     }

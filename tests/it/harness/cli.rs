@@ -9,7 +9,8 @@ pub fn ottla() -> Command {
     Command::new(env!("CARGO_BIN_EXE_ottla"))
 }
 
-/// Runs a command on a blocking thread, so that the servers in the test's own runtime keep responding.
+/// Runs a command on a blocking thread, so that the servers in the test's own runtime keep
+/// responding.
 pub async fn output_of(mut command: Command) -> Output {
     tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
 }
@@ -41,7 +42,8 @@ pub async fn run_on_node(cluster: &Cluster, node: usize, args: &[&str]) -> Outpu
     run_at(&cluster.nodes[node].http, &[&["--format", "json"], args].concat()).await
 }
 
-/// Runs a command that must succeed against one node, and returns the first JSON value that it prints.
+/// Runs a command that must succeed against one node, and returns the first JSON value that it
+/// prints.
 pub async fn ottla_json(cluster: &Cluster, node: usize, args: &[&str]) -> Value {
     let text = expect_success(args, run_on_node(cluster, node, args).await);
     text.lines().next().map_or(Value::Null, |line| serde_json::from_str(line).unwrap())

@@ -1,7 +1,9 @@
-//! HTTP consumer group members that record every delivery, and a per-group history that checks these invariants:
+//! HTTP consumer group members that record every delivery, and a per-group history that checks
+//! these invariants:
 //!
 //! - a partition has one reader in each generation;
-//! - a record is delivered only after all earlier records of its partition were delivered to the group;
+//! - a record is delivered only after all earlier records of its partition were delivered to the
+//!   group;
 //! - a committed offset covers only delivered records and never decreases.
 
 use super::Cluster;
@@ -41,8 +43,8 @@ impl FailoverClient {
         Self { http, addresses, current }
     }
 
-    /// Sends a request to the current node. If it does not respond, or responds with 429 or 5xx, returns `None` and
-    /// switches to the next node.
+    /// Sends a request to the current node. If it does not respond, or responds with 429 or 5xx,
+    /// returns `None` and switches to the next node.
     pub async fn request(
         &mut self,
         method: reqwest::Method,
@@ -151,8 +153,8 @@ impl DeliveryTracker {
     }
 }
 
-/// A task that polls a group's committed offsets through all nodes. It checks that an offset never decreases, is never
-/// below an acknowledged commit, and never exceeds the delivered records.
+/// A task that polls a group's committed offsets through all nodes. It checks that an offset never
+/// decreases, is never below an acknowledged commit, and never exceeds the delivered records.
 pub struct OffsetWatcher {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
@@ -459,7 +461,8 @@ impl MemberTask {
     }
 }
 
-/// Returns the body of a successful response, or `MembershipEnded` if the status indicates that the membership has ended.
+/// Returns the body of a successful response, or `MembershipEnded` if the status indicates that the
+/// membership has ended.
 fn check_membership(response: JsonResponse) -> Result<Value, MembershipEnded> {
     match response.status {
         200 => Ok(response.body),

@@ -102,7 +102,8 @@ impl Demo {
     }
 }
 
-/// Returns a command's standard error without the reports of waits, which depend on the speed of the machine.
+/// Returns a command's standard error without the reports of waits, which depend on the speed of
+/// the machine.
 pub fn notes(output: &Output) -> String {
     let stderr = String::from_utf8_lossy(&output.stderr);
     stderr.split_inclusive('\n').filter(|line| !line.starts_with("waiting for ")).collect()

@@ -59,8 +59,8 @@ impl WriteHistory {
         assert_eq!(previous, None, "a value is sent once");
     }
 
-    /// Checks the log: acknowledged records are at their acknowledged offsets, rejected records are absent, no record
-    /// is duplicated, every record was sent, and offsets are contiguous.
+    /// Checks the log: acknowledged records are at their acknowledged offsets, rejected records are
+    /// absent, no record is duplicated, every record was sent, and offsets are contiguous.
     pub fn check(&self, partition: u32, log: &[(u64, String)]) {
         let outcome = self.outcomes.lock().unwrap();
         for (expected, (offset, _)) in log.iter().enumerate() {
@@ -102,8 +102,8 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts one producer per partition. Each sends one record at a time without throttling, and switches to the next
-    /// node after a failure.
+    /// Starts one producer per partition. Each sends one record at a time without throttling, and
+    /// switches to the next node after a failure.
     pub fn start(cluster: &Cluster, topic: &str, partitions: u32) -> Self {
         let all: Vec<usize> = (0..cluster.nodes.len()).collect();
         Self::start_through(cluster, &all, topic, partitions)

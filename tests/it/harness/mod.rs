@@ -1,7 +1,7 @@
 //! A cluster of real `ottla` processes on loopback, for tests that kill them.
 //!
-//! Every wait has a deadline and a condition. A node is killed only by its own process ID, and all nodes are killed
-//! when the cluster is dropped.
+//! Every wait has a deadline and a condition. A node is killed only by its own process ID, and all
+//! nodes are killed when the cluster is dropped.
 #![allow(dead_code, unused_imports, unused_macros, reason = "each test file uses a part of it")]
 
 pub mod broker;
@@ -55,8 +55,9 @@ pub async fn eventually<T>(description: &str, mut condition: impl AsyncFnMut() -
         .unwrap_or_else(|_| panic!("not within {DEADLINE:?}: {description}"))
 }
 
-/// Generates one test for each listed function and storage engine. The tests on sled run in `.ci/nightly`: the storage
-/// tests hold both engines to one contract, so the layers above rarely tell them apart.
+/// Generates one test for each listed function and storage engine. The tests on sled run in
+/// `.ci/nightly`: the storage tests hold both engines to one contract, so the layers above rarely
+/// tell them apart.
 macro_rules! on_engines {
     ($($name:ident: $($engine:ident)*;)*) => {
         $(mod $name {
@@ -130,8 +131,9 @@ pub struct Cluster {
     dir: TempDir,
 }
 
-/// Returns free addresses that stay free, so that a killed node can bind them again. They use a random loopback IP
-/// address, so that neither another test nor the ephemeral port of a connection occupies them in the meantime.
+/// Returns free addresses that stay free, so that a killed node can bind them again. They use a
+/// random loopback IP address, so that neither another test nor the ephemeral port of a connection
+/// occupies them in the meantime.
 pub fn free_addresses(count: usize) -> Vec<String> {
     let [a, b, c] = rand::random::<[u8; 3]>();
     let host = Ipv4Addr::new(127, a.clamp(1, 254), b, c.clamp(1, 254));
@@ -245,7 +247,8 @@ impl Cluster {
         child.wait().unwrap();
     }
 
-    /// Pauses a node with SIGSTOP, which leaves its connections open. Returns once all its threads have stopped.
+    /// Pauses a node with SIGSTOP, which leaves its connections open. Returns once all its threads
+    /// have stopped.
     pub async fn pause(&self, index: usize) {
         use rustix::process::{WaitId, WaitIdOptions, waitid};
         self.signal(index, rustix::process::Signal::STOP);
@@ -393,8 +396,9 @@ impl Cluster {
         .await
     }
 
-    /// Waits until every running node is ready and every replica of the topic is in sync. The in-sync state alone is
-    /// not enough: it can be a second old, and so predate the kill of a node.
+    /// Waits until every running node is ready and every replica of the topic is in sync. The
+    /// in-sync state alone is not enough: it can be a second old, and so predate the kill of a
+    /// node.
     pub async fn wait_until_in_sync(&self, topic: &str) {
         eventually("every node is ready and every replica is in sync", async || {
             let running = (0..self.nodes.len()).filter(|index| self.is_running(*index));

@@ -78,7 +78,8 @@ impl PeerProxies {
     }
 }
 
-/// Forwards a connection until one side closes it, or until the link is healed after bytes were dropped.
+/// Forwards a connection until one side closes it, or until the link is healed after bytes were
+/// dropped.
 async fn forward(
     mut client: TcpStream,
     mut server: TcpStream,

@@ -1,4 +1,5 @@
-//! A transactional producer that speaks the Kafka protocol, for tests that need an open or aborted transaction.
+//! A transactional producer that speaks the Kafka protocol, for tests that need an open or aborted
+//! transaction.
 
 use super::embedded::Cluster;
 use super::eventually;
@@ -76,7 +77,8 @@ impl TransactionalProducer {
         self.produce_records(topic, partition, &records).await
     }
 
-    /// Appends one batch of keys and values in the current transaction, and returns its first offset.
+    /// Appends one batch of keys and values in the current transaction, and returns its first
+    /// offset.
     pub async fn produce_keyed(
         &mut self,
         topic: &str,
@@ -118,7 +120,8 @@ impl TransactionalProducer {
         result.base_offset.try_into().unwrap()
     }
 
-    /// Starts the sequence numbers of a topic again, as a broker requires after the topic was recreated.
+    /// Starts the sequence numbers of a topic again, as a broker requires after the topic was
+    /// recreated.
     pub fn reset_sequences(&mut self, topic: &str) {
         self.sequences.retain(|(name, _), _| name != topic);
     }

@@ -1,5 +1,6 @@
-//! Which HTTP requests a node serves, and the resources that one client can use: host names, cross-origin requests,
-//! responses sent before the request is complete, and the memory held by bodies and responses.
+//! Which HTTP requests a node serves, and the resources that one client can use: host names,
+//! cross-origin requests, responses sent before the request is complete, and the memory held by
+//! bodies and responses.
 
 use crate::harness::embedded::{Client, Cluster, DEADLINE, HttpServer, eventually, header};
 use crate::harness::http::client_builder;

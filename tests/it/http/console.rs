@@ -1,4 +1,5 @@
-//! The routes and fields from which the console learns about permissions, members, disks and failed brokers.
+//! The routes and fields from which the console learns about permissions, members, disks and failed
+//! brokers.
 
 use crate::harness::embedded::{Cluster, eventually};
 use crate::security::access_control::node::Node;

@@ -1,5 +1,5 @@
-//! REST Proxy v2 consumers: the exchange from Confluent's documentation, run both with `curl` and as raw bytes over a
-//! socket, and the behaviour of each route.
+//! REST Proxy v2 consumers: the exchange from Confluent's documentation, run both with `curl` and
+//! as raw bytes over a socket, and the behaviour of each route.
 
 use crate::harness::embedded::{Client, Cluster, eventually};
 use reqwest::Method;
@@ -142,7 +142,8 @@ impl Step {
         Some((status.parse().unwrap(), body.to_owned()))
     }
 
-    /// Sends the same bytes as `curl` over a socket, and returns the status and body of the response.
+    /// Sends the same bytes as `curl` over a socket, and returns the status and body of the
+    /// response.
     async fn send_raw(&self, address: SocketAddr) -> (u16, String) {
         let Self { method, path, headers, data, .. } = self;
         let mut request =
@@ -327,7 +328,8 @@ async fn each_route_of_an_instance_does_what_is_documented() {
     let (status, body) = instance.post(&client, "/positions", unassigned).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40903)));
 
-    // Both commit formats: Confluent's gives the offset of the last record, and Redpanda's gives the next offset.
+    // Both commit formats: Confluent's gives the offset of the last record, and Redpanda's gives
+    // the next offset.
     let offset = json!([{ "topic": "t", "partition": 0, "offset": 4, "metadata": "m" }]);
     let (status, body) = instance.post(&client, "/offsets", json!({ "offsets": offset })).await;
     assert_eq!((status, body), (200, json!([])));

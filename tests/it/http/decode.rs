@@ -1,5 +1,5 @@
-//! The `decode` parameter and `--decode`, with a stand-in registry that can misbehave. `tests/clients/run schemas` uses a
-//! real registry and real serializers.
+//! The `decode` parameter and `--decode`, with a stand-in registry that can misbehave.
+//! `tests/clients/run schemas` uses a real registry and real serializers.
 
 use crate::harness::cli::ottla;
 use crate::harness::{Cluster, Options, eventually, free_addresses};
@@ -139,7 +139,8 @@ impl Node {
         lines.map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    /// Reads `count` records from a route whose pages may end early. `NEXT` in the path stands for the next offset.
+    /// Reads `count` records from a route whose pages may end early. `NEXT` in the path stands for
+    /// the next offset.
     async fn records(&self, path: &str, count: usize) -> Vec<Value> {
         let mut records = Vec::new();
         eventually("all records are read", async || {

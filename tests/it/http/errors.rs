@@ -254,7 +254,8 @@ async fn group_full_error(observed: &mut ObservedErrors, client: &Client) {
     let topics: Vec<String> = (0..1000).map(|index| format!("{index:0249}")).collect();
     let join = |index: usize| {
         let id = format!("wide-{index}");
-        // Without a long session, a busy machine would expire the first member before the last joins.
+        // Without a long session, a busy machine would expire the first member before the last
+        // joins.
         let body = json!({ "topics": topics, "member_id": id, "session_timeout_ms": 1_800_000 });
         client.request(Method::POST, "/v1/groups/wide/members").json(&body)
     };
@@ -371,8 +372,9 @@ async fn transaction_errors(observed: &mut ObservedErrors, cluster: &Cluster) {
     observed.check_body(ErrorKind::TransactionAborted, &body, false);
 }
 
-/// Triggers the error for a transactional id whose previous transaction cannot end, because one of its partitions is on
-/// the stopped node. The broker is called directly, because the HTTP and Kafka handlers translate this error.
+/// Triggers the error for a transactional id whose previous transaction cannot end, because one of
+/// its partitions is on the stopped node. The broker is called directly, because the HTTP and Kafka
+/// handlers translate this error.
 async fn concurrent_transactions_error(observed: &mut ObservedErrors, cluster: &Cluster, id: &str) {
     let id = TransactionalId::new(id).unwrap();
     let kind = ErrorKind::ConcurrentTransactions;

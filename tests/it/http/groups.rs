@@ -201,7 +201,8 @@ async fn offsets_are_committed_by_members_or_by_clients_of_an_empty_group() {
     assert_eq!(offsets["offsets"][0]["metadata"], "back");
     assert!(offsets["offsets"][0]["committed_at_ms"].as_i64().unwrap() > 1_700_000_000_000);
 
-    // Neither a commit without a member ID nor one from an unknown member can change an assigned partition.
+    // Neither a commit without a member ID nor one from an unknown member can change an assigned
+    // partition.
     let put = |body: Value| send_json(&client, Method::PUT, "/v1/groups/g/offsets", body);
     let (status, body) = put(json!({ "offsets": [row] })).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40907)));
@@ -299,7 +300,8 @@ async fn a_member_with_client_delivery_rebalances_by_acknowledging_generations()
     };
     let initial = wait_for_assignment(&one, 4).await;
     let two = Member::join(&client, "g", settings).await;
-    // A member can still commit a partition that is being revoked, until it acknowledges the new generation.
+    // A member can still commit a partition that is being revoked, until it acknowledges the new
+    // generation.
     let revoking = eventually("two partitions are being revoked", async || {
         let (_, assignment) = heartbeat(&one, initial["generation"].clone()).await;
         (assignment["revoke"].as_array().unwrap().len() == 2).then_some(assignment)

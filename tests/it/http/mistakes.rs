@@ -1,4 +1,5 @@
-//! Common mistakes of first-time users of the native API are reported instead of being misinterpreted.
+//! Common mistakes of first-time users of the native API are reported instead of being
+//! misinterpreted.
 
 use crate::harness::embedded::Cluster;
 use reqwest::{Method, StatusCode};

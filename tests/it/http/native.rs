@@ -82,7 +82,8 @@ async fn records_round_trip_in_every_produce_format() {
     cluster.stop().await;
 }
 
-/// Fetches the nine records of the produce test as raw values, as NDJSON, and in the v2 media types.
+/// Fetches the nine records of the produce test as raw values, as NDJSON, and in the v2 media
+/// types.
 async fn check_other_fetch_formats(client: &Client, path: &str) {
     let octets = |offset: u64| {
         let request = client.get(&format!("{path}?offset={offset}"));
@@ -543,7 +544,8 @@ async fn any_node_serves_a_request_and_reports_the_leader() {
 async fn http2_works_with_prior_knowledge() {
     let (cluster, _client) = start_one_node("t", 1).await;
     let mut stream = tokio::net::TcpStream::connect(cluster.address(0)).await.unwrap();
-    // The preface and empty settings (RFC 9113, 3.4 and 6.5): frames are length, type, flags, stream.
+    // The preface and empty settings (RFC 9113, 3.4 and 6.5): frames are length, type, flags,
+    // stream.
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
     stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
     let mut frame = [0; 9];
@@ -591,7 +593,8 @@ async fn long_polls_do_not_block_writes_and_disconnects_release_permits() {
     let path = "/v1/topics/t/partitions/0/records?offset=latest";
     let spawn_long_poll = || tokio::spawn(client.get(&format!("{path}&wait_ms=30000")).send());
     let probe = async || client.get(path).send().await.unwrap().status();
-    // The probe briefly holds the only read permit too. If the long poll is rejected because of that, restart it.
+    // The probe briefly holds the only read permit too. If the long poll is rejected because of
+    // that, restart it.
     let wait_for_permit_held = async |task: &mut JoinHandle<_>| {
         eventually("the long poll holds the read permit", async || {
             if task.is_finished() {

@@ -1,4 +1,5 @@
-//! Checks that the OpenAPI description covers exactly the routes that exist, and everything that they return.
+//! Checks that the OpenAPI description covers exactly the routes that exist, and everything that
+//! they return.
 
 use crate::harness::embedded::{Cluster, stable_leaders};
 use protocol::ErrorKind;

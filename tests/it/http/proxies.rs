@@ -1,4 +1,5 @@
-//! REST Proxy v2 and v3 against real nodes: the request and response formats that existing clients expect.
+//! REST Proxy v2 and v3 against real nodes: the request and response formats that existing clients
+//! expect.
 
 use crate::harness::embedded::{Cluster, eventually, header};
 use reqwest::{Method, StatusCode};
@@ -63,7 +64,8 @@ async fn v2_responses_use_the_rest_proxy_v2_schemas() {
         assert!(record.as_object_mut().unwrap().remove("timestamp").unwrap().is_i64());
     }
     let record = |offset: u32, key: Value, value: Value| json!({ "topic": "t", "key": key, "value": value, "partition": 1, "offset": offset });
-    // A value that is not JSON is returned as a string with `value_encoding`, so that the other records stay readable.
+    // A value that is not JSON is returned as a string with `value_encoding`, so that the other
+    // records stay readable.
     let mut foo = record(1, Value::Null, json!("foo"));
     foo["value_encoding"] = "utf8".into();
     let expected = json!([

@@ -1,5 +1,5 @@
-//! Records as JSON in every HTTP API: equivalent JSON is stored identically, fetched records can be produced again
-//! unchanged, and a topic's size limit is exact.
+//! Records as JSON in every HTTP API: equivalent JSON is stored identically, fetched records can be
+//! produced again unchanged, and a topic's size limit is exact.
 
 use crate::harness::embedded::{Client, Cluster};
 use reqwest::{Method, StatusCode};
@@ -65,7 +65,8 @@ async fn equivalent_json_keys_map_to_one_partition_in_every_dialect() {
     cluster.stop().await;
 }
 
-/// Produces records of every kind: text, JSON, text that looks like JSON, binary data, tombstones and headers.
+/// Produces records of every kind: text, JSON, text that looks like JSON, binary data, tombstones
+/// and headers.
 async fn produce_all_kinds(client: &Client, path: &str) {
     let records = json!({ "records": [
         { "key": "k", "value": "text", "timestamp": 1_790_000_000_000_i64 },
@@ -154,7 +155,8 @@ async fn a_topic_accepts_a_record_up_to_exactly_its_limit() {
     let client = cluster.client(0);
     client.create_topic("t", json!({ "config": { "max.message.bytes": LIMIT.to_string() } })).await;
     let records_path = "/v1/topics/t/partitions/0/records";
-    // The overhead is 61 bytes for the batch header and 9 for the record: two 2-byte lengths and five 1-byte fields.
+    // The overhead is 61 bytes for the batch header and 9 for the record: two 2-byte lengths and
+    // five 1-byte fields.
     let value_bytes_max = LIMIT - 61 - 9;
     let value = |bytes: usize| "x".repeat(bytes);
     assert_eq!(

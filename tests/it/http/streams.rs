@@ -1,5 +1,5 @@
-//! Server-sent event streams of a partition and of a topic: their contents, how they resume and end, and the cost of a
-//! slow reader.
+//! Server-sent event streams of a partition and of a topic: their contents, how they resume and
+//! end, and the cost of a slow reader.
 
 use crate::harness::embedded::events::{EVENTS, EventBlock, EventReader};
 use crate::harness::embedded::{Client, HttpServer, eventually, start_one_node};
@@ -41,7 +41,8 @@ async fn a_partition_stream_resumes_after_the_last_event_id() {
         (client.get(PARTITION).header("last-event-id", "0:1"), "0:1", "c"),
         (client.get(&format!("{PARTITION}?offset=latest&last_event_id=0:2")), "0:2", "d"),
         (client.get(&format!("{PARTITION}?offset=-1")), "0:2", "d"),
-        // A reconnecting client reuses its original URL, so the header overrides the query parameter.
+        // A reconnecting client reuses its original URL, so the header overrides the query
+        // parameter.
         (
             client.get(&format!("{PARTITION}?last_event_id=0:0")).header("last-event-id", "0:2"),
             "0:2",
@@ -98,7 +99,8 @@ async fn topic_stream_events_carry_the_position_of_each_partition() {
     assert_eq!(events.next_records(1).await, pairs(&[("0:0,1:1", "c")]));
     drop(events);
 
-    // Records produced while the client was disconnected are delivered, although the URL still specifies `latest`.
+    // Records produced while the client was disconnected are delivered, although the URL still
+    // specifies `latest`.
     produce_to(&client, 0, "d").await;
     let resumed = client.get(&format!("{TOPIC}?offset=latest")).header("last-event-id", "0:0,1:1");
     let mut events = EventReader::open(resumed).await;
@@ -213,8 +215,9 @@ async fn a_stream_does_not_read_ahead_for_a_stalled_reader() {
     slow.write_all(request.as_bytes()).await.unwrap();
     slow.read_exact(&mut [0; 1000]).await.unwrap();
 
-    // The reader is disconnected after reading nothing for `answer_pause_max`. Until then, the server reads only the
-    // page in flight and the data that fits in the connection and kernel buffers.
+    // The reader is disconnected after reading nothing for `answer_pause_max`. Until then, the
+    // server reads only the page in flight and the data that fits in the connection and kernel
+    // buffers.
     let other = server.client();
     let fetched = eventually("the slow reader is disconnected", async || {
         let metrics = other.get("/metrics").send().await.unwrap().text().await.unwrap();

@@ -68,7 +68,8 @@ impl SessionReader {
         counts
     }
 
-    /// Checks that a fetch without a session returns no record, offset or error that this reader lacks.
+    /// Checks that a fetch without a session returns no record, offset or error that this reader
+    /// lacks.
     pub async fn check_up_to_date(&mut self) -> Result<(), String> {
         let topics = self.positions.iter().map(|(key, offset)| entry(key, *offset)).collect();
         let request = Request { isolation_level: 1, topics, ..fetch_request(0, 0) };

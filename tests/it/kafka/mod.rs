@@ -1,4 +1,5 @@
-//! Frame-level tests of the Kafka protocol, for cases that the third-party clients in `tests/clients` do not cover.
+//! Frame-level tests of the Kafka protocol, for cases that the third-party clients in
+//! `tests/clients` do not cover.
 
 pub mod fetch_sessions;
 pub mod filtering;
@@ -203,7 +204,8 @@ async fn a_malformed_frame_closes_only_its_own_connection() {
         (-1_i32).to_be_bytes().to_vec(),
         // An HTTP request.
         b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n".to_vec(),
-        // An unknown API, an unsupported version, two billion topics, and a string longer than its frame.
+        // An unknown API, an unsupported version, two billion topics, and a string longer than its
+        // frame.
         request(9999, 0, &[]),
         request(api::metadata::Request::KEY, 99, &[]),
         request(api::metadata::Request::KEY, 1, &i32::MAX.to_be_bytes()),

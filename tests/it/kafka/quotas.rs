@@ -88,7 +88,8 @@ async fn a_client_that_creates_too_many_partitions_is_temporarily_rejected() {
         alter_quota(&mut admin, "client-id", None, "controller_mutation_rate", 1.0).await.0,
         ErrorCode::NONE
     );
-    // Use a new connection for each request, because a throttled connection is muted until its throttle time ends.
+    // Use a new connection for each request, because a throttled connection is muted until its
+    // throttle time ends.
     let create = async |version: i16, name: &str, partitions: i32| {
         use api::create_topics::{CreatableTopic, Request};
         let topic = CreatableTopic {

@@ -1,5 +1,5 @@
-//! Compaction with real processes, on both engines: the latest record of each key survives even if nodes are killed,
-//! the replicas converge, and disk usage stays bounded.
+//! Compaction with real processes, on both engines: the latest record of each key survives even if
+//! nodes are killed, the replicas converge, and disk usage stays bounded.
 
 use crate::harness::{Cluster, DEADLINE, Options, eventually, on_engines};
 use serde_json::{Value, json};
@@ -15,7 +15,8 @@ const KEYS: u64 = 40;
 const VALUE_BYTES: usize = 1_000;
 /// The number of records per produce request.
 const WRITE_RECORDS: u64 = 20;
-/// An allowance for records that are too recent to be compacted: those in the active segment and in just-sealed ones.
+/// An allowance for records that are too recent to be compacted: those in the active segment and in
+/// just-sealed ones.
 const UNCOMPACTED_RECORDS_MAX: u64 = 4 * SEGMENT_BYTES / VALUE_BYTES as u64;
 
 on_engines! {
@@ -58,7 +59,8 @@ async fn set_config_with_retries(cluster: &Cluster, topic: &str, name: &str, val
     .await;
 }
 
-/// Reads partition 0 from the log start offset to the high watermark, through any node that responds.
+/// Reads partition 0 from the log start offset to the high watermark, through any node that
+/// responds.
 async fn read_from_any_node(
     client: &reqwest::Client,
     nodes: &[String],
@@ -126,8 +128,9 @@ impl WriteHistory {
         self.last_by_key.lock().unwrap().clone()
     }
 
-    /// Checks the records in `records`. Each key in `before` must have its last acknowledged record or a later one, and
-    /// each acknowledged offset that survived compaction must hold the record that was acknowledged there.
+    /// Checks the records in `records`. Each key in `before` must have its last acknowledged record
+    /// or a later one, and each acknowledged offset that survived compaction must hold the record
+    /// that was acknowledged there.
     fn check(&self, before: &BTreeMap<String, u64>, records: &[StoredRecord]) {
         let acknowledged = self.acknowledged.lock().unwrap();
         let mut table = BTreeMap::new();
@@ -177,7 +180,8 @@ impl Writer {
                 let url = format!("http://{}{path}", nodes[round % nodes.len()]);
                 let result = client.post(url).json(&json!({"records": records})).send().await;
                 let Some(response) = result.ok().filter(|response| response.status() == 200) else {
-                    // The outcome is unknown. The next request uses higher numbers, so either outcome passes the check.
+                    // The outcome is unknown. The next request uses higher numbers, so either
+                    // outcome passes the check.
                     round += 1;
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     continue;
@@ -208,8 +212,9 @@ impl Writer {
     }
 }
 
-/// Makes each node the leader in rotation until all three return the same records. The caller must prevent new
-/// compactions from being scheduled. Each replica runs the already committed ones at its own pace.
+/// Makes each node the leader in rotation until all three return the same records. The caller must
+/// prevent new compactions from being scheduled. Each replica runs the already committed ones at
+/// its own pace.
 async fn wait_for_replicas_to_agree(cluster: &mut Cluster, topic: &str) -> Vec<StoredRecord> {
     let mut logs = vec![Vec::new(); 3];
     let started = Instant::now();
@@ -232,7 +237,8 @@ async fn read_with_leader(cluster: &mut Cluster, chosen: usize, topic: &str) -> 
     loop {
         assert!(started.elapsed() < DEADLINE, "node {chosen} did not become the leader");
         cluster.wait_until_in_sync(topic).await;
-        // `chosen` is likely to win, because it is already campaigning when the other node restarts.
+        // `chosen` is likely to win, because it is already campaigning when the other node
+        // restarts.
         cluster.kill(one);
         cluster.kill(other);
         cluster.start_node(one);
@@ -360,7 +366,8 @@ async fn a_node_killed_while_it_compacts_loses_nothing(engine: &'static str) {
 }
 
 async fn disk_usage_is_bounded_under_constant_overwriting(engine: &'static str) {
-    /// The limit on disk usage per node, which covers live and uncompacted records, spare files and the state database.
+    /// The limit on disk usage per node, which covers live and uncompacted records, spare files and
+    /// the state database.
     const DISK_BYTES_MAX: u64 = 48 * SEGMENT_BYTES;
     let cluster = start_for_compaction(engine).await;
     create_compacted_topic(&cluster, "bounded").await;

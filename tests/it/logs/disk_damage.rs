@@ -1,5 +1,5 @@
-//! Corruption in a sealed segment is never served, is reported in health, readiness, metrics and the log, and affects
-//! only that segment.
+//! Corruption in a sealed segment is never served, is reported in health, readiness, metrics and
+//! the log, and affects only that segment.
 
 use crate::harness::cli::ottla_json;
 use crate::harness::{Cluster, Options, eventually};
@@ -130,8 +130,8 @@ async fn another_replica_serves_reads_until_the_corrupt_leader_is_rebuilt() {
     assert!(cluster.read_all(0, "t", 0).await.starts_with(&log), "the replica was fully rebuilt");
 }
 
-/// Corrupts the log of each node in `damaged` while it is stopped, then shortens the scrub interval and the repair
-/// delay.
+/// Corrupts the log of each node in `damaged` while it is stopped, then shortens the scrub interval
+/// and the repair delay.
 async fn damage_and_scrub(cluster: &mut Cluster, damaged: &[usize]) {
     for node in damaged {
         cluster.terminate(*node).await;

@@ -1,5 +1,5 @@
-//! A real node on a disk that fills up: it rejects records before anything fails, operations that free space still
-//! work, and it recovers automatically after another program has filled the disk.
+//! A real node on a disk that fills up: it rejects records before anything fails, operations that
+//! free space still work, and it recovers automatically after another program has filled the disk.
 
 use crate::harness::http;
 use crate::harness::{Cluster, Options, eventually};
@@ -41,11 +41,13 @@ impl SmallDisk {
         stats.f_bavail * stats.f_frsize
     }
 
-    /// Uses up all free space with a ballast file, as another program might, and returns the file's path.
+    /// Uses up all free space with a ballast file, as another program might, and returns the file's
+    /// path.
     fn fill(&self) -> PathBuf {
         let ballast = self.path().join("ballast");
         let file = File::create(&ballast).unwrap();
-        // Allocate in a single call, because the node releases its reserve as soon as it sees a full disk.
+        // Allocate in a single call, because the node releases its reserve as soon as it sees a
+        // full disk.
         while fallocate(&file, FallocateFlags::empty(), 0, self.free_bytes()).is_err() {}
         ballast
     }
@@ -194,7 +196,8 @@ async fn a_node_recovers_automatically_after_another_process_fills_its_disk() {
     })
     .await;
 
-    // The disk had no free space left, but the node's reserve is enough for a restart and for trims.
+    // The disk had no free space left, but the node's reserve is enough for a restart and for
+    // trims.
     cluster.kill(0);
     cluster.start_node(0);
     let trim = eventually("a trim succeeds", async || {
@@ -287,8 +290,8 @@ async fn a_soft_limit_of_open_files_is_raised_and_a_hard_one_bounds_the_partitio
     assert!(message.contains("400 open files") && message.contains("at most 200"), "{message}");
 }
 
-/// Attaches `strace` to make every disk sync of `pid` fail until the tracer is killed. Returns `None` if `strace`
-/// cannot be started.
+/// Attaches `strace` to make every disk sync of `pid` fail until the tracer is killed. Returns
+/// `None` if `strace` cannot be started.
 fn fail_syncs(pid: u32) -> Option<std::process::Child> {
     let tracer = Command::new("strace")
         .args([
@@ -317,7 +320,8 @@ async fn a_node_exits_with_one_error_line_and_a_distinct_code_if_state_sync_fail
         eprintln!("skipped: strace is not installed");
         return;
     };
-    // Creating a topic writes to the node's state. These writes succeed until the tracer has attached.
+    // Creating a topic writes to the node's state. These writes succeed until the tracer has
+    // attached.
     for number in 0.. {
         let path = format!("/v1/topics/t{number}?timeout_ms=500");
         let settings = json!({"partitions": 1, "replication_factor": 1});

@@ -1,5 +1,5 @@
-//! Retention with real processes: records beyond the time or size limit are deleted on every replica, and their disk
-//! space is freed.
+//! Retention with real processes: records beyond the time or size limit are deleted on every
+//! replica, and their disk space is freed.
 
 use crate::harness::{Cluster, Options, eventually, on_engines};
 use serde_json::{Value, json};
@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const SEGMENT_BYTES: u64 = 65_536;
 /// The value of `retention.bytes` in these tests.
 const RETENTION_BYTES: u64 = 8 * SEGMENT_BYTES;
-/// The bound on disk usage: the retained bytes, plus slack for segments not yet purged, spare files and the state
-/// database.
+/// The bound on disk usage: the retained bytes, plus slack for segments not yet purged, spare files
+/// and the state database.
 const DISK_BYTES_MAX: u64 = 4 * RETENTION_BYTES;
 const VALUE_BYTES: u64 = 1_000;
 /// The number of records per write.
@@ -48,7 +48,8 @@ async fn write_bytes(cluster: &Cluster, topic: &str, bytes: u64) {
     }
 }
 
-/// Waits until the log start offset and high watermark of partition 0 satisfy `predicate`, and returns them.
+/// Waits until the log start offset and high watermark of partition 0 satisfy `predicate`, and
+/// returns them.
 async fn wait_for_log_range(
     cluster: &Cluster,
     topic: &str,
@@ -101,8 +102,8 @@ async fn retention_by_size_keeps_disk_usage_bounded(engine: &'static str) {
     );
 }
 
-/// Reads partition 0 from the earliest record until `stop` is set, skipping records that are deleted before they are
-/// read. Returns the numbers of records read and skipped.
+/// Reads partition 0 from the earliest record until `stop` is set, skipping records that are
+/// deleted before they are read. Returns the numbers of records read and skipped.
 async fn consume_until_stopped(cluster: &Cluster, topic: &str, stop: &AtomicBool) -> (u64, u64) {
     let mut next = None;
     let mut read = 0;
@@ -170,7 +171,8 @@ async fn a_consumer_keeps_up_while_size_and_time_retention_delete_records(engine
 
 async fn retention_by_time_applies_to_a_slowly_written_topic(engine: &'static str) {
     let cluster = start_for_retention(engine).await;
-    // The segment never fills, and its newest record never expires, so only `segment.ms` can roll it.
+    // The segment never fills, and its newest record never expires, so only `segment.ms` can roll
+    // it.
     let config = json!({"retention.ms": "1000", "segment.ms": "500"});
     cluster.create_topic("slow", 1, config).await;
     let url = cluster.url(0, "/v1/topics/slow/partitions/0/records");

@@ -1,4 +1,5 @@
-//! Topic settings take effect as seen through the APIs, and compacted topics can be read through each API.
+//! Topic settings take effect as seen through the APIs, and compacted topics can be read through
+//! each API.
 
 use crate::harness::embedded::{Client, Cluster, eventually, header};
 use crate::harness::http::offsets;
@@ -161,8 +162,8 @@ async fn a_compacted_topic_rejects_a_request_with_a_keyless_record() {
 /// The number of records that [`write_overwritten_keys`] writes.
 const RECORDS: u64 = 400;
 
-/// Returns the key of the record at `offset`: each of ten keys once, then the odd keys repeatedly, one per batch of two
-/// records.
+/// Returns the key of the record at `offset`: each of ten keys once, then the odd keys repeatedly,
+/// one per batch of two records.
 fn key_of(offset: u64) -> u64 {
     if offset < 10 { offset } else { (offset / 2 % 5) * 2 + 1 }
 }

@@ -1,4 +1,5 @@
-//! Memory accounting: each component has a metric, stays within its limit, and has a row in the documentation.
+//! Memory accounting: each component has a metric, stays within its limit, and has a row in the
+//! documentation.
 
 use crate::harness::embedded::{Client, Cluster, eventually};
 use reqwest::{Method, StatusCode};

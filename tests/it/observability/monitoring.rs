@@ -1,5 +1,5 @@
-//! Monitoring: metrics, the alerts and dashboard based on them, events and lag. Also covers exporting and applying a
-//! cluster's configuration file.
+//! Monitoring: metrics, the alerts and dashboard based on them, events and lag. Also covers
+//! exporting and applying a cluster's configuration file.
 
 use crate::harness::cli::stdout_at;
 use crate::harness::{Cluster, Options, eventually};

@@ -6,7 +6,8 @@ use regex_lite::Regex;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// Waits for the log line of a slow request to `orders`, and returns the line and its longest stage.
+/// Waits for the log line of a slow request to `orders`, and returns the line and its longest
+/// stage.
 async fn slow_request_line(cluster: &Cluster, node: usize, request: &str) -> (String, String) {
     let stage = Regex::new(
         " (body|turn|leader|forward|confirm|read|log|replicate|apply|answer|other)_ms=([0-9]+)",

@@ -36,7 +36,8 @@ fn spans(received: &Received) -> Vec<(String, Value)> {
     found
 }
 
-/// Starts a cluster that exports traces to a mock collector. Returns the cluster and the collector's received bodies.
+/// Starts a cluster that exports traces to a mock collector. Returns the cluster and the
+/// collector's received bodies.
 async fn start_traced(nodes: usize) -> (Cluster, Received) {
     let received = Received::default();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -1,4 +1,5 @@
-//! Transactions in metrics and health reports, and the permissions from which the console decides what to offer for them.
+//! Transactions in metrics and health reports, and the permissions from which the console decides
+//! what to offer for them.
 
 use crate::harness::embedded::Cluster;
 use crate::harness::eventually;

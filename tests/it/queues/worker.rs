@@ -123,7 +123,8 @@ impl Worker {
         self.0.json("/v1/queues/q").await
     }
 
-    /// Waits until all partitions are available and the queue has the given counts. Returns its description.
+    /// Waits until all partitions are available and the queue has the given counts. Returns its
+    /// description.
     pub async fn wait_for_counts(&self, counts: Value) -> Value {
         eventually(&format!("the queue has the counts {counts}"), async || {
             let view = self.describe().await;

@@ -1,11 +1,12 @@
-//! Modules in one directory must not form a dependency cycle, because a reader would need all of them to understand
-//! one.
+//! Modules in one directory must not form a dependency cycle, because a reader would need all of
+//! them to understand one.
 
 use super::sources::{crate_directories, root, sources_below};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The intentional cycles, each given as one member module and a reason. At most [`ALLOWED_MAX`] are allowed.
+/// The intentional cycles, each given as one member module and a reason. At most [`ALLOWED_MAX`]
+/// are allowed.
 const ALLOWED: &[(&str, &str)] = &[
     ("protocol/src/batch/record_batch", "a batch, its header and its builder are one format"),
     ("storage/src/backing", "the logs and their commit thread share the backing storage"),
@@ -46,8 +47,8 @@ impl Crate {
         parsed
     }
 
-    /// Resolves `path`, as written in the module `from`, to a module of this crate. Returns `None` if it cannot be
-    /// resolved.
+    /// Resolves `path`, as written in the module `from`, to a module of this crate. Returns `None`
+    /// if it cannot be resolved.
     fn resolve(&self, from: &Module, path: &[String]) -> Option<Module> {
         let mut current: Module = match path.first()?.as_str() {
             "crate" => Module::new(),

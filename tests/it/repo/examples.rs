@@ -1,4 +1,5 @@
-//! Runs each example unmodified, with its own cluster, and compares its output with the expected result.
+//! Runs each example unmodified, with its own cluster, and compares its output with the expected
+//! result.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -7,7 +8,8 @@ use std::sync::OnceLock;
 const BOOK: &str = include_str!("../../../examples/data/alice.txt");
 const LOG: &str = include_str!("../../../examples/data/nasa-1995.log");
 
-/// Builds the examples and returns their directory. `cargo test` builds them only when it runs all targets.
+/// Builds the examples and returns their directory. `cargo test` builds them only when it runs all
+/// targets.
 fn examples_dir() -> &'static PathBuf {
     static EXAMPLES: OnceLock<PathBuf> = OnceLock::new();
     EXAMPLES.get_or_init(|| {
@@ -16,8 +18,8 @@ fn examples_dir() -> &'static PathBuf {
         build.current_dir(env!("CARGO_MANIFEST_DIR")).args(["build", "--workspace", "--examples"]);
         // Other features would build the server a second time.
         build.args(cfg!(feature = "sabotage").then_some("--features=sabotage"));
-        // Remove the package variables that Cargo sets for tests. Build scripts that read them would rerun, both in
-        // this build and in the next regular one.
+        // Remove the package variables that Cargo sets for tests. Build scripts that read them
+        // would rerun, both in this build and in the next regular one.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
             if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

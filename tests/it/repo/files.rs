@@ -1,4 +1,5 @@
-//! Files from users are read through the `textfile` crate, so that every file accepts the same encodings.
+//! Files from users are read through the `textfile` crate, so that every file accepts the same
+//! encodings.
 
 use super::sources::{assert_no_violations, sources};
 

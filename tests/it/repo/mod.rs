@@ -1,5 +1,6 @@
 //! Checks of the repository itself: dependency rules, examples and planted bugs.
 
+pub mod comments;
 pub mod cycles;
 pub mod dependencies;
 pub mod examples;

@@ -1,5 +1,6 @@
-//! Planted bugs exist only in builds with the `sabotage` feature. A normal server binary contains neither their
-//! descriptions nor the variable that enables them; the binary that `jepsen sabotage` builds contains all of them.
+//! Planted bugs exist only in builds with the `sabotage` feature. A normal server binary contains
+//! neither their descriptions nor the variable that enables them; the binary that `jepsen sabotage`
+//! builds contains all of them.
 
 use storage::sabotage::{Bug, VARIABLE};
 

@@ -140,7 +140,8 @@ async fn the_topic_has_one_writer_and_can_change_hands() {
     site.call(write, foreign(3, &variant(3))).await;
     assert_eq!(site.get("/subjects/t-value/versions").await, json!([1, 2, 3]));
 
-    // A new topic starts a new registry, whose ids must not find the compiled schemas of the old one.
+    // A new topic starts a new registry, whose ids must not find the compiled schemas of the old
+    // one.
     site.call("DELETE /v1/topics/_schemas", Value::Null).await;
     assert_eq!(register(&site, "t-value", r#""string""#).await, 1);
     assert_eq!(decoded_records(&site, "t").await[0]["value_schema"]["decoded"], "sencha");

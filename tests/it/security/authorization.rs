@@ -1,6 +1,6 @@
-//! Checks every HTTP route and every Kafka API against the permission tables in `docs/reference/permissions.md`, in both directions:
-//! a user with only the documented permissions is allowed, and a user with all permissions except one of them is
-//! denied.
+//! Checks every HTTP route and every Kafka API against the permission tables in
+//! `docs/reference/permissions.md`, in both directions: a user with only the documented permissions
+//! is allowed, and a user with all permissions except one of them is denied.
 
 use crate::harness::{Cluster, eventually};
 use crate::kafka::{Connection, fetch_request, produce_request};
@@ -94,8 +94,8 @@ impl Node {
         }
     }
 
-    /// Creates a user with exactly the `required` permissions and, for each of them, a user that lacks that permission.
-    /// Returns each user name and whether that user should be allowed.
+    /// Creates a user with exactly the `required` permissions and, for each of them, a user that
+    /// lacks that permission. Returns each user name and whether that user should be allowed.
     async fn users_for(&mut self, required: &[Permission]) -> Vec<(String, bool)> {
         let suffix = |(operation, resource): &Permission| format!("-{operation}-{resource}");
         let mut users = Vec::new();
@@ -195,8 +195,8 @@ struct ApiChecker {
 }
 
 impl ApiChecker {
-    /// Checks one API against its row. Uses the oldest version where possible, because it identifies topics and groups
-    /// by name.
+    /// Checks one API against its row. Uses the oldest version where possible, because it
+    /// identifies topics and groups by name.
     async fn check<R: Request<Response: Debug> + Default>(&mut self, fill: impl FnOnce(&mut R)) {
         let mut request = R::default();
         fill(&mut request);
@@ -532,7 +532,8 @@ async fn the_connection_limit_evicts_unauthenticated_clients_but_not_users() {
     node.add_user("eve", Vec::new()).await;
     let mut user = node.kafka("eve", PASSWORD).await.unwrap();
     let ports = &node.cluster.nodes[0];
-    // The unauthenticated clients keep sending requests that need no login, so that they never time out.
+    // The unauthenticated clients keep sending requests that need no login, so that they never time
+    // out.
     let mut unauthenticated = tokio::task::JoinSet::new();
     for number in 1..=16 {
         for (port, request) in [

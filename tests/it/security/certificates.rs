@@ -25,8 +25,8 @@ use tokio_util::sync::CancellationToken;
 
 const DAY_SECS: u64 = 86_400;
 
-/// Returns a client TLS configuration that trusts the CA in `path`. The key of the optional client `certificate` must
-/// be next to it, with the extension `key`.
+/// Returns a client TLS configuration that trusts the CA in `path`. The key of the optional client
+/// `certificate` must be next to it, with the extension `key`.
 pub fn tls_config(path: &Path, certificate: Option<&Path>) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(path.join("ca.crt")).unwrap()).unwrap();
@@ -58,7 +58,8 @@ async fn list_users(cluster: &Cluster, config: ClientConfig) -> io::Result<Strin
     Ok(response)
 }
 
-/// Issues an administrator certificate that is valid for one day from the Unix time `not_before`, and returns its path.
+/// Issues an administrator certificate that is valid for one day from the Unix time `not_before`,
+/// and returns its path.
 fn issue_valid_from(path: &Path, not_before: u64) -> PathBuf {
     let read = |name: &str| fs::read_to_string(path.join(name)).unwrap();
     let key = KeyPair::from_pem(&read("ca.key")).unwrap();

@@ -1,6 +1,6 @@
-//! Misbehaving clients of the peer port: one without the cluster secret, one that has the secret but belongs to no Raft
-//! group, and a faulty member. In every case the request must be rejected, the groups must keep working, and
-//! acknowledged records must survive, also across a restart.
+//! Misbehaving clients of the peer port: one without the cluster secret, one that has the secret
+//! but belongs to no Raft group, and a faulty member. In every case the request must be rejected,
+//! the groups must keep working, and acknowledged records must survive, also across a restart.
 
 use crate::harness::broker::topic;
 use crate::harness::embedded::{Cluster, DEADLINE, eventually};
@@ -146,7 +146,8 @@ struct Position {
     index: u64,
 }
 
-/// Encodes an `AppendEntries` request with one blank entry after `prev` and the commit position `committed`.
+/// Encodes an `AppendEntries` request with one blank entry after `prev` and the commit position
+/// `committed`.
 fn append_entries(
     term: u64,
     node: u64,
@@ -261,8 +262,8 @@ async fn a_non_member_cannot_change_the_state_of_a_raft_group() {
                 let mut probe = connect_as_peer(&cluster, node, class, non_member).await;
                 let response =
                     timeout(DEADLINE, probe.call(kind, group, addressed(&body))).await.unwrap();
-                // The connection is closed, or the request gets a rejection: the metadata group may have members that
-                // this node does not know yet.
+                // The connection is closed, or the request gets a rejection: the metadata group may
+                // have members that this node does not know yet.
                 let is_rejected =
                     response.as_ref().map_or(true, |response| response.first() == Some(&1));
                 assert!(is_rejected, "{kind} to {group} at {node}: {response:?}");
@@ -352,7 +353,8 @@ const APPEND_BATCH: u8 = 2;
 const REGISTER: u8 = 20;
 const CHANGE: u8 = 17;
 
-/// Encodes a broker call: a control part with the request, timeout and tracing flag, followed by the payload.
+/// Encodes a broker call: a control part with the request, timeout and tracing flag, followed by
+/// the payload.
 fn encode_call(call: impl Serialize, payload: &[u8]) -> bytes::Bytes {
     let control = storage::codec::encode(&(call, (Duration::from_secs(5), false)));
     [&(control.len() as u32).to_le_bytes()[..], &control, payload].concat().into()

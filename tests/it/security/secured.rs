@@ -48,7 +48,8 @@ pub fn admin_credentials(path: &Path) -> (String, String) {
     (name.to_owned(), password.to_owned())
 }
 
-/// Returns a client that trusts the cluster's CA and, if `user` is given, authenticates as that user.
+/// Returns a client that trusts the cluster's CA and, if `user` is given, authenticates as that
+/// user.
 pub fn client(path: &Path, user: Option<(&str, &str)>) -> reqwest::Client {
     let ca = std::fs::read(path.join("ca.crt")).unwrap();
     let mut headers = reqwest::header::HeaderMap::new();
@@ -69,7 +70,8 @@ pub async fn start_secured(nodes: usize) -> (Cluster, PathBuf) {
     start_secured_with(nodes, &[]).await
 }
 
-/// Starts a secured cluster with additional flags for each node. Its HTTP client authenticates as the administrator.
+/// Starts a secured cluster with additional flags for each node. Its HTTP client authenticates as
+/// the administrator.
 pub async fn start_secured_with(nodes: usize, flags: &[&str]) -> (Cluster, PathBuf) {
     let mut cluster = Cluster::prepare(Options::with_nodes(nodes));
     let path = create_security_dir(&cluster, Uuid::new_v4());
@@ -377,7 +379,8 @@ async fn the_cli_connects_through_a_saved_context_without_flags() {
     assert!(run(&["context", "list"]).await.1.lines().count() <= 1);
 }
 
-/// A peer that treats any certificate as that of node 1, so that only node 1 can reject the connection.
+/// A peer that treats any certificate as that of node 1, so that only node 1 can reject the
+/// connection.
 #[derive(Debug)]
 struct TrustAnyPeer(Arc<dyn PeerTls>);
 
@@ -473,7 +476,8 @@ async fn a_running_cluster_is_secured_without_an_outage() {
     let (name, password) = admin_credentials(&path);
     let addresses: Vec<String> = cluster.http_addresses();
 
-    // One writer uses plaintext without credentials while that is allowed; a second, authenticated writer takes over.
+    // One writer uses plaintext without credentials while that is allowed; a second, authenticated
+    // writer takes over.
     let old_running = Arc::new(AtomicBool::new(true));
     let new_running = Arc::new(AtomicBool::new(true));
     let writer = |client: client::Client, is_running: Arc<AtomicBool>, name: &'static str| async move {

@@ -1,4 +1,5 @@
-//! The output of commands, metrics and Kafka clients before, during and after a failure of the location.
+//! The output of commands, metrics and Kafka clients before, during and after a failure of the
+//! location.
 
 use crate::copies::site::{Site, record_files};
 use crate::harness::cli::stdout_at;
@@ -37,7 +38,8 @@ async fn wait_for_reason(site: &Site, reason: &str) {
     site.get("/readyz").await;
 }
 
-/// Fills a few segments, waits until the sealed ones are evicted, and returns the partition's status.
+/// Fills a few segments, waits until the sealed ones are evicted, and returns the partition's
+/// status.
 async fn fill(site: &Site) -> Value {
     for _ in 0..6 {
         site.produce("t", 0, &format!("k={}", "v".repeat(70_000))).await;

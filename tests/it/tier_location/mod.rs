@@ -1,4 +1,5 @@
-//! `--tier-location`: the setting, both kinds of location, and what operators and clients see when one fails.
+//! `--tier-location`: the setting, both kinds of location, and what operators and clients see when
+//! one fails.
 
 mod directory;
 mod failures;

@@ -1,4 +1,5 @@
-//! An S3 bucket as the location, against a loopback server that replays responses in the format of the S3 API.
+//! An S3 bucket as the location, against a loopback server that replays responses in the format of
+//! the S3 API.
 
 use bucket::{Environment, ErrorKind, Objects};
 use std::fs;
@@ -8,7 +9,8 @@ use tokio::net::TcpListener;
 const KEYS: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "hunter2")];
 
-/// Opens `s3://b/p` on a server that follows a script. Each step has a text that the request must contain, and a response.
+/// Opens `s3://b/p` on a server that follows a script. Each step has a text that the request must
+/// contain, and a response.
 async fn open(credentials: &[(&str, &str)], script: Vec<(&'static str, String)>) -> Objects {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());

@@ -1,4 +1,5 @@
-//! Tiered storage in a directory: what readers see, what failures of the location do, and which objects are removed.
+//! Tiered storage in a directory: what readers see, what failures of the location do, and which
+//! objects are removed.
 
 mod failures;
 mod lifecycle;

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use std::fs;
 
 impl Tiered {
-    /// Evicts a locked job, two aborted records with their marker, and three unread jobs. Returns the receipt of the lock.
+    /// Evicts a locked job, two aborted records with their marker, and three unread jobs. Returns
+    /// the receipt of the lock.
     async fn with_evicted_jobs() -> (Self, Value) {
         let tiered = Self::start(1, "segment").await;
         let site = &tiered.site;

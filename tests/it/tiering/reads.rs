@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 const PARTITION: &str = "/v1/topics/t/partitions/0";
 const TRIMMED: u64 = 1;
 
-/// Writes unordered timestamps, two leader epochs, and transactions that span segments. Returns the end of all that.
+/// Writes unordered timestamps, two leader epochs, and transactions that span segments. Returns the
+/// end of all that.
 async fn write_history(site: &mut Site) -> u64 {
     site.run_ok("topic create t -p 1").await;
     for timestamps in [[9000, 1000, 5000], [2000, 7000, 3000]] {

@@ -1,6 +1,7 @@
 //! Parses `sasl.jaas.config`: a login module, a control flag, and options up to a semicolon.
 //!
-//! Kafka reads the value with Java's `StreamTokenizer`, so a quoted string has a second level of escapes.
+//! Kafka reads the value with Java's `StreamTokenizer`, so a quoted string has a second level of
+//! escapes.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;

@@ -1,7 +1,7 @@
 //! Reads `client.properties`, in the spellings of the Java client and of librdkafka.
 //!
-//! A typing mistake can move a secret into any key or value. Messages therefore contain only line numbers, the names of
-//! known settings, and the paths of files that exist.
+//! A typing mistake can move a secret into any key or value. Messages therefore contain only line
+//! numbers, the names of known settings, and the paths of files that exist.
 
 mod jaas;
 mod pem;
@@ -23,7 +23,8 @@ const CLIENT_ID_BYTES_MAX: usize = 32_767;
 
 /// The prefixes of security settings. Such a setting causes a warning if it is not used.
 const SECURITY_PREFIXES: &[&str] = &["security.", "ssl.", "sasl.", "https.", "enable.ssl."];
-/// The prefixes of security settings that only tune a client or describe a file, and cause no warning.
+/// The prefixes of security settings that only tune a client or describe a file, and cause no
+/// warning.
 const HARMLESS_PREFIXES: &[&str] = &[
     "ssl.truststore.type",
     "ssl.truststore.password",
@@ -69,7 +70,8 @@ impl Config {
         Self::parse(&text).map_err(|error| error.about(path.display()))
     }
 
-    /// Returns a sentence for each check that is disabled and each security setting that is ignored.
+    /// Returns a sentence for each check that is disabled and each security setting that is
+    /// ignored.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }

@@ -1,7 +1,7 @@
 //! Loads certificates and keys in PEM format, from a file or from the value of a setting.
 //!
-//! Other formats are recognized by their content, because Java also accepts a store whose declared type is wrong. The
-//! error then has the commands that convert the file.
+//! Other formats are recognized by their content, because Java also accepts a store whose declared
+//! type is wrong. The error then has the commands that convert the file.
 
 use super::properties::Setting;
 use crate::{Error, tls};
@@ -82,7 +82,8 @@ fn load(setting: &Setting, purpose: Purpose) -> Result<String, Error> {
     }
 }
 
-/// Returns the label and the body of each block. Line breaks are optional, because continuation lines remove them.
+/// Returns the label and the body of each block. Line breaks are optional, because continuation
+/// lines remove them.
 fn blocks(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let complete =
         text.split("-----BEGIN ").skip(1).filter_map(|rest| rest.split_once("-----END "));

@@ -1,4 +1,5 @@
-//! The syntax of a properties file: that of `java.util.Properties`, except for the keys that only librdkafka has.
+//! The syntax of a properties file: that of `java.util.Properties`, except for the keys that only
+//! librdkafka has.
 //!
 //! A value is checked only when it is used, so that an unrelated setting cannot cause an error.
 
@@ -8,8 +9,8 @@ use std::collections::HashMap;
 use std::{fmt, io};
 use textfile::{BinaryFormat, Encoding};
 
-/// The keys of librdkafka, whose values have no escapes and no continuation lines. Inline PEM is not listed: it has no
-/// backslashes of its own, so users may fold it.
+/// The keys of librdkafka, whose values have no escapes and no continuation lines. Inline PEM is
+/// not listed: it has no backslashes of its own, so users may fold it.
 const LITERAL_KEYS: &[&str] = &[
     "sasl.username",
     "sasl.password",
@@ -94,7 +95,8 @@ impl Properties {
             })?;
         }
         setting.value = setting.value.trim_ascii().to_owned();
-        // A generated password may contain anything, so a literal value is a placeholder only as a whole.
+        // A generated password may contain anything, so a literal value is a placeholder only as a
+        // whole.
         let is_enclosed = setting.value.starts_with("${") && setting.value.ends_with('}');
         if has_placeholder(&setting.value) && (!is_literal || is_enclosed) {
             return Err(setting
@@ -113,7 +115,8 @@ impl Properties {
         }
     }
 
-    /// Returns the line and the key of each setting that has not been read, in the order of the file.
+    /// Returns the line and the key of each setting that has not been read, in the order of the
+    /// file.
     pub(super) fn unused(&self) -> Vec<(usize, &str)> {
         let entries = self.0.iter().filter(|(_, entry)| !entry.is_used.get());
         let mut unused: Vec<_> = entries.map(|(key, entry)| (entry.line, key.as_str())).collect();
@@ -139,7 +142,8 @@ fn is_continued(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
-/// Splits a line into its key and value. No known key contains a separator, so escaped ones need no handling.
+/// Splits a line into its key and value. No known key contains a separator, so escaped ones need no
+/// handling.
 fn split(line: &str) -> (&str, &str) {
     let (key, rest) = line.split_at(line.find(['=', ':', ' ', '\t', '\x0c']).unwrap_or(line.len()));
     let rest = rest.trim_ascii_start();

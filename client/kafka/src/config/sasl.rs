@@ -1,4 +1,5 @@
-//! Reads the SASL settings. A property takes precedence over the JAAS option with the same meaning, as in Kafka 4.
+//! Reads the SASL settings. A property takes precedence over the JAAS option with the same meaning,
+//! as in Kafka 4.
 
 use super::properties::{Properties, Setting};
 use super::{jaas, tls};

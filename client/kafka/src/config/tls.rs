@@ -7,7 +7,8 @@ use crate::tls::{self, Trust};
 use rustls::ClientConfig;
 use rustls::sign::CertifiedKey;
 
-// Each list is in order of precedence. The hints that convert a file rely on librdkafka's locations coming first.
+// Each list is in order of precedence. The hints that convert a file rely on librdkafka's locations
+// coming first.
 const TRUST_KEYS: &[&str] =
     &["ssl.ca.location", "ssl.ca.pem", "ssl.truststore.certificates", "ssl.truststore.location"];
 const PRIVATE_KEY_KEYS: &[&str] =

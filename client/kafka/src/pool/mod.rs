@@ -1,8 +1,11 @@
 //! A bounded set of connections to each broker.
 //!
-//! - Only read-only APIs are sent, so a request can be repeated when an idle connection turns out to be closed.
-//! - A call owns its connection and returns it only after a complete exchange, so cancellation closes the connection.
-//! - A call holds a permit, and connects only if no connection is idle, so the permits also bound the open connections.
+//! - Only read-only APIs are sent, so a request can be repeated when an idle connection turns out
+//!   to be closed.
+//! - A call owns its connection and returns it only after a complete exchange, so cancellation
+//!   closes the connection.
+//! - A call holds a permit, and connects only if no connection is idle, so the permits also bound
+//!   the open connections.
 
 use crate::connection::{Call, Connection, Reply};
 use crate::transport::{Failure, Transport};
@@ -20,7 +23,8 @@ use tokio::time::Instant;
 
 /// The maximum number of connections to one broker. Further calls wait.
 const CONNECTIONS_PER_BROKER_MAX: usize = 24;
-/// How long an idle connection is reused. Load balancers forget idle connections silently after a few minutes.
+/// How long an idle connection is reused. Load balancers forget idle connections silently after a
+/// few minutes.
 const IDLE_MAX: Duration = Duration::from_mins(2);
 
 const READ_ONLY_APIS: &[i16] = &[
@@ -51,7 +55,8 @@ pub struct Pool {
     config: Config,
     timeout: Duration,
     brokers: Mutex<HashMap<String, Arc<Broker>>>,
-    /// Whether any broker has answered a call. From then on, a closed connection is not blamed on the settings.
+    /// Whether any broker has answered a call. From then on, a closed connection is not blamed on
+    /// the settings.
     has_succeeded: AtomicBool,
 }
 
@@ -68,14 +73,14 @@ struct Session {
 }
 
 impl Pool {
-    /// Creates an empty pool. A call fails when its broker is silent for `timeout`, which must therefore exceed the
-    /// `max_wait_ms` of a fetch.
+    /// Creates an empty pool. A call fails when its broker is silent for `timeout`, which must
+    /// therefore exceed the `max_wait_ms` of a fetch.
     pub fn new(config: Config, timeout: Duration) -> Self {
         Self { config, timeout, brokers: Mutex::default(), has_succeeded: AtomicBool::new(false) }
     }
 
-    /// Returns the highest version in `versions` that both this crate and the broker support. `address` is
-    /// `host:port`, with an IPv6 address in brackets.
+    /// Returns the highest version in `versions` that both this crate and the broker support.
+    /// `address` is `host:port`, with an IPv6 address in brackets.
     pub async fn version<R: Request>(
         &self,
         address: &str,
@@ -89,7 +94,8 @@ impl Pool {
     ///
     /// # Errors
     ///
-    /// Fails with [`ErrorKind::Unsupported`] if there is no such version, or if the API is not read-only.
+    /// Fails with [`ErrorKind::Unsupported`] if there is no such version, or if the API is not
+    /// read-only.
     pub async fn call<R: Request + Sync>(
         &self,
         address: &str,
@@ -185,7 +191,8 @@ impl Pool {
         Ok(Session { connection, used_at: Instant::now(), retire_at })
     }
 
-    /// Distinguishes a broker that is stopping from a plaintext listener, which closes a TLS connection silently.
+    /// Distinguishes a broker that is stopping from a plaintext listener, which closes a TLS
+    /// connection silently.
     async fn explain_closed_handshake(&self, address: &str) -> Error {
         let closed = closed_during("the handshake");
         if self.has_succeeded.load(Ordering::Relaxed) {
@@ -206,7 +213,8 @@ impl Pool {
         }
     }
 
-    /// Distinguishes a broker that is stopping from a SASL listener, which closes an anonymous connection silently.
+    /// Distinguishes a broker that is stopping from a SASL listener, which closes an anonymous
+    /// connection silently.
     async fn explain_closed_call(&self, address: &str, api: &ApiRow) -> Error {
         if self.config.sasl.is_none()
             && !self.has_succeeded.load(Ordering::Relaxed)

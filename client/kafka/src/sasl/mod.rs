@@ -1,7 +1,7 @@
 //! Authenticates a connection with `SaslHandshake` and `SaslAuthenticate` (KIP-152).
 //!
-//! The types that hold secrets do not implement `Debug`. The broker's error messages are not shown, because a custom
-//! login module may quote the credentials in them.
+//! The types that hold secrets do not implement `Debug`. The broker's error messages are not shown,
+//! because a custom login module may quote the credentials in them.
 
 pub(crate) mod oauth;
 pub(crate) mod scram;
@@ -13,9 +13,11 @@ use protocol::kafka::{ErrorCode, Request, sasl_authenticate, sasl_handshake};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The only version of `SaslHandshake` that is followed by `SaslAuthenticate` instead of raw tokens.
+/// The only version of `SaslHandshake` that is followed by `SaslAuthenticate` instead of raw
+/// tokens.
 const HANDSHAKE_VERSION: i16 = 1;
-/// The share of its lifetime for which a session or a token is used. The rest covers requests in transit.
+/// The share of its lifetime for which a session or a token is used. The rest covers requests in
+/// transit.
 const LIFETIME_USED_PERCENT: u32 = 75;
 
 /// A SASL mechanism with its credentials.
@@ -43,7 +45,8 @@ impl Mechanism {
         }
     }
 
-    /// Authenticates, and returns when to stop using the connection if its session expires (KIP-368).
+    /// Authenticates, and returns when to stop using the connection if its session expires
+    /// (KIP-368).
     pub(crate) async fn authenticate(
         &self,
         connection: &mut Connection,
@@ -144,7 +147,8 @@ impl Mechanism {
     }
 }
 
-/// Lists the mechanisms of the listener, if it uses SASL. Sends no credentials, and leaves the connection unusable.
+/// Lists the mechanisms of the listener, if it uses SASL. Sends no credentials, and leaves the
+/// connection unusable.
 pub(crate) async fn enabled_mechanisms(connection: &mut Connection) -> Option<String> {
     let response = handshake(connection, "PLAIN").await.ok()?;
     let uses_sasl = ErrorCode(response.error_code) != ErrorCode::ILLEGAL_SASL_STATE;

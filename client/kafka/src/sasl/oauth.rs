@@ -1,7 +1,8 @@
-//! Gets access tokens with the client credentials grant (RFC 6749 §4.4), for `OAUTHBEARER` (RFC 7628).
+//! Gets access tokens with the client credentials grant (RFC 6749 §4.4), for `OAUTHBEARER` (RFC
+//! 7628).
 //!
-//! Errors show only the origin of the endpoint, the status and a standard error code. The rest of the URL and of the
-//! response may contain secrets.
+//! Errors show only the origin of the endpoint, the status and a standard error code. The rest of
+//! the URL and of the response may contain secrets.
 
 use crate::{Error, ErrorKind};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
@@ -137,7 +138,8 @@ fn stated_lifetime(response: &Value) -> Option<u64> {
     seconds.as_u64().or_else(|| seconds.as_str()?.parse().ok())
 }
 
-/// Returns the seconds from the issue of a JWT to its expiry, which do not depend on this machine's clock.
+/// Returns the seconds from the issue of a JWT to its expiry, which do not depend on this machine's
+/// clock.
 fn jwt_lifetime(token: &str) -> Option<u64> {
     let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let claims: Value = serde_json::from_slice(&claims).ok()?;

@@ -1,4 +1,5 @@
-//! The client side of SCRAM (RFC 5802), without I/O. Like Kafka, it does not normalize names or passwords.
+//! The client side of SCRAM (RFC 5802), without I/O. Like Kafka, it does not normalize names or
+//! passwords.
 
 use super::Login;
 use crate::{Error, ErrorKind};
@@ -6,7 +7,8 @@ use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 use ring::{digest, hmac, pbkdf2, rand};
 use std::num::NonZeroU32;
 
-/// The fewest iterations that a server may request (RFC 7677 §4). Fewer would make the proof cheap to attack.
+/// The fewest iterations that a server may request (RFC 7677 §4). Fewer would make the proof cheap
+/// to attack.
 const ITERATIONS_MIN: u32 = 4096;
 /// The most iterations that a server may request, which bounds the CPU time of a login.
 const ITERATIONS_MAX: u32 = 1_000_000;

@@ -1,8 +1,9 @@
 //! Objects as files in a directory that several machines share.
 //!
-//! A file system that is not mounted looks like an empty directory. Writing there would put objects on the local disk, and
-//! reading would report them as lost. So only an object directly in a top-level directory creates that directory, nothing
-//! removes it, and requests for deeper paths fail while it is absent.
+//! A file system that is not mounted looks like an empty directory. Writing there would put objects
+//! on the local disk, and reading would report them as lost. So only an object directly in a
+//! top-level directory creates that directory, nothing removes it, and requests for deeper paths
+//! fail while it is absent.
 
 use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
@@ -16,13 +17,16 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use uuid::Uuid;
 
-/// The maximum number of threads that wait for the file system. A hung mount must leave threads for the local disk.
+/// The maximum number of threads that wait for the file system. A hung mount must leave threads for
+/// the local disk.
 const THREADS_MAX: usize = 32;
 /// The extension of a file that is still being written.
 const STAGING_EXTENSION: &str = "partial";
-/// The time without a write after which a staging file counts as abandoned. Removing a live one only fails its upload.
+/// The time without a write after which a staging file counts as abandoned. Removing a live one
+/// only fails its upload.
 const STAGING_AGE_MAX: SignedDuration = SignedDuration::from_hours(1);
-/// How often a write creates its directories again, because another process removed them while they were empty.
+/// How often a write creates its directories again, because another process removed them while they
+/// were empty.
 const CREATE_RETRIES_MAX: usize = 4;
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
@@ -138,7 +142,8 @@ impl Entry {
         Ok(Some(bytes.into()))
     }
 
-    /// Lists the files, and removes the staging files and the empty directories that killed processes have left.
+    /// Lists the files, and removes the staging files and the empty directories that killed
+    /// processes have left.
     pub(super) fn list(&self, count_max: usize) -> io::Result<Vec<(String, u64)>> {
         let mut found = Vec::new();
         let mut pending = vec![self.path.clone()];

@@ -1,8 +1,9 @@
 //! Immutable objects in a bucket or a shared directory, for a server that runs for years.
 //!
-//! Opening never waits for the location, and a failed request is retried only briefly. The caller limits the duration of
-//! each request. An error has the kind [`ErrorKind::NotFound`] only if the location is present and the object is not,
-//! because the caller takes that for lost data. The message of a failed request has no secrets.
+//! Opening never waits for the location, and a failed request is retried only briefly. The caller
+//! limits the duration of each request. An error has the kind [`ErrorKind::NotFound`] only if the
+//! location is present and the object is not, because the caller takes that for lost data. The
+//! message of a failed request has no secrets.
 
 mod directory;
 mod service;
@@ -27,7 +28,8 @@ enum Backend {
 }
 
 impl Objects {
-    /// Opens a directory or `s3://BUCKET/PREFIX`. Fails only if the location or the endpoint in `env` is malformed.
+    /// Opens a directory or `s3://BUCKET/PREFIX`. Fails only if the location or the endpoint in
+    /// `env` is malformed.
     pub fn open(location: &str, env: Environment) -> Result<Self, Error> {
         if let Some(rest) = location.strip_prefix("s3://") {
             let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
@@ -52,7 +54,8 @@ impl Objects {
         }
     }
 
-    /// Writes an object atomically and durably. The first object below a top-level directory must be directly in it.
+    /// Writes an object atomically and durably. The first object below a top-level directory must
+    /// be directly in it.
     pub async fn put(&self, path: &str, chunks: Vec<Bytes>) -> Result<(), Error> {
         match &self.0 {
             Backend::Directory(files) => files.run(path, move |it| it.write(&chunks)).await,
@@ -70,7 +73,8 @@ impl Objects {
         bytes.ok_or_else(|| Error::new(ErrorKind::NotFound, "the object does not exist"))
     }
 
-    /// Returns the path and the size of up to `count_max` objects below a directory, at any depth and in any order.
+    /// Returns the path and the size of up to `count_max` objects below a directory, at any depth
+    /// and in any order.
     pub async fn list(
         &self,
         directory: &str,

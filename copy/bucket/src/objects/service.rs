@@ -23,7 +23,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{block_in_place, spawn_blocking};
 use tokio::time::Instant;
 
-/// The retries after throttling, a server error or a broken connection. They are short, because a reader waits for them.
+/// The retries after throttling, a server error or a broken connection. They are short, because a
+/// reader waits for them.
 const RETRIES: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(100),
@@ -61,7 +62,8 @@ impl fmt::Debug for Service {
 
 impl Service {
     pub(super) fn open(bucket: &str, prefix: &str, env: Environment) -> Result<Self, Error> {
-        // The messages do not quote the location, in case it was written as `s3://KEY:SECRET@BUCKET`.
+        // The messages do not quote the location, in case it was written as
+        // `s3://KEY:SECRET@BUCKET`.
         let invalid = |message| Error::new(ErrorKind::InvalidInput, message);
         if bucket.is_empty()
             || !bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
@@ -148,7 +150,8 @@ impl Service {
         .await
     }
 
-    /// Sends a request. If the credentials are missing or rejected, renews them and sends it once more.
+    /// Sends a request. If the credentials are missing or rejected, renews them and sends it once
+    /// more.
     async fn send<T, F>(&self, request: impl Fn(Client) -> F) -> Result<T, Error>
     where
         F: Future<Output = object_store::Result<T>>,
@@ -172,7 +175,8 @@ impl Service {
         }
     }
 
-    /// Reads the profile again and forgets the cached credentials. Returns false if that was done recently.
+    /// Reads the profile again and forgets the cached credentials. Returns false if that was done
+    /// recently.
     async fn renew(&self) -> bool {
         {
             let mut renewed_at = self.0.renewed_at.lock();
@@ -195,7 +199,8 @@ fn connect(bucket: &str, prefix: &Path, env: &Environment) -> Result<Client, Err
     Ok(Arc::new(PrefixStore::new(store, prefix.clone())))
 }
 
-/// Awaits a future whose polls take long, while another thread takes over the other tasks of this one.
+/// Awaits a future whose polls take long, while another thread takes over the other tasks of this
+/// one.
 async fn poll_blocking<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
@@ -204,7 +209,8 @@ async fn poll_blocking<T>(future: impl Future<Output = T>) -> T {
     poll_fn(|context| block_in_place(|| future.as_mut().poll(context))).await
 }
 
-/// Returns the status, such as `404 Not Found`, from an error message. `object_store` does not export it otherwise.
+/// Returns the status, such as `404 Not Found`, from an error message. `object_store` does not
+/// export it otherwise.
 fn status(message: &str) -> Option<&str> {
     message.split_once("status code: ")?.1.split(':').next()
 }

@@ -6,15 +6,17 @@ use petgraph::graph::{DiGraph, NodeIndex};
 use super::graph::Graph;
 use crate::index::OpId;
 
-/// Returns the components with more than one node, following only the edge kinds in the mask `kinds`.
+/// Returns the components with more than one node, following only the edge kinds in the mask
+/// `kinds`.
 ///
-/// The components and their nodes are sorted, so the order of counterexamples does not depend on the order in which
-/// the library visits the nodes.
+/// The components and their nodes are sorted, so the order of counterexamples does not depend on
+/// the order in which the library visits the nodes.
 pub(super) fn components(graph: &Graph, kinds: u8) -> Vec<Vec<u32>> {
     let edges = || graph.edges().iter().filter(|edge| edge.kind & kinds != 0);
     let mut filtered = DiGraph::<(), ()>::with_capacity(graph.node_count(), edges().count());
     filtered.extend_with_edges(edges().map(|edge| (edge.from, edge.to)));
-    // A path can be as long as the history. `kosaraju_scc` is iterative, whereas `tarjan_scc` would overflow the stack.
+    // A path can be as long as the history. `kosaraju_scc` is iterative, whereas `tarjan_scc` would
+    // overflow the stack.
     let components = kosaraju_scc(&filtered).into_iter().filter(|nodes| nodes.len() > 1);
     let mut components: Vec<Vec<u32>> = components.map(sorted_ids).collect();
     components.sort_unstable();

@@ -135,7 +135,8 @@ fn may_have_happened(op: &Op) -> bool {
     op.act.is_micro() && op.outcome != Outcome::Fail
 }
 
-/// Returns the operation that sent `value`. A failed send counts too, because the value is in the log.
+/// Returns the operation that sent `value`. A failed send counts too, because the value is in the
+/// log.
 fn writer(log: &Log, value: u64) -> Option<OpId> {
     log.value_info(value)?.writer
 }
@@ -153,8 +154,8 @@ fn add_ww_edges(log: &Log, edges: &mut Vec<Edge>) {
     }
 }
 
-/// Adds the write-read edges. With `ww_deps`, a run of consecutive offsets needs an edge only from its last writer,
-/// because the earlier writers reach that one through write-write edges.
+/// Adds the write-read edges. With `ww_deps`, a run of consecutive offsets needs an edge only from
+/// its last writer, because the earlier writers reach that one through write-write edges.
 fn add_wr_edges(index: &Index, edges: &mut Vec<Edge>) {
     for (id, op) in index.numbered().filter(|(_, op)| op.outcome == Outcome::Ok) {
         for reading in index.readings(op) {
@@ -187,8 +188,9 @@ fn add_process_edges(index: &Index, edges: &mut Vec<Edge>) {
     }
 }
 
-/// Adds the real-time edges in one sweep over time. An operation depends on those that completed before it began,
-/// omitting edges implied by transitivity. This frontier is never larger than the number of concurrent operations.
+/// Adds the real-time edges in one sweep over time. An operation depends on those that completed
+/// before it began, omitting edges implied by transitivity. This frontier is never larger than the
+/// number of concurrent operations.
 fn add_realtime_edges(index: &Index, edges: &mut Vec<Edge>) {
     let mut timeline: Vec<(u32, bool, OpId)> = Vec::new();
     for (id, op) in index.numbered().filter(|(_, op)| op.act.is_micro()) {

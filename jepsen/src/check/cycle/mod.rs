@@ -1,5 +1,5 @@
-//! Dependency cycles between operations, with Adya's names: `G0`, `G1c`, and their variants with per-process order or
-//! real-time order.
+//! Dependency cycles between operations, with Adya's names: `G0`, `G1c`, and their variants with
+//! per-process order or real-time order.
 //!
 //! | edge | from | to |
 //! |---|---|---|
@@ -8,9 +8,10 @@
 //! | process | an operation | the next operation of the same process |
 //! | realtime | an operation | the operations that began after it completed, omitting transitive edges |
 //!
-//! One search over all edges decides whether there is a cycle. Only the strongly connected components that it finds are
-//! classified. Each is reported under the first class that fits, because adding edge kinds would only report the same
-//! cycle under another name. As in `jepsen.tests.kafka`, the graph has no read-write anti-dependencies.
+//! One search over all edges decides whether there is a cycle. Only the strongly connected
+//! components that it finds are classified. Each is reported under the first class that fits,
+//! because adding edge kinds would only report the same cycle under another name. As in
+//! `jepsen.tests.kafka`, the graph has no read-write anti-dependencies.
 
 mod components;
 mod graph;
@@ -22,7 +23,8 @@ use graph::{Edge, Graph};
 use super::anomaly::{Evidence, Findings, Name};
 use crate::index::{Index, OpId};
 
-/// The cycle classes: the anomaly, the edge kinds that its cycles may contain, and the kinds that they must contain.
+/// The cycle classes: the anomaly, the edge kinds that its cycles may contain, and the kinds that
+/// they must contain.
 const CLASSES: &[(Name, u8, u8)] = &[
     (Name::G0, Edge::WW, 0),
     (Name::G1c, Edge::WW | Edge::WR, Edge::WR),

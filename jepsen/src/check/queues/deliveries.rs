@@ -1,4 +1,5 @@
-//! The checks of deliveries: their times and counts, the locks, and the order of records with one key.
+//! The checks of deliveries: their times and counts, the locks, and the order of records with one
+//! key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,9 +7,11 @@ use super::records::{Checker, Received, Record, Records};
 use crate::check::anomaly::Name;
 use crate::history::queue::{Action, DELIVERIES_MAX, Delivery, LONG_LOCK_MS, Position, key_of};
 
-/// How far the clock of the machine may be set back between a delivery and its arrival, in milliseconds.
+/// How far the clock of the machine may be set back between a delivery and its arrival, in
+/// milliseconds.
 const CLOCK_STEP_MS_MAX: i64 = 250;
-/// The number of uncounted releases of which at least one must be followed by the same delivery count.
+/// The number of uncounted releases of which at least one must be followed by the same delivery
+/// count.
 const UNCOUNTED_MIN: usize = 10;
 
 impl Checker<'_> {
@@ -57,7 +60,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Counts may have gaps, because a response can be lost. Concurrent receives can return in either order.
+    /// Counts may have gaps, because a response can be lost. Concurrent receives can return in
+    /// either order.
     fn check_counts(&mut self, at: Position, record: &Record<'_>) {
         for (index, later) in record.received.iter().enumerate() {
             let count = later.delivery.count;
@@ -83,7 +87,8 @@ impl Checker<'_> {
         }
     }
 
-    /// A lost response can raise the count after any one uncounted release, but not after all of them.
+    /// A lost response can raise the count after any one uncounted release, but not after all of
+    /// them.
     fn check_uncounted(&mut self, records: &Records<'_>) {
         let mut raised = Vec::new();
         for record in records.all.values().filter(|it| it.redriven_from.is_none()) {
@@ -154,7 +159,8 @@ impl Checker<'_> {
     }
 }
 
-/// Returns whether two deliveries may have the same count. A new leader repeats the last delivery of a share consumer.
+/// Returns whether two deliveries may have the same count. A new leader repeats the last delivery
+/// of a share consumer.
 fn may_repeat(record: &Record<'_>, earlier: &Delivery, later: &Delivery) -> bool {
     record.uncounted.contains(earlier)
         || (later.count == DELIVERIES_MAX && (earlier.is_shared() || later.is_shared()))

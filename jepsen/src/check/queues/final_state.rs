@@ -1,4 +1,5 @@
-//! The checks of a drained queue: every record is acknowledged, dead-lettered or expired, and the totals agree.
+//! The checks of a drained queue: every record is acknowledged, dead-lettered or expired, and the
+//! totals agree.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +97,8 @@ impl Checker<'_> {
             let what = format!("partition {partition} has unfinished records: {counts:?}");
             self.report(Name::StuckQueue, &[Some(event)], what);
         }
-        // A dying record is already in `dead_total`, and is also in `expired_total` once a trim removes it.
+        // A dying record is already in `dead_total`, and is also in `expired_total` once a trim
+        // removes it.
         let ended = counts.acknowledged_total + counts.dead_total;
         let is_consistent = (observed.acknowledged_min..=observed.acknowledged_max)
             .contains(&counts.acknowledged_total)
@@ -114,7 +116,8 @@ impl Checker<'_> {
     }
 }
 
-/// Returns whether a record certainly ended by its acknowledgement. That of a trimmed record always succeeds.
+/// Returns whether a record certainly ended by its acknowledgement. That of a trimmed record always
+/// succeeds.
 fn is_acknowledged(at: Position, record: &Record<'_>, records: &Records<'_>) -> bool {
     let confirmed = record.certain_from(Action::Acknowledge);
     confirmed.is_some_and(|event| records.trimmed_from(at).is_none_or(|trimmed| event < trimmed))

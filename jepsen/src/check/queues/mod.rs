@@ -1,7 +1,7 @@
 //! The checks of the `queues` workload.
 //!
-//! Except for that of delivery times, they use only the order of events. A request with an unknown outcome may take effect
-//! at any later time, so it can excuse an observation but never demand one.
+//! Except for that of delivery times, they use only the order of events. A request with an unknown
+//! outcome may take effect at any later time, so it can excuse an observation but never demand one.
 
 mod deliveries;
 mod final_state;

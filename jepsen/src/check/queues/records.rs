@@ -73,7 +73,8 @@ impl Record<'_> {
         self.confirmations(action).first().map(|(event, _)| *event)
     }
 
-    /// Returns the event from which `action` may have taken effect, unless every request for it was refused.
+    /// Returns the event from which `action` may have taken effect, unless every request for it was
+    /// refused.
     pub(super) fn possible_from(&self, action: Action) -> Option<u32> {
         let requests = self.requests(action);
         let refusals = self.events(action, Some(ReceiptStatus::LockLost)).len();

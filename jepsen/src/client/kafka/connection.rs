@@ -1,4 +1,5 @@
-//! Persistent Kafka protocol connections, one per node. In a secured cluster they use TLS and SASL `PLAIN`.
+//! Persistent Kafka protocol connections, one per node. In a secured cluster they use TLS and SASL
+//! `PLAIN`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -90,8 +91,8 @@ impl Connections {
         std::iter::once(first).chain(others)
     }
 
-    /// Sends one request and returns its response. `wait` is how long the server may hold the request, and extends the
-    /// timeout.
+    /// Sends one request and returns its response. `wait` is how long the server may hold the
+    /// request, and extends the timeout.
     pub(super) async fn call<R: Request>(
         &self,
         node: u8,
@@ -104,7 +105,8 @@ impl Connections {
         responses.into_iter().next().ok_or_else(|| Failure::Info("no response".to_owned()))
     }
 
-    /// Sends pipelined requests and returns their responses. Closes the connection unless all responses arrive.
+    /// Sends pipelined requests and returns their responses. Closes the connection unless all
+    /// responses arrive.
     pub(super) async fn call_pipelined<R: Request>(
         &self,
         node: u8,
@@ -178,14 +180,17 @@ async fn authenticate(socket: Socket, host: IpAddr, security: &Security) -> io::
     }
 }
 
-/// Returns whether an idle connection is reusable: the peer has neither closed it nor sent anything.
+/// Returns whether an idle connection is reusable: the peer has neither closed it nor sent
+/// anything.
 fn is_reusable(stream: &mut Stream) -> bool {
     stream.read(&mut [0]).now_or_never().is_none()
 }
 
-/// Sends all requests with correlation IDs from `last_id + 1`, and returns the responses and the last ID used.
+/// Sends all requests with correlation IDs from `last_id + 1`, and returns the responses and the
+/// last ID used.
 ///
-/// Responses are matched to requests by position, as in clients that rely on the protocol's ordering guarantee.
+/// Responses are matched to requests by position, as in clients that rely on the protocol's
+/// ordering guarantee.
 async fn exchange<R: Request>(
     stream: &mut Stream,
     last_id: i32,

@@ -1,5 +1,5 @@
-//! Members of classic consumer groups. Each member discovers the coordinator, and the group leader computes the
-//! assignment.
+//! Members of classic consumer groups. Each member discovers the coordinator, and the group leader
+//! computes the assignment.
 //!
 //! ```text
 //!   FindCoordinator ─► JoinGroup ─► JoinGroup with the assigned member ID ─► SyncGroup ─► Heartbeat, OffsetCommit …
@@ -7,8 +7,8 @@
 //!                          └──────────────── the group rebalances ───────────────┘
 //! ```
 //!
-//! A node that is not the coordinator rejects the request without effect, so the client immediately rediscovers the
-//! coordinator and resends the request.
+//! A node that is not the coordinator rejects the request without effect, so the client immediately
+//! rediscovers the coordinator and resends the request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,10 +33,11 @@ const METADATA_VERSION: i16 = 9;
 const PROTOCOL_TYPE: &str = "consumer";
 /// The name of the partition assignor.
 const RANGE_ASSIGNOR: &str = "range";
-/// The rebalance timeout: how long the group waits for a member to rejoin. Members send heartbeats more often than
-/// this.
+/// The rebalance timeout: how long the group waits for a member to rejoin. Members send heartbeats
+/// more often than this.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum number of join attempts. The first obtains a member ID, and the rest repeat until the group is stable.
+/// The maximum number of join attempts. The first obtains a member ID, and the rest repeat until
+/// the group is stable.
 const JOINS_MAX: u32 = 5;
 
 /// A request that must be sent to the group coordinator.
@@ -115,8 +116,8 @@ impl KafkaClient {
         }
     }
 
-    /// Sends a request to the coordinator, which may hold it for up to `wait`. An unknown coordinator is discovered
-    /// through node `first`.
+    /// Sends a request to the coordinator, which may hold it for up to `wait`. An unknown
+    /// coordinator is discovered through node `first`.
     pub(super) async fn call_coordinator<R: CoordinatorRequest>(
         &self,
         first: u8,
@@ -142,7 +143,8 @@ impl KafkaClient {
         Err(Failure::Fail(error_name(ErrorCode::NOT_COORDINATOR)))
     }
 
-    /// Joins or rejoins a group and waits for the rebalance to complete. Returns the member ID and the assignment.
+    /// Joins or rejoins a group and waits for the rebalance to complete. Returns the member ID and
+    /// the assignment.
     pub(in crate::client) async fn join(
         &self,
         first: u8,
@@ -166,8 +168,8 @@ impl KafkaClient {
                 protocols: vec![protocol],
                 ..Default::default()
             };
-            // Another member may join just before the rebalance timeout expires and start a new timeout, so allow for
-            // two.
+            // Another member may join just before the rebalance timeout expires and start a new
+            // timeout, so allow for two.
             let joined = self.call_coordinator(first, &request, rebalance * 2).await?;
             id = joined.member_id.clone();
             if joined.error_code == ErrorCode::MEMBER_ID_REQUIRED.0 {
@@ -205,7 +207,8 @@ impl KafkaClient {
         partitions.filter_map(|partition| u32::try_from(*partition).ok()).map(Key).collect()
     }
 
-    /// Computes the assignment of every member if this member is the group leader, and returns an empty list otherwise.
+    /// Computes the assignment of every member if this member is the group leader, and returns an
+    /// empty list otherwise.
     async fn assignments(
         &self,
         first: u8,
@@ -304,7 +307,8 @@ impl KafkaClient {
         let mut rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         match rows.find(|row| row.error_code != 0) {
             None => Ok(()),
-            // The partitions have different results, so the outcome of the commit as a whole is unknown.
+            // The partitions have different results, so the outcome of the commit as a whole is
+            // unknown.
             Some(row) => {
                 let error = error_name(ErrorCode(row.error_code));
                 Err(Failure::Info(format!(
@@ -342,7 +346,8 @@ impl KafkaClient {
     }
 }
 
-/// Returns whether an error concerns the member's state, which implies that the node is the coordinator.
+/// Returns whether an error concerns the member's state, which implies that the node is the
+/// coordinator.
 fn is_member_error(error: ErrorCode) -> bool {
     matches!(classify_error(error), Failure::Gone(_) | Failure::JoinAnew(_))
 }

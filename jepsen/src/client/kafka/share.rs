@@ -64,7 +64,8 @@ impl ShareConsumer {
         Self { kafka, queue, member, member_epoch, assigned: None, session: None, fetches: 0 }
     }
 
-    /// Locks up to `max` records. Without a session, it first sends a heartbeat and opens one on `node`.
+    /// Locks up to `max` records. Without a session, it first sends a heartbeat and opens one on
+    /// `node`.
     pub(crate) async fn fetch(&mut self, node: u8, max: usize) -> Result<Vec<Delivery>, Failure> {
         if self.session.is_none() {
             self.heartbeat(node, self.member_epoch).await;
@@ -169,7 +170,8 @@ impl ShareConsumer {
         }
     }
 
-    /// Returns the acquired records. One that the response lacks has job 0, which the checker reports.
+    /// Returns the acquired records. One that the response lacks has job 0, which the checker
+    /// reports.
     fn deliveries_in(&self, data: &PartitionData) -> Result<Vec<Delivery>, Failure> {
         let records = decode_page(&data.records.0, 0, u32::MAX, ReportedState::default())?.records;
         let partition = data.partition_index.cast_unsigned();

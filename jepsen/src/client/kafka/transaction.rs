@@ -1,6 +1,7 @@
 //! Transactional producers and `read_committed` consumers.
 //!
-//! Like real clients, they retry requests. They find a leader or coordinator by trying the nodes in turn.
+//! Like real clients, they retry requests. They find a leader or coordinator by trying the nodes in
+//! turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -31,10 +32,11 @@ const BACKOFF: Duration = Duration::from_millis(20);
 const GRACE: Duration = Duration::from_millis(500);
 /// The size limit of a fetch.
 const PAGE_BYTES: i32 = 16 << 10;
-/// The last version that clients use of `AddPartitionsToTxn`, `AddOffsetsToTxn`, `TxnOffsetCommit` and `EndTxn` in the
-/// first transaction protocol.
+/// The last version that clients use of `AddPartitionsToTxn`, `AddOffsetsToTxn`, `TxnOffsetCommit`
+/// and `EndTxn` in the first transaction protocol.
 const V1_VERSION: i16 = 3;
-/// The first version of `TxnOffsetCommit` and `EndTxn` in the second transaction protocol (KIP-890).
+/// The first version of `TxnOffsetCommit` and `EndTxn` in the second transaction protocol
+/// (KIP-890).
 const V2_VERSION: i16 = 5;
 /// The first Produce version in the second transaction protocol.
 const V2_PRODUCE_VERSION: i16 = 12;
@@ -140,8 +142,9 @@ impl TransactionClient {
         self.routes.get(&Route::TransactionCoordinator).copied()
     }
 
-    /// Sends a request until it succeeds. `error_of` returns the error code of a response, or `None` if the response is
-    /// incomplete. A failure is definite only if the first attempt was rejected with a fatal error.
+    /// Sends a request until it succeeds. `error_of` returns the error code of a response, or
+    /// `None` if the response is incomplete. A failure is definite only if the first attempt was
+    /// rejected with a fatal error.
     async fn call<R: Request>(
         &mut self,
         route: Route,
@@ -186,7 +189,8 @@ impl TransactionClient {
         (topic, partition.cast_signed())
     }
 
-    /// Starts a session. This ends the open transaction of the transactional id and fences its earlier sessions.
+    /// Starts a session. This ends the open transaction of the transactional id and fences its
+    /// earlier sessions.
     pub async fn init(
         &mut self,
         name: &str,
@@ -222,7 +226,8 @@ impl TransactionClient {
         call.await.map(drop)
     }
 
-    /// Writes one record in the session's transaction. After a failure, the session must not be used again.
+    /// Writes one record in the session's transaction. After a failure, the session must not be
+    /// used again.
     pub async fn send(
         &mut self,
         session: &mut Session,
@@ -308,7 +313,8 @@ impl TransactionClient {
         Ok(())
     }
 
-    /// Gives up the connection to the coordinator, as if a commit request on it had timed out on its way.
+    /// Gives up the connection to the coordinator, as if a commit request on it had timed out on
+    /// its way.
     pub(crate) async fn delay_commit(&self, session: &Session) -> Option<DelayedEnd> {
         let connection = self.connections.detach(self.coordinator()?).await?;
         Some(DelayedEnd(connection, session.end_request(Decision::Commit)))
@@ -376,8 +382,8 @@ impl TransactionClient {
     }
 }
 
-/// Adds the committed records of `chunks` to `page`. `aborted` has the first offset and producer of each aborted
-/// transaction, whose batches are skipped up to its marker.
+/// Adds the committed records of `chunks` to `page`. `aborted` has the first offset and producer of
+/// each aborted transaction, whose batches are skipped up to its marker.
 fn fill_page(
     mut page: Page,
     chunks: &[Bytes],

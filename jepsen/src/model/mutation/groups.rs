@@ -34,7 +34,8 @@ pub(super) fn forget_delivery(events: &mut [Event]) -> bool {
     mutated
 }
 
-/// Returns the heartbeats with a non-empty assignment, as event position, member, generation and partitions.
+/// Returns the heartbeats with a non-empty assignment, as event position, member, generation and
+/// partitions.
 fn heartbeat_assignments(events: &[Event]) -> Vec<(usize, String, u64, Vec<Key>)> {
     let completed = events.iter().enumerate().filter(|(_, event)| event.kind == Kind::Ok);
     completed
@@ -105,7 +106,8 @@ pub(super) fn generation_back(events: &mut [Event]) -> bool {
     true
 }
 
-/// Attributes a commit to a previous owner of the partition, in the generation in which that member held it.
+/// Attributes a commit to a previous owner of the partition, in the generation in which that member
+/// held it.
 pub(super) fn unfence(events: &mut [Event]) -> bool {
     let assignments = heartbeat_assignments(events);
     let mut invocations: BTreeMap<Process, usize> = BTreeMap::new();

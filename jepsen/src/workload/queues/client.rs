@@ -138,7 +138,8 @@ impl QueueClient {
     }
 }
 
-/// Returns the time in milliseconds since the Unix epoch. The brokers run on this machine, and read the same clock.
+/// Returns the time in milliseconds since the Unix epoch. The brokers run on this machine, and read
+/// the same clock.
 pub(super) fn wall_ms() -> i64 {
     let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)

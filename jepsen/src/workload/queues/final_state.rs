@@ -30,8 +30,8 @@ pub async fn create_queue(client: &Client) -> Result<(), String> {
     created.await.map_err(|reason| format!("cannot create the queue: {reason}"))
 }
 
-/// Acknowledges all remaining records, and records the queue's counts and its dead letters. If records stay unfinished,
-/// it records that state for the checker to report.
+/// Acknowledges all remaining records, and records the queue's counts and its dead letters. If
+/// records stay unfinished, it records that state for the checker to report.
 pub async fn drain_queue(http: &Client, recorder: &Arc<Recorder>) -> Result<(), String> {
     let client = QueueClient::new(http, recorder);
     let finished = Box::pin(finish_records(&client)).await;

@@ -5,8 +5,8 @@
 //!                           └────► dead-letter topic, which a blocker closes from time to time
 //! ```
 //!
-//! A receive takes a short lock, because its response may be lost. Long locks come only from extensions, whose receipts
-//! are known, so the final phase can release them.
+//! A receive takes a short lock, because its response may be lost. Long locks come only from
+//! extensions, whose receipts are known, so the final phase can release them.
 
 mod client;
 mod final_state;
@@ -47,7 +47,8 @@ const PAUSE_MS_MAX: u64 = 4000;
 const BLOCK_TIME: Duration = Duration::from_millis(700);
 /// How far ahead a job is scheduled, in milliseconds.
 const SCHEDULE_MS: Range<i64> = 0..5000;
-/// The only partition that is trimmed, and that has no redrives. In the others, no lost record can pass for an expired one.
+/// The only partition that is trimmed, and that has no redrives. In the others, no lost record can
+/// pass for an expired one.
 const TRIMMED_PARTITION: u32 = PARTITIONS - 1;
 /// One job in this many fails in every delivery.
 const POISON_PERIOD: u64 = 17;
@@ -204,7 +205,8 @@ impl ClientTask {
         }
     }
 
-    /// Rejects records and redrives them. Sometimes it acknowledges them instead, and the redrive must do nothing.
+    /// Rejects records and redrives them. Sometimes it acknowledges them instead, and the redrive
+    /// must do nothing.
     async fn redrive(&mut self, node: u8) {
         let deliveries = self.client.receive(node, RECORDS_MAX).await;
         if deliveries.is_empty() {

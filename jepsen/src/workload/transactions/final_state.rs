@@ -30,8 +30,8 @@ pub async fn create_transaction_topics(client: &Client) -> Result<(), String> {
     created.await.map_err(|reason| format!("cannot create the transaction topics: {reason}"))
 }
 
-/// Waits until no transaction is open, and records the committed records and offsets. If a transaction stays open, it
-/// records that state for the checker to report.
+/// Waits until no transaction is open, and records the committed records and offsets. If a
+/// transaction stays open, it records that state for the checker to report.
 pub async fn read_transaction_topics(client: &Client, recorder: &Recorder) -> Result<(), String> {
     read_final_state(client, recorder).await.map(drop)
 }
@@ -47,7 +47,8 @@ pub(crate) async fn read_final_state(
         let previous = state.clone();
         let result = update(client, node, &mut state).await;
         let is_stable = state.logs.values().all(|log| log.stable == log.high_watermark);
-        // The partitions are read one at a time, so only a pass that changes nothing is a consistent snapshot.
+        // The partitions are read one at a time, so only a pass that changes nothing is a
+        // consistent snapshot.
         if result.is_ok() && is_stable && state == previous {
             break;
         }
@@ -125,7 +126,8 @@ async fn update(client: &Client, node: u8, state: &mut FinalState) -> Result<(),
 async fn read_to_end(client: &Client, node: u8, key: Key, log: &mut Page) -> Result<(), Failure> {
     loop {
         let page = match client.read_committed(node, key, log.next).await {
-            // Compaction has removed the first segments, which had no committed records if it is correct.
+            // Compaction has removed the first segments, which had no committed records if it is
+            // correct.
             Err(Failure::OutOfRange { log_start: Some(start), .. }) if start > log.next => {
                 log.next = start;
                 continue;

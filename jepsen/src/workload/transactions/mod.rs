@@ -4,8 +4,8 @@
 //!   producers ─► input topic ─► copiers ─► output topic        readers read both
 //! ```
 //!
-//! Both topics are compacted. Only transactions that never commit reuse a record key, so compaction must not remove any
-//! committed record.
+//! Both topics are compacted. Only transactions that never commit reuse a record key, so compaction
+//! must not remove any committed record.
 
 mod final_state;
 mod producer;
@@ -46,7 +46,8 @@ const RNG_STREAM_FIRST: u64 = 1 << 40;
 #[derive(Clone, Copy, Debug)]
 enum Role {
     Producer,
-    /// Copies one input partition to the output topic, and commits its offset in the same transaction.
+    /// Copies one input partition to the output topic, and commits its offset in the same
+    /// transaction.
     Copier(Key),
     Reader,
 }
@@ -148,7 +149,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Copies one page. The position always comes from the group, so a stale offset shows as duplicated output.
+    /// Copies one page. The position always comes from the group, so a stale offset shows as
+    /// duplicated output.
     async fn copy(&mut self, input: Key) -> Result<(), Failure> {
         let node = self.node();
         let from = match &mut self.kafka {
@@ -168,7 +170,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Reads the next page of a partition, or sometimes an earlier one, which may begin inside a transaction.
+    /// Reads the next page of a partition, or sometimes an earlier one, which may begin inside a
+    /// transaction.
     async fn read_somewhere(&mut self) -> Result<(), Failure> {
         let topic = if self.rng.random() { INPUTS } else { OUTPUTS };
         let key = self.any_of(topic);
@@ -207,8 +210,9 @@ impl Worker {
         }
     }
 
-    /// Sends a transaction over HTTP until it is acknowledged, and sometimes once more. It gives up only while every
-    /// attempt has been rejected, because nothing fences a request whose outcome is unknown.
+    /// Sends a transaction over HTTP until it is acknowledged, and sometimes once more. It gives up
+    /// only while every attempt has been rejected, because nothing fences a request whose outcome
+    /// is unknown.
     async fn post(&mut self, Transaction { id, records, offset }: &Transaction) {
         self.recorder.record_step(Step::Committing(*id));
         let mut may_commit = false;

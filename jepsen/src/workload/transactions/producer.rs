@@ -1,4 +1,5 @@
-//! A transactional Kafka producer that commits most of its transactions, and ends the others in every other way.
+//! A transactional Kafka producer that commits most of its transactions, and ends the others in
+//! every other way.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::timeouts::scaled_by_load;
 
 /// The transaction timeout on an idle machine.
 const TIMEOUT: Duration = Duration::from_millis(1500);
-/// The transaction timeout on a busy machine. It is well below the time after which a transaction counts as stuck.
+/// The transaction timeout on a busy machine. It is well below the time after which a transaction
+/// counts as stuck.
 const TIMEOUT_MAX: Duration = Duration::from_secs(6);
 /// How many transactions back a transaction that never commits looks for record keys to reuse.
 const KEY_DISTANCE_MAX: u64 = 20;
@@ -32,14 +34,16 @@ enum Plan {
     Stall,
     /// A successor takes over the transactional id halfway, and the producer tries to finish.
     Fence,
-    /// The commit request is sent again on a new connection. The original arrives during the next transaction.
+    /// The commit request is sent again on a new connection. The original arrives during the next
+    /// transaction.
     DelayCommit,
 }
 
 impl Plan {
     fn random(rng: &mut ChaCha8Rng, is_copier: bool) -> Self {
         match rng.random_range(0..50) {
-            // A copier keeps its transactional id, which is all that fences its earlier transactions.
+            // A copier keeps its transactional id, which is all that fences its earlier
+            // transactions.
             0 if !is_copier => Self::Abandon,
             1 => Self::Stall,
             2..6 => Self::Fence,

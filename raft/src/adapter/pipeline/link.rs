@@ -1,4 +1,5 @@
-//! The state that all groups of a node share about the path to one peer: its round trip, and the pipelined requests on it.
+//! The state that all groups of a node share about the path to one peer: its round trip, and the
+//! pipelined requests on it.
 
 use crate::NodeId;
 use std::collections::BTreeMap;
@@ -6,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The payload of pipelined requests to one peer at which each group falls back to one request at a time. It keeps many
-/// full windows from overflowing the transport's queues.
+/// The payload of pipelined requests to one peer at which each group falls back to one request at a
+/// time. It keeps many full windows from overflowing the transport's queues.
 const PIPELINED_BYTES_MAX: usize = 8 << 20;
 /// The number of pipelined requests to one peer at which the same happens.
 const PIPELINED_REQUESTS_MAX: usize = 512;
@@ -61,7 +62,8 @@ impl Link {
         }
     }
 
-    /// Returns the shortest recent round trip, which is the best estimate of the delay without queueing.
+    /// Returns the shortest recent round trip, which is the best estimate of the delay without
+    /// queueing.
     pub(crate) fn round_trip(&self) -> Duration {
         self.lock().round_trip
     }

@@ -1,17 +1,21 @@
-//! Pipelined replication: sends AppendEntries requests to a follower without waiting for the earlier responses.
+//! Pipelined replication: sends AppendEntries requests to a follower without waiting for the
+//! earlier responses.
 //!
 //! ```text
 //!   openraft's requests ──▶ window ──▶ follower ──▶ responses, in request order ──▶ openraft
 //! ```
 //!
 //! Invariants:
-//! - A request is taken from openraft only when it can be sent, so entries that wait for the window share one request.
-//! - A conflict is reported only if no entries were in flight before the request. Otherwise the request may have
-//!   overtaken them, so the stream ends and openraft starts another after the last acknowledged entry.
-//! - A response never confirms leadership for a time after its request was sent. openraft matches responses to requests
-//!   by log id, so it would credit a response to a later commit update, which has the same last id. ReadIndex would then
-//!   pass on a deposed leader. Commit updates are therefore left in openraft while requests are in flight, and one that
-//!   is taken by accident *shadows* those requests: their last id is reported only with the next response.
+//! - A request is taken from openraft only when it can be sent, so entries that wait for the window
+//!   share one request.
+//! - A conflict is reported only if no entries were in flight before the request. Otherwise the
+//!   request may have overtaken them, so the stream ends and openraft starts another after the last
+//!   acknowledged entry.
+//! - A response never confirms leadership for a time after its request was sent. openraft matches
+//!   responses to requests by log id, so it would credit a response to a later commit update, which
+//!   has the same last id. ReadIndex would then pass on a deposed leader. Commit updates are
+//!   therefore left in openraft while requests are in flight, and one that is taken by accident
+//!   *shadows* those requests: their last id is reported only with the next response.
 
 mod link;
 #[cfg(test)]
@@ -39,15 +43,18 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use window::{WINDOW_BYTES_MAX, WINDOW_REQUESTS_MAX};
 
-/// How long a commit index update waits to be piggybacked on the next entries before it is sent on its own.
+/// How long a commit index update waits to be piggybacked on the next entries before it is sent on
+/// its own.
 const COMMIT_DELAY: Duration = Duration::from_millis(10);
-/// The same delay after record batches. Nothing on a follower waits for their commit, unless it serves consumers.
+/// The same delay after record batches. Nothing on a follower waits for their commit, unless it
+/// serves consumers.
 const RECORDS_COMMIT_DELAY: Duration = Duration::from_millis(100);
-/// The payload from which a request counts only towards the window's fixed limits. Waiting for more entries would not
-/// make such a request cheaper, and the follower can receive the next one while it flushes this one.
+/// The payload from which a request counts only towards the window's fixed limits. Waiting for more
+/// entries would not make such a request cheaper, and the follower can receive the next one while
+/// it flushes this one.
 const LARGE_REQUEST_BYTES: usize = 256 << 10;
-/// The lag, in requests, beyond which a follower leaves the connection of live entries. A change of connection empties
-/// the window, so a brief lag does not cause one.
+/// The lag, in requests, beyond which a follower leaves the connection of live entries. A change of
+/// connection empties the window, so a brief lag does not cause one.
 const LAG_REQUESTS_MAX: usize = 8;
 
 type Request = AppendEntriesRequest<Types>;
@@ -94,7 +101,8 @@ impl Route {
     }
 }
 
-/// Sends `requests` to a follower and returns the responses. `log_end` is the index after the leader's last entry.
+/// Sends `requests` to a follower and returns the responses. `log_end` is the index after the
+/// leader's last entry.
 pub(crate) fn run<'a>(
     follower: &'a dyn Follower,
     requests: impl Stream<Item = Request> + Send + Unpin + 'a,
@@ -155,7 +163,8 @@ impl InFlight<'_> {
 }
 
 impl<'a, S: Stream<Item = Request> + Unpin> Pipeline<'a, S> {
-    /// Sends requests until the oldest one has its response. Returns `None` once all requests have theirs.
+    /// Sends requests until the oldest one has its response. Returns `None` once all requests have
+    /// theirs.
     async fn next_response(&mut self) -> Option<AppendResult> {
         loop {
             let now = Instant::now();
@@ -192,7 +201,8 @@ impl<'a, S: Stream<Item = Request> + Unpin> Pipeline<'a, S> {
         }
     }
 
-    /// Returns when another request may follow those in flight, or `None` if it has to wait for a response.
+    /// Returns when another request may follow those in flight, or `None` if it has to wait for a
+    /// response.
     fn next_send_time(&self) -> Option<Instant> {
         let holds_entries = self.held.as_ref().is_some_and(|(held, _)| !held.entries.is_empty());
         if holds_entries || self.requests.is_done() {
@@ -215,7 +225,8 @@ impl<'a, S: Stream<Item = Request> + Unpin> Pipeline<'a, S> {
         has_room.then(|| if small < window.burst() { sent_at } else { sent_at + window.interval })
     }
 
-    /// Sends or holds a request. It supersedes a held commit update, because it carries a later commit index.
+    /// Sends or holds a request. It supersedes a held commit update, because it carries a later
+    /// commit index.
     fn accept(&mut self, request: Request) {
         let now = Instant::now();
         let superseded = self.held.take();
@@ -260,7 +271,8 @@ impl<'a, S: Stream<Item = Request> + Unpin> Pipeline<'a, S> {
         }
     }
 
-    /// Returns what openraft is told about the response to the oldest request, and whether the stream continues.
+    /// Returns what openraft is told about the response to the oldest request, and whether the
+    /// stream continues.
     fn report(
         &mut self,
         response: AppendResult,
@@ -295,13 +307,15 @@ impl<'a, S: Stream<Item = Request> + Unpin> Pipeline<'a, S> {
         self.in_flight.iter().filter(|request| request.has_entries())
     }
 
-    /// Returns the connection of the entries in flight. They all use the same one, which keeps them in order.
+    /// Returns the connection of the entries in flight. They all use the same one, which keeps them
+    /// in order.
     fn class_in_use(&self) -> Option<ConnectionClass> {
         self.entries_in_flight().next().map(|request| request.route.class)
     }
 }
 
-/// Returns whether a follower whose entries use the connection `class` has caught up, or has fallen far behind.
+/// Returns whether a follower whose entries use the connection `class` has caught up, or has fallen
+/// far behind.
 fn leaves_connection(class: ConnectionClass, request: &Request) -> bool {
     let ends = request.leader_commit.zip(last_log_id(request));
     let lag = ends.map_or(0, |(committed, last)| committed.index.saturating_sub(last.index));

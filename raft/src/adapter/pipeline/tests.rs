@@ -1,5 +1,5 @@
-//! The pipeline against a follower whose responses the test delivers in any order. `raft/tests` and the simulations
-//! run it with real followers.
+//! The pipeline against a follower whose responses the test delivers in any order. `raft/tests` and
+//! the simulations run it with real followers.
 
 use super::*;
 use crate::adapter::append::tests::{batches, id};

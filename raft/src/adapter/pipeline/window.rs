@@ -1,8 +1,9 @@
 //! Sizes the replication window: how many AppendEntries requests a follower may have in flight.
 //!
-//! Entries that wait for a response share the next request, which saves CPU time on both nodes. Sending them earlier
-//! pays only while the previous request spends its time on the wire. The window therefore grows with the network's round
-//! trip, and shrinks as the time in queues and on the follower's disk comes to dominate.
+//! Entries that wait for a response share the next request, which saves CPU time on both nodes.
+//! Sending them earlier pays only while the previous request spends its time on the wire. The
+//! window therefore grows with the network's round trip, and shrinks as the time in queues and on
+//! the follower's disk comes to dominate.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ const SMOOTHING: u32 = 8;
 pub(crate) struct Window {
     /// The size of the window, from 1.
     pub(crate) requests: u32,
-    /// The interval between the requests that exceed the burst. It spreads them over a round trip, so that a busy group
-    /// does not use up its window at once and then wait.
+    /// The interval between the requests that exceed the burst. It spreads them over a round trip,
+    /// so that a busy group does not use up its window at once and then wait.
     pub(crate) interval: Duration,
 }
 

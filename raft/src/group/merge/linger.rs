@@ -1,23 +1,26 @@
 //! Decides whether the next merge waits for the callers of the previous one.
 //!
-//! Callers that send their next record as soon as they get a response split into two alternating sets: one set is being
-//! replicated while the other prepares its next records. If the next merge waits for the callers that just got a
-//! response, all of them share one replication round, which halves the number of rounds. MySQL's
-//! `binlog_group_commit_sync_no_delay_count` does the same with a fixed count.
+//! Callers that send their next record as soon as they get a response split into two alternating
+//! sets: one set is being replicated while the other prepares its next records. If the next merge
+//! waits for the callers that just got a response, all of them share one replication round, which
+//! halves the number of rounds. MySQL's `binlog_group_commit_sync_no_delay_count` does the same
+//! with a fixed count.
 //!
-//! Waiting would only delay records that arrive independently of responses. That workload is detected when the expected
-//! batches do not arrive in time, and lingering is then paused for a while.
+//! Waiting would only delay records that arrive independently of responses. That workload is
+//! detected when the expected batches do not arrive in time, and lingering is then paused for a
+//! while.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The minimum number of batches in a merge for the next merge to linger.
 const BATCHES_MIN: usize = 3;
-/// A merge lingers for at most this multiple of the previous merge's duration, and never longer than [`LINGER_MAX`].
+/// A merge lingers for at most this multiple of the previous merge's duration, and never longer
+/// than [`LINGER_MAX`].
 const DURATION_FACTOR: u32 = 4;
 const LINGER_MAX: Duration = Duration::from_millis(10);
-/// After this many consecutive timeouts, lingering is suspended for [`PAUSE`]. A single timeout may just mean that a
-/// caller has left.
+/// After this many consecutive timeouts, lingering is suspended for [`PAUSE`]. A single timeout may
+/// just mean that a caller has left.
 const MISSES_MAX: u32 = 2;
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -29,7 +32,8 @@ pub(super) struct Linger {
 }
 
 impl Linger {
-    /// Returns how long to wait for another `batches` batches after a merge of that many batches lasted `elapsed`.
+    /// Returns how long to wait for another `batches` batches after a merge of that many batches
+    /// lasted `elapsed`.
     pub(super) fn duration_after(
         &self,
         batches: usize,

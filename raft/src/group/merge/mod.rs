@@ -1,19 +1,20 @@
 //! Merges small batches into one entry if they arrive while an earlier batch is being replicated.
 //!
-//! They would share the next replication round anyway. As one batch they also share a write on the leader, a frame on
-//! each disk and a batch header. This is the batching of a Kafka producer, done on the leader for callers that send
-//! records one at a time.
+//! They would share the next replication round anyway. As one batch they also share a write on the
+//! leader, a frame on each disk and a batch header. This is the batching of a Kafka producer, done
+//! on the leader for callers that send records one at a time.
 //!
 //! ```text
 //!   nothing in flight ──▶ the batch is proposed immediately, unchanged
 //!   else ──▶ it joins the open merge ──▶ proposed after the in-flight one (see `linger`), when full, or after WAIT_MAX
 //! ```
 //!
-//! With a replication window of several requests, as many batches may be in flight as the window sends back to back. A
-//! merge then waits no longer than the window's interval, and does not linger.
+//! With a replication window of several requests, as many batches may be in flight as the window
+//! sends back to back. A merge then waits no longer than the window's interval, and does not
+//! linger.
 //!
-//! A merge is proposed only once. If it definitely did not enter the log, each of its batches is proposed individually,
-//! so a rejection always applies to a single batch.
+//! A merge is proposed only once. If it definitely did not enter the log, each of its batches is
+//! proposed individually, so a rejection always applies to a single batch.
 
 mod linger;
 
@@ -33,7 +34,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 const MERGED_BYTES_MAX: usize = 16 << 10;
 /// A batch counts as small if this many batches of its size fit into a merged batch.
 const BATCHES_MIN: usize = 4;
-/// The maximum time a merge waits for the previous one, which a slow disk or a lost quorum can delay for seconds.
+/// The maximum time a merge waits for the previous one, which a slow disk or a lost quorum can
+/// delay for seconds.
 const WAIT_MAX: Duration = Duration::from_millis(25);
 
 /// The merge state of one group.
@@ -46,7 +48,8 @@ pub(crate) struct Merger {
 #[derive(Default)]
 struct State {
     open: Option<OpenMerge>,
-    /// The number of batches for which the open merge still lingers. The sender is dropped when the last one arrives.
+    /// The number of batches for which the open merge still lingers. The sender is dropped when the
+    /// last one arrives.
     awaited: Option<(usize, oneshot::Sender<()>)>,
     linger: Linger,
     /// The number of permits in addition to the first.
@@ -109,8 +112,9 @@ impl Merger {
         }
     }
 
-    /// Starts counting the batches that arrive after a merge of `batches` batches that lasted `elapsed`. Returns a future
-    /// that waits for the same number again, or `None` if lingering is not worthwhile.
+    /// Starts counting the batches that arrive after a merge of `batches` batches that lasted
+    /// `elapsed`. Returns a future that waits for the same number again, or `None` if lingering is
+    /// not worthwhile.
     fn linger(&self, batches: usize, elapsed: Duration) -> Option<impl Future<Output = ()>> {
         let mut state = self.state();
         let duration = state.linger.duration_after(batches, elapsed, Instant::now())?;
@@ -136,7 +140,8 @@ impl OpenMerge {
     }
 
     fn close(self) {
-        // If the task is gone, the process is shutting down, and the waiters see their channels close.
+        // If the task is gone, the process is shutting down, and the waiters see their channels
+        // close.
         drop(self.sender.send(self.merge));
     }
 }
@@ -157,8 +162,8 @@ impl Waiter {
 }
 
 impl<'a> MergeableProposal<'a> {
-    /// Wraps `proposal` if it is small, unconditional, acknowledged by quorum, and has enough time left to wait for
-    /// other batches.
+    /// Wraps `proposal` if it is small, unconditional, acknowledged by quorum, and has enough time
+    /// left to wait for other batches.
     pub(crate) fn try_new(proposal: &'a Proposal, deadline: Instant) -> Option<Self> {
         let Payload::Batch(batch) = &proposal.payload else { return None };
         let merged_bytes_max = proposal.merged_bytes_max.min(MERGED_BYTES_MAX);
@@ -256,8 +261,8 @@ async fn run(group: Arc<Inner>, merger: Arc<Merger>, mut closed: oneshot::Receiv
     let batch = records.finish(Compression::None);
     let started = Instant::now();
     let outcome = propose_once(&group, batch, earliest, latest, &progress).await;
-    // Start counting before responding: the first caller may send its next batch before the last caller gets its
-    // response.
+    // Start counting before responding: the first caller may send its next batch before the last
+    // caller gets its response.
     let may_linger = in_flight.is_some() && !is_pipelined;
     let linger = may_linger.then(|| merger.linger(waiters.len(), started.elapsed())).flatten();
     for waiter in waiters {

@@ -1,10 +1,12 @@
-//! Reported outcomes are correct (Leader Completeness, Raft §5.4: a committed entry is in the log of every later
-//! leader). An `Appended` value is in the log exactly once, and a `NotAppended` value never is.
+//! Reported outcomes are correct (Leader Completeness, Raft §5.4: a committed entry is in the log
+//! of every later leader). An `Appended` value is in the log exactly once, and a `NotAppended`
+//! value never is.
 
 use raft::Outcome;
 use std::collections::BTreeMap;
 
-/// Checks the `outcomes` of all proposed values against `log`, the values that were finally committed.
+/// Checks the `outcomes` of all proposed values against `log`, the values that were finally
+/// committed.
 pub fn check(outcomes: &[(String, Outcome)], log: &[String]) {
     let mut occurrences: BTreeMap<&str, usize> = BTreeMap::new();
     for value in log {

@@ -1,5 +1,6 @@
-//! Offsets are dense: an entry's base offset is the next offset of the entry before it, so the offsets
-//! follow from the log alone (and State Machine Safety, §5.4.3, makes them the same everywhere).
+//! Offsets are dense: an entry's base offset is the next offset of the entry before it, so the
+//! offsets follow from the log alone (and State Machine Safety, §5.4.3, makes them the same
+//! everywhere).
 
 use super::log_matching::{entries, first_index};
 use raft::{EntryKind, Group};

@@ -1,5 +1,6 @@
-//! Log Matching (Raft, figure 3 and §5.3): if two logs hold an entry with the same index and term, they
-//! are identical up to it. Checked from the first index both have, up to what both have applied.
+//! Log Matching (Raft, figure 3 and §5.3): if two logs hold an entry with the same index and term,
+//! they are identical up to it. Checked from the first index both have, up to what both have
+//! applied.
 
 use raft::{EntryKind, Group, Index};
 use storage::{Log, StoredEntry};
@@ -16,7 +17,8 @@ pub fn entries(log: &Log, first: Index, last: Index) -> Vec<StoredEntry> {
     entries
 }
 
-/// Returns the part of a payload that the producer wrote. The log stamps the first bytes of a batch later.
+/// Returns the part of a payload that the producer wrote. The log stamps the first bytes of a batch
+/// later.
 fn unstamped(entry: &StoredEntry) -> &[u8] {
     let stamp = if entry.header.kind == EntryKind::Data { STAMP_BYTES } else { 0 };
     &entry.payload[stamp..]

@@ -1,5 +1,5 @@
-//! Raft's safety properties, one per file. A test records a `History` while it injects faults, and checks it at the
-//! end.
+//! Raft's safety properties, one per file. A test records a `History` while it injects faults, and
+//! checks it at the end.
 
 pub mod acknowledged;
 pub mod dense_offsets;

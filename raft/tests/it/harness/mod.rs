@@ -1,5 +1,6 @@
-//! An in-process cluster with real stores in temporary directories and real TCP on loopback. Each node has its own
-//! runtime, so it can be killed like a process, dropping all its tasks and sockets at once.
+//! An in-process cluster with real stores in temporary directories and real TCP on loopback. Each
+//! node has its own runtime, so it can be killed like a process, dropping all its tasks and sockets
+//! at once.
 
 mod proxy;
 
@@ -462,8 +463,8 @@ impl Cluster {
         self.leader_among(group, &self.running()).await
     }
 
-    /// Makes `node` the leader of a group. A transfer can fail, because a candidate on a busy machine may lose its
-    /// election, so it is retried with each new leader.
+    /// Makes `node` the leader of a group. A transfer can fail, because a candidate on a busy
+    /// machine may lose its election, so it is retried with each new leader.
     pub async fn make_leader(&self, node: NodeId, group: u64) {
         wait_until(&format!("node {node} leads group {group}"), async || {
             let leader = self.leader(group).await;

@@ -1,4 +1,5 @@
-//! A TCP proxy that simulates network delay and partitions. There is one for each source and destination node.
+//! A TCP proxy that simulates network delay and partitions. There is one for each source and
+//! destination node.
 
 use futures::future::try_join;
 use std::io;

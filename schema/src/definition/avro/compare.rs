@@ -1,7 +1,9 @@
-//! The rules of "Schema Resolution" in Avro's specification. As in Java, logical types do not take part.
+//! The rules of "Schema Resolution" in Avro's specification. As in Java, logical types do not take
+//! part.
 //!
-//! A reader picks the branch of a union by kind and name, and does not try another if the content differs. Every pair of
-//! types that is reached must therefore match, and a queue can visit each pair once, by its shortest path.
+//! A reader picks the branch of a union by kind and name, and does not try another if the content
+//! differs. Every pair of types that is reached must therefore match, and a queue can visit each
+//! pair once, by its shortest path.
 
 use super::graph::{Content, Field, Graph, Named, Type, TypeId};
 use super::name;

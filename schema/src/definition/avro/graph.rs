@@ -1,6 +1,8 @@
-//! The types of an Avro schema, with the aliases and defaults that schema resolution needs and decoding does not.
+//! The types of an Avro schema, with the aliases and defaults that schema resolution needs and
+//! decoding does not.
 //!
-//! The characters of names and the values of field defaults are not checked, because common writers break those rules.
+//! The characters of names and the values of field defaults are not checked, because common writers
+//! break those rules.
 
 use super::name;
 use crate::definition::document;
@@ -57,7 +59,8 @@ pub(super) struct Field {
 struct Parser {
     graph: Graph,
     names: HashMap<String, TypeId>,
-    /// The first type of the current text. A text may repeat the definitions of earlier texts, but not its own.
+    /// The first type of the current text. A text may repeat the definitions of earlier texts, but
+    /// not its own.
     first: TypeId,
     definitions: usize,
 }

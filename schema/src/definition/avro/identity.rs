@@ -1,7 +1,8 @@
-//! One spelling for all forms of an Avro schema that Java prints alike. Java's clients look a schema up by the text that
-//! they print, not by the text that was registered.
+//! One spelling for all forms of an Avro schema that Java prints alike. Java's clients look a
+//! schema up by the text that they print, not by the text that was registered.
 //!
-//! The specification's Parsing Canonical Form is too coarse, because it drops defaults and documentation.
+//! The specification's Parsing Canonical Form is too coarse, because it drops defaults and
+//! documentation.
 
 use super::name;
 use crate::definition::document;
@@ -97,7 +98,8 @@ fn drop_unused(attributes: &mut Map<String, Value>, used: &[&str]) {
     attributes.retain(|key, _| used.contains(&key.as_str()) || !RESERVED.contains(&key.as_str()));
 }
 
-/// Drops the attributes that mean the same as their absence, and sorts the aliases, which are a set.
+/// Drops the attributes that mean the same as their absence, and sorts the aliases, which are a
+/// set.
 fn drop_implied(attributes: &mut Map<String, Value>) {
     attributes.retain(|key, value| match (key.as_str(), value) {
         ("doc", Value::Null) => false,

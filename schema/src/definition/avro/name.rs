@@ -25,7 +25,8 @@ pub(super) fn split(name: &str) -> (&str, &str) {
     name.rsplit_once('.').unwrap_or(("", name))
 }
 
-/// Returns the full name of a record, enum or fixed type that is declared inside the namespace `enclosing`.
+/// Returns the full name of a record, enum or fixed type that is declared inside the namespace
+/// `enclosing`.
 pub(super) fn declared(attributes: &Map<String, Value>, enclosing: &str) -> Result<String, Error> {
     let text = |key| attributes.get(key).and_then(Value::as_str);
     let name = text("name").filter(|name| !name.is_empty());

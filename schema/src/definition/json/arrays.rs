@@ -1,4 +1,5 @@
-//! The rules for items. The positions of a tuple follow the same content models as the properties of an object.
+//! The rules for items. The positions of a tuple follow the same content models as the properties
+//! of an object.
 
 use super::compare::{Comparison, Mode, Outcome};
 use super::graph::{Contains, Node, NodeId};

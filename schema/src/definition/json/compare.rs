@@ -1,10 +1,12 @@
-//! Searches for a proof that the reader accepts every value of the writer. A change without a proof is incompatible.
+//! Searches for a proof that the reader accepts every value of the writer. A change without a proof
+//! is incompatible.
 //!
-//! Three changes pass without one, because users of Confluent's registry rely on them: a branch may join a `oneOf` even
-//! if it overlaps another, a property with a default may become required, and `"type": "object"` may join `properties`.
+//! Three changes pass without one, because users of Confluent's registry rely on them: a branch may
+//! join a `oneOf` even if it overlaps another, a property with a default may become required, and
+//! `"type": "object"` may join `properties`.
 //!
-//! Each rule is written once and runs in two modes. A trial has no path and stops at the first mismatch. Where a trial
-//! fails, an explanation with a path follows and reports every mismatch.
+//! Each rule is written once and runs in two modes. A trial has no path and stops at the first
+//! mismatch. Where a trial fails, an explanation with a path follows and reports every mismatch.
 
 use super::graph::{Choice, Condition, Graph, NodeId, Types};
 use super::patterns::Patterns;
@@ -56,8 +58,9 @@ pub(super) struct Comparison<'a, 'b> {
     /// Whether the schemas have swapped roles, as they do inside `not`.
     is_reversed: bool,
     verdicts: HashMap<Rc<Pair<'a>>, bool>,
-    /// The pairs that count as compatible, oldest first. A pair is assumed to be so while it is on trial, which ends
-    /// recursion. If it fails, the later verdicts may rest on that assumption, and are withdrawn.
+    /// The pairs that count as compatible, oldest first. A pair is assumed to be so while it is on
+    /// trial, which ends recursion. If it fails, the later verdicts may rest on that assumption,
+    /// and are withdrawn.
     accepted: Vec<Rc<Pair<'a>>>,
     explained: HashSet<Pair<'a>>,
     depth: usize,
@@ -226,12 +229,14 @@ impl<'a> Comparison<'a, '_> {
         Ok(())
     }
 
-    /// A goal holds if it follows from what is known, or holds in every branch of one of the writer's choices.
+    /// A goal holds if it follows from what is known, or holds in every branch of one of the
+    /// writer's choices.
     fn prove(&mut self, goal: Goal<'a>, writer: &Writer<'a>, mode: &Mode) -> Outcome {
         let Some(first) = writer.undecided().next() else {
             return self.prove_directly(goal, writer, mode);
         };
-        // Keywords usually hold whatever the branch, whereas a choice usually mirrors one of the writer.
+        // Keywords usually hold whatever the branch, whereas a choice usually mirrors one of the
+        // writer.
         let is_choice = matches!(goal, Goal::Choice(_));
         if !is_choice && holds(self.prove_directly(goal, writer, &Mode::Trial))? {
             return Ok(());

@@ -1,10 +1,12 @@
-//! The constraints of each subschema, in one form for all drafts. Annotations, including `format`, are left out.
+//! The constraints of each subschema, in one form for all drafts. Annotations, including `format`,
+//! are left out.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 
-/// The position of a subschema in its [`Graph`]. The default stands for an absent keyword, and accepts anything.
+/// The position of a subschema in its [`Graph`]. The default stands for an absent keyword, and
+/// accepts anything.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct NodeId(usize);
 

@@ -1,7 +1,8 @@
 //! The rules for properties.
 //!
-//! A content model is open if it allows undeclared properties with any value, closed if it allows none, and partially
-//! open otherwise. An open writer may already use the name of a property that the reader adds, for a value of any type.
+//! A content model is open if it allows undeclared properties with any value, closed if it allows
+//! none, and partially open otherwise. An open writer may already use the name of a property that
+//! the reader adds, for a value of any type.
 
 use super::compare::{Comparison, Mode, Outcome, holds};
 use super::graph::{Node, NodeId, Types};
@@ -16,7 +17,8 @@ impl<'a> Comparison<'a, '_> {
         let reader = self.reader.get(id);
         let writer = &writer.with_types(Types::OBJECT);
         self.check_required(reader, writer, mode)?;
-        // An enum usually tells the branches of a choice apart, so it ends the trial of a wrong branch soonest.
+        // An enum usually tells the branches of a choice apart, so it ends the trial of a wrong
+        // branch soonest.
         self.report.spend(reader.properties.len())?;
         let mut properties = Vec::from_iter(&reader.properties);
         properties.sort_by_key(|(_, schema)| self.reader.get(**schema).values.is_none());
@@ -101,7 +103,8 @@ impl<'a> Comparison<'a, '_> {
         }
     }
 
-    /// Checks a property that the writer declares against the reader's patterns and additional properties.
+    /// Checks a property that the writer declares against the reader's patterns and additional
+    /// properties.
     fn check_written(
         &mut self,
         name: &str,
@@ -135,7 +138,8 @@ impl<'a> Comparison<'a, '_> {
         }
     }
 
-    /// Checks the properties that the writer allows without declaring them. One part that limits them enough suffices.
+    /// Checks the properties that the writer allows without declaring them. One part that limits
+    /// them enough suffices.
     fn check_undeclared(&mut self, reader: &Node, writer: &Writer<'a>, mode: &Mode) -> Outcome {
         let mut closest = self.writer.get(NodeId::ANYTHING);
         for part in writer.parts() {

@@ -1,5 +1,5 @@
-//! Builds the graph of a JSON Schema, and checks the form of its keywords. The keywords of all drafts are accepted in
-//! every draft, and unknown keywords are ignored.
+//! Builds the graph of a JSON Schema, and checks the form of its keywords. The keywords of all
+//! drafts are accepted in every draft, and unknown keywords are ignored.
 
 use super::graph::{
     BOUND_KEYWORDS, Bound, Choice, Condition, Contains, Graph, Node, NodeId, Side, Types,
@@ -225,7 +225,8 @@ impl<'a> Source<'a> {
     }
 }
 
-/// Without other subschemas for the same value, the unevaluated properties and items are just the additional ones.
+/// Without other subschemas for the same value, the unevaluated properties and items are just the
+/// additional ones.
 fn simplify_unevaluated(schema: &Value, node: &mut Node) {
     let is_alone = node.combined().next().is_none()
         && node.condition.is_none()

@@ -13,7 +13,8 @@ const STATE_BYTES: usize = 32;
 pub(super) struct Patterns<'a>(HashMap<&'a str, Option<Regex>>);
 
 impl<'a> Patterns<'a> {
-    /// Returns `None` if the pattern is too large or has syntax that needs backtracking, such as a look-ahead.
+    /// Returns `None` if the pattern is too large or has syntax that needs backtracking, such as a
+    /// look-ahead.
     pub(super) fn matches(
         &mut self,
         pattern: &'a str,

@@ -1,4 +1,5 @@
-//! Finds the targets of references among the given documents. A URL is only a name here, and is never fetched.
+//! Finds the targets of references among the given documents. A URL is only a name here, and is
+//! never fetched.
 
 use crate::error::Error;
 use crate::limits::NAME_BYTES_MAX;
@@ -30,7 +31,8 @@ pub(super) struct Resolver<'a> {
 }
 
 impl Scope<'_> {
-    /// Returns whether the document declares draft 7 or earlier, in which `$ref` overrides the keywords beside it.
+    /// Returns whether the document declares draft 7 or earlier, in which `$ref` overrides the
+    /// keywords beside it.
     pub(super) fn is_early_draft(&self) -> bool {
         let draft = self.document.get("$schema").and_then(Value::as_str).unwrap_or_default();
         draft.len() <= NAME_BYTES_MAX && draft.contains("/draft-0")
@@ -92,7 +94,8 @@ impl<'a> Resolver<'a> {
         let scope = if address.is_empty() { from } else { self.find_resource(address, from)? };
         let target = if fragment.is_empty() || fragment.starts_with('/') {
             let pointer = percent_decode(fragment);
-            // Some generators give every subschema an `$id`, and still point from the top of the document.
+            // Some generators give every subschema an `$id`, and still point from the top of the
+            // document.
             scope.resource.pointer(&pointer).or_else(|| scope.document.pointer(&pointer))?
         } else {
             self.anchors.get(&(ptr::from_ref(scope.resource), fragment))?

@@ -1,7 +1,8 @@
-//! The rules for `unevaluatedProperties` and `unevaluatedItems` beside keywords that combine schemas.
+//! The rules for `unevaluatedProperties` and `unevaluatedItems` beside keywords that combine
+//! schemas.
 //!
-//! What these apply to depends on which subschemas a value matches. The reader must therefore mirror the writer's
-//! structure, and evaluate at least as much in each place.
+//! What these apply to depends on which subschemas a value matches. The reader must therefore
+//! mirror the writer's structure, and evaluate at least as much in each place.
 
 use super::compare::{Comparison, Mode, Outcome, Stop, holds};
 use super::graph::{Node, NodeId};
@@ -56,7 +57,8 @@ impl<'a> Comparison<'a, '_> {
         )
     }
 
-    /// Checks that the reader evaluates all that the writer does. `outer` lists the writer's enclosing subschemas.
+    /// Checks that the reader evaluates all that the writer does. `outer` lists the writer's
+    /// enclosing subschemas.
     fn check_evaluated(
         &mut self,
         members: Members,

@@ -130,7 +130,8 @@ impl<'a> Comparison<'a, '_> {
     }
 }
 
-/// Returns how far a bound lets values go, and whether it includes that point. A looser bound compares as greater.
+/// Returns how far a bound lets values go, and whether it includes that point. A looser bound
+/// compares as greater.
 fn reach(bound: &Bound, is_whole: bool) -> (f64, bool) {
     let limit = if bound.keyword.side == Side::Upper { bound.limit } else { -bound.limit };
     match (is_whole, bound.is_exclusive) {

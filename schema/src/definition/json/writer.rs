@@ -6,12 +6,14 @@ use crate::error::Error;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// A value that satisfies several subschemas at once. To disregard any of them only makes a verdict stricter.
+/// A value that satisfies several subschemas at once. To disregard any of them only makes a verdict
+/// stricter.
 #[derive(Clone)]
 pub(super) struct Writer<'a> {
     graph: &'a Graph,
     pub(super) facts: Facts<'a>,
-    /// The position of the branch that the value took last. The reader's matching branch is usually close to it.
+    /// The position of the branch that the value took last. The reader's matching branch is usually
+    /// close to it.
     pub(super) position: usize,
 }
 
@@ -34,7 +36,8 @@ impl<'a> Writer<'a> {
         Self { graph, facts: Facts::default(), position: 0 }
     }
 
-    /// Adds subschemas. Only their own choices remain to be made, because all combinations would be too many to try.
+    /// Adds subschemas. Only their own choices remain to be made, because all combinations would be
+    /// too many to try.
     pub(super) fn and(
         &self,
         schemas: impl IntoIterator<Item = NodeId>,
@@ -88,8 +91,8 @@ impl<'a> Writer<'a> {
         self.facts.undecided.iter().flat_map(|id| &self.graph.get(*id).choices)
     }
 
-    /// Returns the possible types. A schema with `properties` and no `type` is taken to describe an object, as
-    /// Confluent's registry does.
+    /// Returns the possible types. A schema with `properties` and no `type` is taken to describe an
+    /// object, as Confluent's registry does.
     pub(super) fn types(&self) -> Types {
         let is_implied =
             self.facts.types == Types::ALL && self.parts().any(|it| !it.properties.is_empty());

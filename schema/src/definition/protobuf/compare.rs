@@ -1,5 +1,5 @@
-//! The compatibility of Protobuf schemas. Messages match by name and fields by number. Enums count as integers, because a
-//! reader keeps values that it does not know.
+//! The compatibility of Protobuf schemas. Messages match by name and fields by number. Enums count
+//! as integers, because a reader keeps values that it does not know.
 
 use super::LinkedFile;
 use super::link::{Message, package_scope};

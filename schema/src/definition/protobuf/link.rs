@@ -1,7 +1,8 @@
-//! Resolves the imports and type names of a file. Full names start with a dot, as they do in descriptors.
+//! Resolves the imports and type names of a file. Full names start with a dot, as they do in
+//! descriptors.
 //!
-//! The linker of `prost-reflect` accepts the schemas of all writers only once they are pruned, and pruning removes the
-//! names, options, extensions and services that a registry must keep.
+//! The linker of `prost-reflect` accepts the schemas of all writers only once they are pruned, and
+//! pruning removes the names, options, extensions and services that a registry must keep.
 
 use crate::error::Error;
 use crate::limits::{DEFINITIONS_MAX, DEPTH_MAX, NAME_BYTES_MAX};
@@ -155,7 +156,8 @@ impl Linker<'_> {
         Ok(exported)
     }
 
-    /// Counts a definition. The names in a descriptor have not passed a parser, and must be printable as source text.
+    /// Counts a definition. The names in a descriptor have not passed a parser, and must be
+    /// printable as source text.
     fn check_name(&mut self, scope: &str, name: &str) -> Result<(), Error> {
         self.definitions += 1;
         if self.definitions > DEFINITIONS_MAX {
@@ -283,7 +285,8 @@ impl Linker<'_> {
     }
 }
 
-/// Returns the position of a field's oneof, unless that only stands for the `optional` label of proto3.
+/// Returns the position of a field's oneof, unless that only stands for the `optional` label of
+/// proto3.
 pub(super) fn oneof_index(field: &FieldDescriptorProto) -> Option<usize> {
     usize::try_from(field.oneof_index?).ok().filter(|_| !field.proto3_optional())
 }

@@ -1,5 +1,5 @@
-//! The values of options in source text. They are printed in the subset of Protobuf's text format that the parsers of
-//! other registries read.
+//! The values of options in source text. They are printed in the subset of Protobuf's text format
+//! that the parsers of other registries read.
 
 use crate::error::Error;
 use crate::limits::DEPTH_MAX;
@@ -23,7 +23,8 @@ pub(super) enum Literal {
 /// Displays a string literal.
 pub(super) struct Quoted<'a>(pub(super) &'a [u8]);
 
-/// The unread text of a message. Its comments are gone, and its escapes are those of [`u8::escape_ascii`].
+/// The unread text of a message. Its comments are gone, and its escapes are those of
+/// [`u8::escape_ascii`].
 struct Parser<'a>(&'a str);
 
 impl Literal {
@@ -64,7 +65,8 @@ impl Literal {
         Self::word(if text == "-inf" { "-1e999" } else { &text })
     }
 
-    /// Returns a number or an identifier, even in quotes, which Karapace adds to those inside a message.
+    /// Returns a number or an identifier, even in quotes, which Karapace adds to those inside a
+    /// message.
     pub(super) fn as_word(&self) -> Option<&str> {
         match self {
             Self::Word(word) => Some(word),

@@ -10,7 +10,8 @@
 //!   compare    the rules of compatibility
 //! ```
 //!
-//! In memory, options are always uninterpreted, because `FileDescriptorProto` has no room for custom options otherwise.
+//! In memory, options are always uninterpreted, because `FileDescriptorProto` has no room for
+//! custom options otherwise.
 
 mod compare;
 mod link;
@@ -84,7 +85,8 @@ pub(super) fn stored_text(text: &str, references: &[Reference]) -> Result<String
     Ok(source)
 }
 
-/// Returns the syntax error of a source text with its line and column, which only the parser's `Debug` output has.
+/// Returns the syntax error of a source text with its line and column, which only the parser's
+/// `Debug` output has.
 fn locate_error(text: &str) -> Option<Error> {
     if BASE64_STANDARD.decode(text).is_ok() {
         return None;

@@ -1,7 +1,9 @@
-//! Converts the options of a file between their uninterpreted form, which mirrors source text, and their binary form.
+//! Converts the options of a file between their uninterpreted form, which mirrors source text, and
+//! their binary form.
 //!
-//! An option without a definition is not an error, because other registries accept it. It has no binary form if it
-//! comes from text, and no name if it comes from a descriptor, so the other form leaves it out.
+//! An option without a definition is not an error, because other registries accept it. It has no
+//! binary form if it comes from text, and no name if it comes from a descriptor, so the other form
+//! leaves it out.
 
 use super::link::{Enum, Kind, Message, Symbols, package_scope};
 use super::literal::{Literal, Members};
@@ -30,7 +32,8 @@ static STANDARD: LazyLock<Symbols> = LazyLock::new(|| {
     Symbols::link(&mut file, &[]).expect("the built-in files are valid")
 });
 
-/// What becomes of an option that has no binary form. Some runtimes reject a descriptor that keeps one.
+/// What becomes of an option that has no binary form. Some runtimes reject a descriptor that keeps
+/// one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unknown {
     Keep,
@@ -48,7 +51,8 @@ struct Element<'a> {
 
 struct Converter<'a> {
     symbols: &'a Symbols,
-    /// The length of all names that have been decoded. One byte of a descriptor can stand for a long name.
+    /// The length of all names that have been decoded. One byte of a descriptor can stand for a
+    /// long name.
     name_bytes: usize,
 }
 
@@ -246,7 +250,8 @@ impl<'a> Converter<'a> {
         Ok(members)
     }
 
-    /// Decodes the occurrences of one value. Those of a message are merged, and the last one of a scalar counts.
+    /// Decodes the occurrences of one value. Those of a message are merged, and the last one of a
+    /// scalar counts.
     fn decode_value(
         &mut self,
         field: &FieldDescriptorProto,

@@ -1,5 +1,5 @@
-//! Sorts the declarations whose order does not matter. Messages keep their order, because records name them by index,
-//! and so do enum values, because the first one is the default.
+//! Sorts the declarations whose order does not matter. Messages keep their order, because records
+//! name them by index, and so do enum values, because the first one is the default.
 
 use super::link::oneof_index;
 use prost_reflect::prost_types::{

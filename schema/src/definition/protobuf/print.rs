@@ -1,8 +1,9 @@
 //! Prints a file, whose options are uninterpreted, as source text.
 //!
-//! Invariant: every declared message keeps its index. The indexes of source text do not count the messages behind maps
-//! and groups, but those of a descriptor do. A map entry that precedes a declared message is therefore printed as a
-//! message with the option `map_entry`, and such a group leaves an empty message in its place.
+//! Invariant: every declared message keeps its index. The indexes of source text do not count the
+//! messages behind maps and groups, but those of a descriptor do. A map entry that precedes a
+//! declared message is therefore printed as a message with the option `map_entry`, and such a group
+//! leaves an empty message in its place.
 
 use super::link::{oneof_index, package_scope};
 use super::literal::{Literal, Quoted};

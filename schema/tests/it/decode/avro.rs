@@ -30,7 +30,8 @@ fn fixed(size: u32, rest: &str) -> String {
     format!(r#"{{"type":"fixed","name":"F","size":{size}{rest}}}"#)
 }
 
-/// Encodes each value as the item of an array, using the reference implementation, and checks its JSON.
+/// Encodes each value as the item of an array, using the reference implementation, and checks its
+/// JSON.
 fn assert_decoded(cases: Vec<(String, Value, &str)>) {
     for (text, value, expected) in cases {
         let text = format!(r#"{{"type":"array","items":{text}}}"#);

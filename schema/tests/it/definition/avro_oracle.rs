@@ -1,5 +1,6 @@
-//! Compares verdicts with those of `apache-avro`, on all pairs of a family of schemas. The family has no type aliases,
-//! references by name or logical types, which that checker does not resolve as Java does.
+//! Compares verdicts with those of `apache-avro`, on all pairs of a family of schemas. The family
+//! has no type aliases, references by name or logical types, which that checker does not resolve as
+//! Java does.
 
 use super::{findings, parse};
 use apache_avro::Schema;

@@ -42,7 +42,8 @@ fn assert_verdicts(format: Format, expand: impl Fn(&str) -> String, table: &str)
     }
 }
 
-/// Checks rows of two schemas and whether they are the `same`, the same once `normalized`, or `different`.
+/// Checks rows of two schemas and whether they are the `same`, the same once `normalized`, or
+/// `different`.
 fn assert_identities(format: Format, expand: impl Fn(&str) -> String, table: &str) {
     for [left, right, expected] in rows(table) {
         let [one, other] = [&left, &right].map(|cell| {

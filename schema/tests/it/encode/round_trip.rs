@@ -23,7 +23,8 @@ fn check(schema: &Schema, payload: &[u8]) {
     let record = [PREFIX, payload].concat();
     let json = schema.decode(&frame(&record)).unwrap();
     let again = schema.decode(&frame(&schema.encode(1, None, &json).unwrap())).unwrap();
-    // A number can move between `float` and `double`, which switch to an exponent at different sizes.
+    // A number can move between `float` and `double`, which switch to an exponent at different
+    // sizes.
     assert_eq!(again.parse::<Value>().unwrap(), json.parse::<Value>().unwrap());
     let json = schema.decode_rest_proxy(&frame(&record)).unwrap();
     let again = schema.encode_rest_proxy(1, &json).unwrap();
@@ -50,7 +51,8 @@ fn int() -> impl Strategy<Value = i32> {
     (any::<i32>(), 0..32).prop_map(|(bits, shift)| bits >> shift)
 }
 
-/// Generates one type for each primitive, so that they can form a union, with an encoded value of each.
+/// Generates one type for each primitive, so that they can form a union, with an encoded value of
+/// each.
 fn avro_branches() -> impl Strategy<Value = Vec<(Value, Vec<u8>)>> {
     let ints = select(&["none", "date", "time-millis"][..]);
     let longs = select(

@@ -1,5 +1,6 @@
-//! The audit log: one JSON line per action, with the user, address and outcome, written to a size-rotated file or to a
-//! topic. Auditing never delays a request: lines that cannot be written in time are dropped and counted.
+//! The audit log: one JSON line per action, with the user, address and outcome, written to a
+//! size-rotated file or to a topic. Auditing never delays a request: lines that cannot be written
+//! in time are dropped and counted.
 
 use crate::cluster::{Cluster, NewTopic};
 use crate::replicas::{AppendOptions, Idempotence, NewRecord, Replicas};
@@ -30,9 +31,11 @@ const QUEUE_MAX: usize = 4096;
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The number of rotated files to keep.
 const FILES_MAX: u32 = 4;
-/// The length at which an action is truncated, because any client can send an arbitrarily long path.
+/// The length at which an action is truncated, because any client can send an arbitrarily long
+/// path.
 const ACTION_BYTES_MAX: usize = 1024;
-/// `retention.bytes` of an auto-created audit topic. It is bounded because any client can generate lines.
+/// `retention.bytes` of an auto-created audit topic. It is bounded because any client can generate
+/// lines.
 const TOPIC_BYTES_MAX: u64 = 1 << 30;
 /// The timeout for writing lines to the audit topic.
 const TOPIC_WRITE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,5 +1,5 @@
-//! Authorization within consumer groups: the topics that a member may subscribe to and read, and the topics that the
-//! description of a group reveals.
+//! Authorization within consumer groups: the topics that a member may subscribe to and read, and
+//! the topics that the description of a group reveals.
 
 use super::principal::Principal;
 use protocol::api::{GroupView, MemberView};
@@ -12,8 +12,9 @@ use server_core::security::{Operation, ResourceKind};
 impl Principal {
     /// Checks that the client may read the topics that a subscription names.
     ///
-    /// The coordinator limits a pattern to the topics that the member's user may describe. Below feature level 2 it may run
-    /// a release that does not, so a pattern then requires permission to read all topics.
+    /// The coordinator limits a pattern to the topics that the member's user may describe. Below
+    /// feature level 2 it may run a release that does not, so a pattern then requires permission to
+    /// read all topics.
     pub fn check_subscription(
         &self,
         image: &Image,
@@ -28,8 +29,8 @@ impl Principal {
         self.check_topics(Operation::Read, subscription.named().into_iter().flatten())
     }
 
-    /// Checks that the client may read the topics that are assigned to a member. The error does not name a topic that
-    /// the client may not describe.
+    /// Checks that the client may read the topics that are assigned to a member. The error does not
+    /// name a topic that the client may not describe.
     pub fn check_assigned<'a>(
         &self,
         topics: impl IntoIterator<Item = &'a str>,
@@ -44,8 +45,8 @@ impl Principal {
         })
     }
 
-    /// Checks that the client may read all topics of a queue. The error does not name a topic that the client may not
-    /// describe.
+    /// Checks that the client may read all topics of a queue. The error does not name a topic that
+    /// the client may not describe.
     pub fn check_queue_topics(&self, image: &Image, queue: &Queue) -> Result<(), Error> {
         queue.topics.keys().filter_map(|id| image.topic_of(*id)).try_for_each(|(topic, _)| {
             self.check_topic(Operation::Read, topic.as_str()).map_err(|error| {
@@ -66,7 +67,8 @@ impl Principal {
         member
     }
 
-    /// Removes the topics that the client may not describe from the description of a group, including their lag.
+    /// Removes the topics that the client may not describe from the description of a group,
+    /// including their lag.
     pub fn visible_group(&self, mut view: GroupView) -> GroupView {
         let hidden = view.offsets.extract_if(.., |row| !self.sees(ResourceKind::Topic, &row.topic));
         view.lag = view.lag.saturating_sub(hidden.filter_map(|row| row.lag).sum());

@@ -1,4 +1,5 @@
-//! The identity of a caller and the credential that proved it. Access lasts as long as that credential is valid.
+//! The identity of a caller and the credential that proved it. Access lasts as long as that
+//! credential is valid.
 
 use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
@@ -42,7 +43,8 @@ fn now_seconds() -> i64 {
 }
 
 impl Identity {
-    /// Returns the identity of a connection: the user that its certificate names, or the anonymous user.
+    /// Returns the identity of a connection: the user that its certificate names, or the anonymous
+    /// user.
     pub fn of_connection(cert_user: Option<UserName>) -> Self {
         let user = cert_user.unwrap_or_else(UserName::anonymous);
         Self { user, proof: Credential::Connection }
@@ -84,7 +86,8 @@ impl Identity {
         Some(Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0)))
     }
 
-    /// Returns the last second in which a token is valid. The listeners check the expiry of certificates.
+    /// Returns the last second in which a token is valid. The listeners check the expiry of
+    /// certificates.
     fn valid_until(&self, table: &AccessTable) -> Option<i64> {
         match &self.proof {
             Credential::Connection | Credential::Certificate { .. } | Credential::Password(_) => {

@@ -1,5 +1,6 @@
-//! Password authentication. By design a check costs a millisecond of CPU time, so checks run on a limited number of
-//! threads, successful checks are cached for a while, and repeated failures are throttled.
+//! Password authentication. By design a check costs a millisecond of CPU time, so checks run on a
+//! limited number of threads, successful checks are cached for a while, and repeated failures are
+//! throttled.
 
 use hmac::{Hmac, Mac};
 use parking_lot::Mutex;
@@ -75,7 +76,8 @@ impl Logins {
         {
             return Ok(user.clone());
         }
-        // Check a dummy verifier for an unknown user, so that timing does not reveal which users exist.
+        // Check a dummy verifier for an unknown user, so that timing does not reveal which users
+        // exist.
         let (mechanism, verifier) = stored
             .clone()
             .unwrap_or_else(|| (Mechanism::Sha256, self.dummy_verifier(Mechanism::Sha256, name)));
@@ -148,7 +150,8 @@ impl Logins {
     }
 }
 
-/// Returns the error for a failed login. It does not reveal whether the name or the password was wrong.
+/// Returns the error for a failed login. It does not reveal whether the name or the password was
+/// wrong.
 pub(super) fn invalid_credentials() -> Error {
     Error::new(ErrorKind::Unauthenticated, "the name or the password is wrong")
 }

@@ -1,14 +1,17 @@
-//! Authentication and authorization, based on the users and ACLs in the metadata. Each broker decides locally, even
-//! while there is no controller.
+//! Authentication and authorization, based on the users and ACLs in the metadata. Each broker
+//! decides locally, even while there is no controller.
 //!
 //! ```text
-//!   Access ── lists and changes users and ACLs; caches each client's permissions per version of the access table
-//!     ├── quotas ── limits on produce, fetch and request time per client, and on connections per address
+//!   Access ── lists and changes users and ACLs; caches each client's permissions per version of
+//!             the access table
+//!     ├── quotas ── limits on produce, fetch and request time per client, and on connections per
+//!     │             address
 //!     ├── partitions ── topic creation and deletion, throttled by the mutation quota
 //!     ├── audit ── the audit log
 //!     ├── identity ── the authenticated user and its credential
 //!     ├── principal ── a client's permissions, and the checks on topics, groups and the cluster
-//!     ├── groups ── the topics that a group member may read, and that a group's description reveals
+//!     ├── groups ── the topics that a group member may read, and that a group's description
+//!     │             reveals
 //!     ├── provider ── the keys of an identity provider that signs tokens
 //!     └── logins ── password checks on blocking threads; failures are counted per address
 //! ```
@@ -64,8 +67,8 @@ const CACHED_CLIENTS_MAX: usize = 4096;
 pub enum LoginPolicy {
     /// No authentication: every client has all permissions.
     Open,
-    /// Anonymous clients have all permissions, and authenticated clients are subject to ACLs. Meant for the migration
-    /// to a secured cluster.
+    /// Anonymous clients have all permissions, and authenticated clients are subject to ACLs. Meant
+    /// for the migration to a secured cluster.
     Optional,
     /// Every client must authenticate first.
     Required,
@@ -126,7 +129,8 @@ impl PermissionCache {
         if let Some(permissions) = self.permissions.get(&host).and_then(|users| users.get(user)) {
             return Arc::clone(permissions);
         }
-        // An administrator's name gets here only in a signed token, which inherits nothing from that account.
+        // An administrator's name gets here only in a signed token, which inherits nothing from
+        // that account.
         let is_admin = table.user(user).is_some_and(|user| user.is_admin);
         let principals = if is_admin { vec![user.principal()] } else { table.principals(user) };
         let permissions = Arc::new(Permissions::of(&principals, host, table.rules()));
@@ -194,8 +198,8 @@ impl Access {
         self.quotas.meter(self.router.image().access(), user, client_id, measured)
     }
 
-    /// Counts a connection from an address. If the address exceeds its quota, fails with the time until the next
-    /// connection is accepted.
+    /// Counts a connection from an address. If the address exceeds its quota, fails with the time
+    /// until the next connection is accepted.
     pub fn count_connection(&self, address: IpAddr) -> Result<(), Duration> {
         let meter = self.quotas.connection_meter(self.router.image().access(), address);
         meter.map_or(Ok(()), |meter| meter.try_charge(1))
@@ -223,8 +227,8 @@ impl Access {
         self.public_metrics
     }
 
-    /// Fails while a secured node has not caught up with the metadata since it started, because it may still have users
-    /// and ACLs that were deleted in the meantime.
+    /// Fails while a secured node has not caught up with the metadata since it started, because it
+    /// may still have users and ACLs that were deleted in the meantime.
     pub fn check_caught_up(&self) -> Result<(), Error> {
         if self.policy == LoginPolicy::Required { self.cluster.check_caught_up() } else { Ok(()) }
     }
@@ -234,8 +238,8 @@ impl Access {
         Arc::clone(self.router.image().access())
     }
 
-    /// Returns the current permissions of `user` connecting from `host`. Long-running requests must call this again to
-    /// see changes.
+    /// Returns the current permissions of `user` connecting from `host`. Long-running requests must
+    /// call this again to see changes.
     pub fn permissions(&self, user: &UserName, host: IpAddr) -> Arc<Permissions> {
         let is_unrestricted = match self.policy {
             LoginPolicy::Open => true,
@@ -254,7 +258,8 @@ impl Access {
 
     /// Returns the current permissions of an authenticated client.
     ///
-    /// Users of an identity provider may be able to choose their names, so only `--oidc-admin` makes them administrators.
+    /// Users of an identity provider may be able to choose their names, so only `--oidc-admin`
+    /// makes them administrators.
     pub fn identity_permissions(&self, identity: &Identity, host: IpAddr) -> Arc<Permissions> {
         let Identity { user, proof } = identity;
         if !matches!(proof, Credential::Signed { .. }) {
@@ -267,7 +272,8 @@ impl Access {
         self.permission_cache.lock().permissions(image.access(), user, host)
     }
 
-    /// Waits until the access table differs from `since` and returns the new one, or `None` if the broker shuts down.
+    /// Waits until the access table differs from `since` and returns the new one, or `None` if the
+    /// broker shuts down.
     pub async fn changed(&self, since: &Arc<AccessTable>) -> Option<Arc<AccessTable>> {
         let mut images = self.router.images();
         let has_changed = |image: &Arc<Image>| !Arc::ptr_eq(image.access(), since);
@@ -275,8 +281,8 @@ impl Access {
         Some(Arc::clone(image.access()))
     }
 
-    /// Authenticates a user name and plaintext password. One of the user's API tokens is accepted in place of the
-    /// password.
+    /// Authenticates a user name and plaintext password. One of the user's API tokens is accepted
+    /// in place of the password.
     pub async fn log_in(
         &self,
         name: &str,
@@ -296,7 +302,8 @@ impl Access {
 
     /// Checks an API token, or a token that the identity provider signed.
     ///
-    /// Tokens cannot be guessed, so a valid one is accepted even while logins from its address are throttled.
+    /// Tokens cannot be guessed, so a valid one is accepted even while logins from its address are
+    /// throttled.
     pub async fn authenticate_token(&self, token: &str, host: IpAddr) -> Result<Identity, Error> {
         let reason = match self.verify_token(token).await {
             Ok(identity) => return Ok(identity),
@@ -334,7 +341,8 @@ impl Access {
         Ok(identity)
     }
 
-    /// Returns the SCRAM verifier of a user, or a dummy verifier if the user has none or does not exist.
+    /// Returns the SCRAM verifier of a user, or a dummy verifier if the user has none or does not
+    /// exist.
     pub fn verifier(&self, mechanism: Mechanism, name: &str) -> Verifier {
         let user = UserName::new(name).ok();
         let table = self.table();
@@ -408,9 +416,11 @@ impl Access {
         self.change(AccessChange::SetToken { hash: *hash, token: None }, deadline).await
     }
 
-    /// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The user may exist in ACLs or quotas only.
+    /// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The user may
+    /// exist in ACLs or quotas only.
     ///
-    /// Below feature level 2 the cluster cannot revoke certificates, so the denials and quotas that restrict them stay.
+    /// Below feature level 2 the cluster cannot revoke certificates, so the denials and quotas that
+    /// restrict them stay.
     pub async fn remove_user(&self, name: UserName, deadline: Instant) -> Result<(), Error> {
         if !self.table().mentions(&name) {
             return Err(Error::new(ErrorKind::NotFound, format!("no user {name}")));

@@ -1,4 +1,5 @@
-//! Topic creation, growth and deletion, throttled by the client's partition mutation quota (KIP-599).
+//! Topic creation, growth and deletion, throttled by the client's partition mutation quota
+//! (KIP-599).
 
 use super::{Access, Meter};
 use crate::cluster::{Created, NewTopic, ReplicaAssignment};
@@ -16,8 +17,8 @@ pub struct Requester<'a> {
     pub user: &'a str,
     /// The client ID that the request carries.
     pub client_id: &'a str,
-    /// Whether the client can handle a throttling error. If not, the request is accepted and the client's next request
-    /// is delayed.
+    /// Whether the client can handle a throttling error. If not, the request is accepted and the
+    /// client's next request is delayed.
     pub can_be_refused: bool,
 }
 
@@ -32,7 +33,8 @@ impl Access {
         self.create_assigned_topic(requester, topic, None, deadline).await
     }
 
-    /// Creates a topic as [`Cluster::create_assigned_topic`](crate::Cluster::create_assigned_topic) does.
+    /// Creates a topic as [`Cluster::create_assigned_topic`](crate::Cluster::create_assigned_topic)
+    /// does.
     pub async fn create_assigned_topic(
         &self,
         requester: Requester<'_>,
@@ -91,7 +93,8 @@ impl Access {
         self.add_assigned_partitions(requester, name, count, None, deadline).await
     }
 
-    /// Grows a topic as [`Cluster::add_assigned_partitions`](crate::Cluster::add_assigned_partitions) does.
+    /// Grows a topic as
+    /// [`Cluster::add_assigned_partitions`](crate::Cluster::add_assigned_partitions) does.
     pub async fn add_assigned_partitions(
         &self,
         requester: Requester<'_>,

@@ -1,4 +1,5 @@
-//! An authenticated client with its permissions, and the authorization checks on topics and on the cluster.
+//! An authenticated client with its permissions, and the authorization checks on topics and on the
+//! cluster.
 
 use super::{Access, Credential, Identity, Requester};
 use protocol::api::TopicView;
@@ -52,7 +53,8 @@ impl Principal {
         u64::try_from(count).ok().filter(|_| self.may_cluster(Operation::Describe))
     }
 
-    /// Removes the settings from the description of a topic, unless the client has `DescribeConfigs` on it.
+    /// Removes the settings from the description of a topic, unless the client has
+    /// `DescribeConfigs` on it.
     pub fn visible_topic(&self, name: &TopicName, mut view: TopicView) -> TopicView {
         if !self.permissions.may(Operation::DescribeConfigs, ResourceKind::Topic, name.as_str()) {
             view.config.clear();

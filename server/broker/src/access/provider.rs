@@ -1,6 +1,6 @@
-//! The identity provider whose signed tokens are accepted (`OpenID` Connect Discovery 1.0). Its published keys are
-//! refreshed every hour, and immediately when a token names an unknown key. While the provider is unreachable, the last
-//! fetched keys stay valid.
+//! The identity provider whose signed tokens are accepted (`OpenID` Connect Discovery 1.0). Its
+//! published keys are refreshed every hour, and immediately when a token names an unknown key.
+//! While the provider is unreachable, the last fetched keys stay valid.
 
 use jiff::Timestamp;
 use parking_lot::RwLock;
@@ -20,7 +20,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 const REFRESH_INTERVAL: Duration = Duration::from_hours(1);
 /// The interval between refreshes while the provider is unavailable.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The least time between two fetches that unknown keys trigger, because any client can name an unknown key.
+/// The least time between two fetches that unknown keys trigger, because any client can name an
+/// unknown key.
 const UNKNOWN_KEY_COOLDOWN: Duration = Duration::from_secs(10);
 /// The least time between a failed fetch and one that a login triggers. The login waits for it.
 const LOGIN_RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -64,7 +65,8 @@ struct DiscoveryDocument {
     jwks_uri: String,
 }
 
-/// Returns whether responses from `address` can be trusted: it uses HTTPS, or HTTP on the loopback interface.
+/// Returns whether responses from `address` can be trusted: it uses HTTPS, or HTTP on the loopback
+/// interface.
 pub fn is_secure_url(address: &str) -> bool {
     let Ok(url) = Url::parse(address) else { return false };
     let is_loopback =
@@ -149,7 +151,8 @@ impl Provider {
             let causes = successors(Some::<&dyn std::error::Error>(&error), |it| (*it).source());
             causes.fold(address.to_owned(), |message, cause| format!("{message}: {cause}"))
         };
-        // Fetches are rare, and a new client picks up root certificates that were installed since the last one.
+        // Fetches are rare, and a new client picks up root certificates that were installed since
+        // the last one.
         let url = address.to_owned();
         let http = blocking(move || client_for(&url, REQUEST_TIMEOUT)).await;
         let http = http.map_err(|error| error.to_string())??;

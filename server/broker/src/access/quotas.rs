@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use storage::planted;
 
-/// The maximum number of clients that have their own token bucket. Full buckets are evicted first. If none can be
-/// evicted, further clients share one bucket.
+/// The maximum number of clients that have their own token bucket. Full buckets are evicted first.
+/// If none can be evicted, further clients share one bucket.
 const BUCKETS_MAX: usize = 10_000;
 /// The minimum interval between eviction passes, each of which scans all buckets.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(1);

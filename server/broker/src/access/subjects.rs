@@ -1,4 +1,5 @@
-//! The authorization checks on the schema registry. A subject has the ACLs of the topic that it is named after.
+//! The authorization checks on the schema registry. A subject has the ACLs of the topic that it is
+//! named after.
 
 use super::Principal;
 use schema::SchemaId;

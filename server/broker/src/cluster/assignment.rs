@@ -9,17 +9,20 @@ use server_core::metadata::{BrokerState, Image};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// The brokers of consecutive new partitions. The first broker of each partition is its preferred leader.
+/// The brokers of consecutive new partitions. The first broker of each partition is its preferred
+/// leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaAssignment(Vec<Vec<NodeId>>);
 
 impl ReplicaAssignment {
-    /// Creates an assignment from the brokers of each new partition, in the order of the partitions.
+    /// Creates an assignment from the brokers of each new partition, in the order of the
+    /// partitions.
     pub fn new(replicas: Vec<Vec<NodeId>>) -> Self {
         Self(replicas)
     }
 
-    /// Creates the assignment of a new topic from partition numbers and their brokers, in any order.
+    /// Creates the assignment of a new topic from partition numbers and their brokers, in any
+    /// order.
     ///
     /// # Errors
     ///
@@ -47,7 +50,8 @@ impl ReplicaAssignment {
         &self.0
     }
 
-    /// Checks that it puts each of `partitions` on `factor` different brokers that accept new replicas.
+    /// Checks that it puts each of `partitions` on `factor` different brokers that accept new
+    /// replicas.
     #[doc(hidden)]
     pub fn check(&self, image: &Image, partitions: Range<u32>, factor: u32) -> Result<(), Error> {
         image

@@ -1,5 +1,5 @@
-//! Plans replica moves that even out the load across brokers. The plan is a pure function of the current placement and
-//! the log sizes.
+//! Plans replica moves that even out the load across brokers. The plan is a pure function of the
+//! current placement and the log sizes.
 
 use super::placement_capacity::PlacementCapacity;
 use raft::{GroupId, NodeId};
@@ -7,7 +7,8 @@ use server_core::metadata::placement::Candidate;
 use server_core::metadata::{Image, NewPlacement};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The fixed weight of a replica, added to its log size, because it also costs memory, files and heartbeats.
+/// The fixed weight of a replica, added to its log size, because it also costs memory, files and
+/// heartbeats.
 const REPLICA_BYTES: u64 = 16 << 20;
 /// The tolerated imbalance between brokers, in percent. Below it, a move costs more than it gains.
 const TOLERANCE_PERCENT: u64 = 10;
@@ -38,7 +39,8 @@ struct CandidateMove {
     to: NodeId,
 }
 
-/// Returns the new placements of the groups that should move. `sizes` has the log size of each group in bytes.
+/// Returns the new placements of the groups that should move. `sizes` has the log size of each
+/// group in bytes.
 pub(super) fn balance(
     image: &Image,
     capacity: &PlacementCapacity,
@@ -95,8 +97,8 @@ impl ProjectedBrokerLoad<'_> {
         }
     }
 
-    /// Returns the best move off the most loaded broker that has a movable replica, or `None` if the cluster is
-    /// balanced.
+    /// Returns the best move off the most loaded broker that has a movable replica, or `None` if
+    /// the cluster is balanced.
     fn next_move(&self) -> Option<(NodeId, CandidateMove)> {
         let mut sources: Vec<(u64, NodeId)> =
             self.loads.iter().map(|(node, load)| (*load, *node)).collect();
@@ -145,8 +147,8 @@ impl ProjectedBrokerLoad<'_> {
         moves.min()
     }
 
-    /// Returns the number of racks that `replicas` span after moving `from` to `to`. A broker without a rack counts as
-    /// its own rack.
+    /// Returns the number of racks that `replicas` span after moving `from` to `to`. A broker
+    /// without a rack counts as its own rack.
     fn rack_count(&self, replicas: &[NodeId], from: NodeId, to: NodeId) -> usize {
         let nodes = replicas.iter().map(|node| if *node == from { to } else { *node });
         let rack = |node: NodeId| {
@@ -187,7 +189,8 @@ mod tests {
     use server_core::metadata::{Command, Registration};
     use uuid::Uuid;
 
-    /// Returns an image with one broker per entry of `racks`, and all partitions on the first three brokers.
+    /// Returns an image with one broker per entry of `racks`, and all partitions on the first three
+    /// brokers.
     fn image(racks: &[Option<&str>], partitions: usize) -> Image {
         image_with(racks, partitions, BTreeMap::new())
     }

@@ -1,6 +1,8 @@
-//! The partitions in which an open transaction has held back the readers of committed records for a long time.
+//! The partitions in which an open transaction has held back the readers of committed records for a
+//! long time.
 //!
-//! Each broker reports the partitions that it leads. One that does not respond, or runs an older version, reports none.
+//! Each broker reports the partitions that it leads. One that does not respond, or runs an older
+//! version, reports none.
 
 use super::Cluster;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
@@ -15,13 +17,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The age from which a transaction blocks its partitions. It is half of the default timeout of Kafka's producers, so
-/// that the transaction of a crashed producer is reported before it is aborted.
+/// The age from which a transaction blocks its partitions. It is half of the default timeout of
+/// Kafka's producers, so that the transaction of a crashed producer is reported before it is
+/// aborted.
 pub const BLOCKING_AGE_MS: u64 = 30_000;
 /// The time a broker has to respond.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Requests the blockers of the partitions that a broker leads. The reply has at most one for each of them.
+/// Requests the blockers of the partitions that a broker leads. The reply has at most one for each
+/// of them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetBlockers {
     age_min_ms: u64,
@@ -52,7 +56,8 @@ pub struct Blocker {
 plain_messages!(GetBlockers, Vec<Blocker>);
 
 impl Cluster {
-    /// Returns the blockers that are at least `age_min_ms` old, ordered by partition. Queries every broker.
+    /// Returns the blockers that are at least `age_min_ms` old, ordered by partition. Queries every
+    /// broker.
     #[doc(hidden)]
     pub async fn blockers(&self, age_min_ms: u64) -> Vec<Blocker> {
         let image = self.image();

@@ -69,7 +69,8 @@ pub(crate) enum Change {
     },
     /// Removes a broker permanently.
     RemoveBroker(NodeId),
-    /// Declares brokers permanently lost, and restarts groups that lost their quorum from the surviving replicas.
+    /// Declares brokers permanently lost, and restarts groups that lost their quorum from the
+    /// surviving replicas.
     Recover {
         lost: Vec<NodeId>,
         survivors: Vec<NewPlacement>,
@@ -83,7 +84,8 @@ pub(crate) enum Change {
         topic: NewTopic,
         assignment: ReplicaAssignment,
     },
-    /// Grows a topic to `count` partitions, with the new ones on the given brokers. Needs feature level 2.
+    /// Grows a topic to `count` partitions, with the new ones on the given brokers. Needs feature
+    /// level 2.
     AddAssignedPartitions {
         name: TopicName,
         count: u32,
@@ -127,7 +129,8 @@ pub(crate) struct ChangeResult {
 /// Requests the status of a broker.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetStatus {
-    /// The groups to report, with their log sizes. `None` requests all groups that the broker leads, without sizes.
+    /// The groups to report, with their log sizes. `None` requests all groups that the broker
+    /// leads, without sizes.
     pub(super) groups: Option<Vec<GroupId>>,
 }
 
@@ -175,7 +178,8 @@ pub(crate) struct GroupStatus {
     pub(super) has_quorum: bool,
 }
 
-/// Waits until a broker has applied a metadata revision and reconciled its replicas of `groups` with it.
+/// Waits until a broker has applied a metadata revision and reconciled its replicas of `groups`
+/// with it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct AwaitReconciliation {
     pub(crate) revision: u64,
@@ -195,7 +199,8 @@ impl Call for AwaitReconciliation {
     }
 }
 
-/// Requests the log positions of a broker's open replicas of `groups`, whether or not they have a leader.
+/// Requests the log positions of a broker's open replicas of `groups`, whether or not they have a
+/// leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetReplicaEnds {
     pub(super) groups: Vec<GroupId>,
@@ -222,8 +227,8 @@ pub(crate) struct ReplicaEnd {
     pub(super) end: u64,
 }
 
-/// Queries whether a broker is shutting down, and which of `peers` it can reach. Requires feature level 2 of that
-/// broker.
+/// Queries whether a broker is shutting down, and which of `peers` it can reach. Requires feature
+/// level 2 of that broker.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Probe {
     pub(super) peers: Vec<NodeId>,

@@ -1,13 +1,13 @@
-//! The replica limit of a broker. Each replica keeps a file open, so the process's file descriptor limit bounds their
-//! number.
+//! The replica limit of a broker. Each replica keeps a file open, so the process's file descriptor
+//! limit bounds their number.
 //!
 //! ```text
 //!   descriptors of the process │ 1/2 logs │ 1/4 HTTP connections │ the rest: peers, segments being read, state
 //! ```
 //!
-//! Each broker reports its limit in response to liveness checks. Until a broker has responded, the controller assumes
-//! its own limit for it. A broker whose real limit is lower opens as many replicas as it can, and the rest once
-//! descriptors become available.
+//! Each broker reports its limit in response to liveness checks. Until a broker has responded, the
+//! controller assumes its own limit for it. A broker whose real limit is lower opens as many
+//! replicas as it can, and the rest once descriptors become available.
 
 use raft::NodeId;
 use rustix::process::{Resource, getrlimit};
@@ -72,8 +72,9 @@ fn hosted_counts(image: &Image) -> BTreeMap<NodeId, usize> {
     counts
 }
 
-/// Returns the broker of each replica that a command creates. New coordinators are not counted: they are few, consumer
-/// groups cannot work without them, and their files fit into the last quarter of the descriptors.
+/// Returns the broker of each replica that a command creates. New coordinators are not counted:
+/// they are few, consumer groups cannot work without them, and their files fit into the last
+/// quarter of the descriptors.
 fn new_replicas(image: &Image, command: &Command) -> Vec<NodeId> {
     match command {
         Command::CreateTopic { placement, .. }

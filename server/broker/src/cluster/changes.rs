@@ -1,5 +1,6 @@
-//! Metadata changes. Any broker accepts the request, and the controller plans and proposes the change. The request then
-//! waits until every reachable broker has applied it, so that all of them reflect it as soon as the request completes.
+//! Metadata changes. Any broker accepts the request, and the controller plans and proposes the
+//! change. The request then waits until every reachable broker has applied it, so that all of them
+//! reflect it as soon as the request completes.
 
 use super::calls::{AwaitReconciliation, Change, ChangeResult, Register};
 use super::plan::Plan;
@@ -22,13 +23,16 @@ use server_core::stages::{self, Stage};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The retry delay for a consumer group request that arrives before all initial members have registered.
+/// The retry delay for a consumer group request that arrives before all initial members have
+/// registered.
 const COORDINATORS_RETRY_AFTER: Duration = Duration::from_millis(500);
-/// How long a change waits for enough responsive brokers. A broker that is starting or busy usually responds soon.
+/// How long a change waits for enough responsive brokers. A broker that is starting or busy usually
+/// responds soon.
 const BROKERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The polling interval while a change waits for responsive brokers.
 const BROKERS_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The delay between lease renewal attempts. It prevents a busy loop, because a stopped Raft group fails immediately.
+/// The delay between lease renewal attempts. It prevents a busy loop, because a stopped Raft group
+/// fails immediately.
 const LEASE_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// How long a change waits for a reachable broker that is slow to apply it.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,8 +44,8 @@ enum MetadataChangeCall<'a> {
     Change(&'a Change),
 }
 
-/// Returns when to stop waiting for brokers. It is before `deadline`, so that the caller still learns which brokers are
-/// missing.
+/// Returns when to stop waiting for brokers. It is before `deadline`, so that the caller still
+/// learns which brokers are missing.
 fn brokers_deadline(deadline: Instant) -> Instant {
     let now = Instant::now();
     let remaining = deadline.saturating_duration_since(now);
@@ -94,7 +98,8 @@ impl Cluster {
     {
         let target = Target::metadata(self.metadata_candidates());
         self.router.route(self, &target, change, deadline).await.map_err(|mut error| {
-            // Without a quorum, a change fails in several ways, most of which do not name that cause.
+            // Without a quorum, a change fails in several ways, most of which do not name that
+            // cause.
             let image = self.image();
             if error.kind == ErrorKind::NotReady
                 && self.controller().is_none()
@@ -120,8 +125,8 @@ impl Cluster {
         Ok(result)
     }
 
-    /// Waits until every reachable broker has applied `revision`, or until the deadline. A timeout is not an error,
-    /// because the change is already committed.
+    /// Waits until every reachable broker has applied `revision`, or until the deadline. A timeout
+    /// is not an error, because the change is already committed.
     async fn await_propagation(&self, revision: u64, groups: Vec<GroupId>, deadline: Instant) {
         let deadline = deadline.min(Instant::now() + PROPAGATION_TIMEOUT);
         let image = self.image();
@@ -143,7 +148,8 @@ impl Cluster {
         }
     }
 
-    /// Executes a change on the controller, and retries for a while if brokers that it needs are unavailable.
+    /// Executes a change on the controller, and retries for a while if brokers that it needs are
+    /// unavailable.
     async fn execute_change(
         &self,
         change: MetadataChangeCall<'_>,
@@ -212,9 +218,9 @@ impl Cluster {
         }
     }
 
-    /// Waits until a quorum of the metadata group confirms this node's leadership. Otherwise an isolated controller
-    /// would treat healthy brokers as down, or report that there is nothing to do based on metadata that its successor
-    /// has changed.
+    /// Waits until a quorum of the metadata group confirms this node's leadership. Otherwise an
+    /// isolated controller would treat healthy brokers as down, or report that there is nothing to
+    /// do based on metadata that its successor has changed.
     async fn confirm_leadership(&self, deadline: Instant) -> Result<(), NotServed> {
         let quorum_deadline = brokers_deadline(deadline);
         let _stage = stages::begin(Stage::Confirm, Some(METADATA_GROUP));
@@ -264,7 +270,8 @@ impl Cluster {
                 if let Some(reason) = software.too_old_for(image.software()) {
                     return Err(Error::new(ErrorKind::InvalidRequest, reason));
                 }
-                // Each call records one fact. The broker registers repeatedly until all are recorded.
+                // Each call records one fact. The broker registers repeatedly until all are
+                // recorded.
                 let id = broker.id;
                 return propose(if image.broker(id) != Some(broker) {
                     Command::Register(broker.clone())
@@ -350,8 +357,8 @@ impl Cluster {
         }
     }
 
-    /// Plans the configured number of consumer group coordinators. Their number and placement are fixed at creation, so
-    /// this fails until every initial member of the cluster has registered.
+    /// Plans the configured number of consumer group coordinators. Their number and placement are
+    /// fixed at creation, so this fails until every initial member of the cluster has registered.
     fn plan_coordinators(&self, image: &Image) -> Result<Plan, Error> {
         if image.coordinators().next().is_some() {
             let groups = image.coordinators().map(|(_, placed)| placed.group).collect();
@@ -371,8 +378,8 @@ impl Cluster {
         Ok(Plan::Propose { command, created: None })
     }
 
-    /// Rejects a node that was started as an initial member of another cluster: it has its own metadata log, so it must
-    /// not join.
+    /// Rejects a node that was started as an initial member of another cluster: it has its own
+    /// metadata log, so it must not join.
     fn check_initial_member(
         &self,
         image: &Image,
@@ -423,8 +430,8 @@ fn plan_finalize(image: &Image) -> Result<Plan, Error> {
     }
 }
 
-/// Returns the groups that a command creates or moves, or those of the topic that it grows or deletes, according to
-/// `image`.
+/// Returns the groups that a command creates or moves, or those of the topic that it grows or
+/// deletes, according to `image`.
 fn affected_groups(image: &Image, command: &Command) -> Vec<GroupId> {
     if matches!(command, Command::CreateCoordinators { .. }) {
         return image.coordinators().map(|(_, placed)| placed.group).collect();

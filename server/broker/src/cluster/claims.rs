@@ -13,7 +13,8 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 impl Cluster {
-    /// Records the source of a topic, which it creates if asked to, and makes the claim's session its only writer.
+    /// Records the source of a topic, which it creates if asked to, and makes the claim's session
+    /// its only writer.
     pub async fn claim_topic(
         &self,
         name: &TopicName,
@@ -82,7 +83,8 @@ impl Cluster {
         self.change_origin(OriginChange::Release { session }, deadline).await
     }
 
-    /// Opens copies to all writers, even while their mirror runs. A mirror does not claim them again.
+    /// Opens copies to all writers, even while their mirror runs. A mirror does not claim them
+    /// again.
     pub async fn promote(&self, topics: Vec<Uuid>, deadline: Instant) -> Result<(), Error> {
         self.change_origin(OriginChange::Promote { topics }, deadline).await
     }

@@ -1,7 +1,7 @@
-//! Protection against clock skew between brokers. Retention runs on the partition leader, so a leader whose clock is
-//! days ahead would delete all records on every replica. Time-based deletion therefore uses the median of the brokers'
-//! clocks. A broker whose clock is behind the median uses its own, because the records that it timestamped are younger
-//! than they appear.
+//! Protection against clock skew between brokers. Retention runs on the partition leader, so a
+//! leader whose clock is days ahead would delete all records on every replica. Time-based deletion
+//! therefore uses the median of the brokers' clocks. A broker whose clock is behind the median uses
+//! its own, because the records that it timestamped are younger than they appear.
 
 use super::Cluster;
 use parking_lot::Mutex;
@@ -14,12 +14,14 @@ use tokio::time::Instant;
 /// The clock skew above which a clock is reported as wrong.
 const SKEW_MAX_MS: i64 = 60_000;
 
-/// The last clock reading of each other broker: when it was taken, and its value in milliseconds since the Unix epoch.
+/// The last clock reading of each other broker: when it was taken, and its value in milliseconds
+/// since the Unix epoch.
 #[derive(Debug, Default)]
 pub(super) struct Clocks(Mutex<BTreeMap<NodeId, (Instant, i64)>>);
 
 impl Clocks {
-    /// Records the clock reading `ms` from a broker's response to a request that was sent at `sent_at`.
+    /// Records the clock reading `ms` from a broker's response to a request that was sent at
+    /// `sent_at`.
     pub(super) fn record(&self, broker: NodeId, sent_at: Instant, ms: i64) {
         // Assume that the broker read its clock halfway through the round trip.
         let read_at = sent_at + sent_at.elapsed() / 2;

@@ -119,7 +119,8 @@ fn summarize_lists(health: &HealthReport) -> Vec<(Kind, String)> {
         (Kind::WithoutQuorum, &health.without_quorum, "without a quorum"),
         (Kind::UnderReplicated, &health.under_replicated, "with replicas out of sync"),
     ] {
-        // Coordinators are counted separately, so that the partitions add up to those of the topics.
+        // Coordinators are counted separately, so that the partitions add up to those of the
+        // topics.
         let partitions = names.iter().filter_map(RaftGroupName::partition).count();
         let coordinators = names.iter().filter_map(RaftGroupName::coordinator).count();
         for (count, noun) in [(partitions, "partition"), (coordinators, "group coordinator")] {
@@ -141,8 +142,8 @@ fn summarize_lists(health: &HealthReport) -> Vec<(Kind, String)> {
     problems
 }
 
-/// Returns the health warning for blocked partitions. It names no transactional id, which needs its own permission, and
-/// no age, so that it changes only when the partitions do.
+/// Returns the health warning for blocked partitions. It names no transactional id, which needs its
+/// own permission, and no age, so that it changes only when the partitions do.
 fn blocked_warning(blockers: &[Blocker]) -> Option<String> {
     if blockers.is_empty() {
         return None;

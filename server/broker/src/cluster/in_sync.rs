@@ -1,7 +1,8 @@
 //! The in-sync replicas of partitions, for requests that must be fast, such as Kafka's `Metadata`.
 //!
-//! Only a partition's leader knows which followers are in sync, so each leader is queried once per request. If it does not
-//! respond in time, the result is its last report without the brokers that are down.
+//! Only a partition's leader knows which followers are in sync, so each leader is queried once per
+//! request. If it does not respond in time, the result is its last report without the brokers that
+//! are down.
 
 use super::{Cluster, GetStatus};
 use crate::routing::{Call, Leaders, NotServed, RetrySafety, Serve, Target, plain_messages};
@@ -42,12 +43,14 @@ impl Call for GetInSync {
 
 plain_messages!(GetInSync, BrokersByGroup);
 
-/// The replicas that were out of sync in the last report. It has at most one entry per partition of the cluster.
+/// The replicas that were out of sync in the last report. It has at most one entry per partition of
+/// the cluster.
 #[derive(Debug, Default)]
 pub(super) struct LaggingReplicas(Mutex<BrokersByGroup>);
 
 impl Cluster {
-    /// Returns the in-sync replicas of each partition that has a leader in `leaders`, in the order of its placement.
+    /// Returns the in-sync replicas of each partition that has a leader in `leaders`, in the order
+    /// of its placement.
     pub async fn in_sync_replicas(
         &self,
         placements: &[&Placement],
@@ -122,8 +125,8 @@ impl Cluster {
         let group_in_sync = |id: &GroupId| {
             let group = self.router.node().group(*id)?;
             let followers = group.replicas()?;
-            // The leader of a new partition has no report from its followers yet, but they cannot lack a record. Kafka also
-            // lists all live replicas as soon as a partition is created.
+            // The leader of a new partition has no report from its followers yet, but they cannot
+            // lack a record. Kafka also lists all live replicas as soon as a partition is created.
             let is_empty = group.watermark().high_watermark.get() == 0;
             let in_sync = followers.iter().filter(|follower| {
                 follower.in_sync

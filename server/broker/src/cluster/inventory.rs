@@ -8,7 +8,8 @@ use server_core::metadata::{Origin, Placement};
 impl Cluster {
     /// Returns every topic with its settings, its origin and the offsets of its partitions.
     ///
-    /// The size of the result is bounded by that of the metadata. The caller applies access control.
+    /// The size of the result is bounded by that of the metadata. The caller applies access
+    /// control.
     pub async fn inventory(&self) -> Result<Inventory, Error> {
         self.check_caught_up()?;
         let image = self.image();

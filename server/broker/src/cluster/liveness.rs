@@ -1,9 +1,9 @@
-//! Tracks which brokers respond and whether the metadata group can commit. Every broker is polled twice a second, so
-//! this node reports a lost quorum within two seconds, whatever the cause.
+//! Tracks which brokers respond and whether the metadata group can commit. Every broker is polled
+//! twice a second, so this node reports a lost quorum within two seconds, whatever the cause.
 //!
-//! Passive signals are not enough: a severed connection raises no error, and a leader without a quorum keeps sending
-//! heartbeats to its remaining followers. Each broker is therefore polled, and reports whether it leads the metadata
-//! group with a quorum.
+//! Passive signals are not enough: a severed connection raises no error, and a leader without a
+//! quorum keeps sending heartbeats to its remaining followers. Each broker is therefore polled, and
+//! reports whether it leads the metadata group with a quorum.
 
 use super::clocks::Clocks;
 use super::status::pluralize;
@@ -21,7 +21,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The timeout of a poll, and how long its response stays valid. Both count from when the request was sent.
+/// The timeout of a poll, and how long its response stays valid. Both count from when the request
+/// was sent.
 const POLL_TIMEOUT: Duration = Duration::from_millis(1750);
 
 /// The interval at which the warning about partitions without a quorum is repeated.
@@ -45,7 +46,8 @@ struct LivenessPollState {
     last_response: BTreeMap<NodeId, Instant>,
     /// Each broker's limit on open files.
     descriptors: BTreeMap<NodeId, usize>,
-    /// The broker that reported leading the metadata group with a quorum, and the send time of that poll.
+    /// The broker that reported leading the metadata group with a quorum, and the send time of that
+    /// poll.
     controller: Option<(NodeId, Instant)>,
 }
 
@@ -123,7 +125,8 @@ impl Cluster {
             || (self.router.node().reachable(broker).is_ok() && self.liveness.has_responded(broker))
     }
 
-    /// Returns whether `broker` has closed its connection within `period`, as it does when it exits.
+    /// Returns whether `broker` has closed its connection within `period`, as it does when it
+    /// exits.
     #[doc(hidden)]
     pub fn has_disconnected_within(&self, broker: NodeId, period: Duration) -> bool {
         self.router.node().last_close(broker).is_some_and(|closed| closed.elapsed() < period)

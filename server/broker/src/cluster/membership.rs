@@ -1,5 +1,5 @@
-//! Cluster membership. Every node registers itself. The controller bootstraps the cluster, adds new brokers to the
-//! metadata group, and increases the number of voters as the cluster grows.
+//! Cluster membership. Every node registers itself. The controller bootstraps the cluster, adds new
+//! brokers to the metadata group, and increases the number of voters as the cluster grows.
 
 use super::repair::has_no_replicas;
 use super::{Cluster, NodeStartupOptions, Register};
@@ -22,13 +22,14 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 const REGISTER_BACKOFF: Duration = Duration::from_millis(250);
 /// The interval at which the controller reconciles the membership of the metadata group.
 const MEMBERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the controller waits for a new member to catch up before it considers other membership changes.
+/// How long the controller waits for a new member to catch up before it considers other membership
+/// changes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Cluster {
-    /// Registers this node after each start, and again whenever the metadata about it is out of date. The response
-    /// carries the current metadata revision, and the node counts as caught up once it has applied that revision. Runs
-    /// for the lifetime of the broker.
+    /// Registers this node after each start, and again whenever the metadata about it is out of
+    /// date. The response carries the current metadata revision, and the node counts as caught up
+    /// once it has applied that revision. Runs for the lifetime of the broker.
     pub(crate) async fn keep_registered(self: Arc<Self>) {
         let mut images = self.router.images();
         let mut join_addresses = self.startup.join.iter().cycle();
@@ -51,7 +52,8 @@ impl Cluster {
             {
                 self.shut_down_rejected(reason);
             }
-            // Use the join addresses even after joining: if this node's address changed, the others' may have too.
+            // Use the join addresses even after joining: if this node's address changed, the
+            // others' may have too.
             if let Some(address) = join_addresses.next() {
                 self.router.node().set_peer(NodeId::WHOEVER, address);
             }
@@ -93,8 +95,8 @@ impl Cluster {
     /// Returns the reason why a peer rejects this node, if one does.
     fn peer_rejection(&self) -> Option<String> {
         let others = self.metadata_candidates();
-        // All nodes in this node's configuration may have been replaced. It does not dial their replacements, but they
-        // dial it.
+        // All nodes in this node's configuration may have been replaced. It does not dial their
+        // replacements, but they dial it.
         if let Some((peer, reason)) = self.router.node().disk_mismatch()
             && !others.contains(peer)
         {
@@ -104,8 +106,9 @@ impl Cluster {
         }
         others.into_iter().filter(|peer| *peer != self.router.id()).find_map(|peer| {
             let HandshakeRejection { code, reason, .. } = self.router.node().rejection(peer)?;
-            // A replacement may have taken over the address of a former member, which says nothing about this node. Before
-            // this node has joined, the same response means that `--initial` is wrong.
+            // A replacement may have taken over the address of a former member, which says nothing
+            // about this node. Before this node has joined, the same response means that
+            // `--initial` is wrong.
             let has_joined = !self.router.peers().cluster().is_nil();
             if has_joined && code == RejectionCode::WrongNode {
                 return None;
@@ -117,7 +120,8 @@ impl Cluster {
         })
     }
 
-    /// Checks once that the `--join` addresses are in the cluster to which this node already belongs.
+    /// Checks once that the `--join` addresses are in the cluster to which this node already
+    /// belongs.
     pub(crate) async fn check_join(self: Arc<Self>) {
         let cluster = self.router.peers().cluster();
         if cluster.is_nil() {
@@ -151,7 +155,8 @@ impl Cluster {
         candidates
     }
 
-    /// Maintains the metadata group while this node is the controller. Runs for the lifetime of the broker.
+    /// Maintains the metadata group while this node is the controller. Runs for the lifetime of the
+    /// broker.
     pub(crate) async fn maintain_metadata_group(self: Arc<Self>) {
         let mut images = self.router.images();
         let mut roles = self.metadata.watch_role();
@@ -173,8 +178,9 @@ impl Cluster {
     async fn reconcile_metadata_group(&self, image: &Image) {
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         if image.cluster().is_nil() {
-            // A new cluster has no earlier release to roll back to. The level comes before the cluster id, so that a
-            // leader change between the two commands cannot leave a bootstrapped cluster at level 1.
+            // A new cluster has no earlier release to roll back to. The level comes before the
+            // cluster id, so that a leader change between the two commands cannot leave a
+            // bootstrapped cluster at level 1.
             if !image.has_level(self.startup.software.level) {
                 let command = Command::Finalize { software: self.startup.software.clone() };
                 if let Err(error) = self.propose(&command, deadline).await {
@@ -216,8 +222,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the desired membership of the metadata group: every broker replicates it, and an odd number of at most
-    /// five vote.
+    /// Returns the desired membership of the metadata group: every broker replicates it, and an odd
+    /// number of at most five vote.
     fn desired_metadata_members(&self, image: &Image) -> Membership {
         let (voters, _) = self.metadata.members();
         let followers = self.metadata.replicas().unwrap_or_default();
@@ -246,7 +252,8 @@ impl Cluster {
             let rack = image.broker(*node).and_then(|broker| broker.rack.as_deref());
             Some((suitability(*node)?, *node, rack))
         };
-        // Demote a broker before it is removed, because several may leave at once and form a majority of the voters.
+        // Demote a broker before it is removed, because several may leave at once and form a
+        // majority of the voters.
         let is_drained = |node: &NodeId| {
             image.state_of(*node) == BrokerState::Leaving && has_no_replicas(image, *node)
         };
@@ -287,7 +294,8 @@ impl Cluster {
 
     fn warn_on_write_error(&self, result: io::Result<()>) {
         if let Err(error) = result {
-            // Anything not persisted now is learned again. A failed disk stops the node through another path.
+            // Anything not persisted now is learned again. A failed disk stops the node through
+            // another path.
             tracing::warn!(node = %self.router.id(), %error, "cannot persist the node's identity and peers");
         }
     }
@@ -298,7 +306,8 @@ fn is_permanent(error: &Error) -> bool {
     error.kind == ErrorKind::InvalidRequest
 }
 
-/// Returns the desired number of metadata voters for `brokers` brokers: an odd number, at most five.
+/// Returns the desired number of metadata voters for `brokers` brokers: an odd number, at most
+/// five.
 pub(super) fn desired_voter_count(brokers: usize) -> usize {
     let capped = brokers.min(VOTERS_MAX);
     if capped.is_multiple_of(2) { capped.saturating_sub(1) } else { capped }
@@ -315,13 +324,14 @@ enum VoterSuitability {
     InSyncLearner,
     /// The broker is a voter, but is being decommissioned or has been down for a long time.
     LostVoter,
-    /// The broker is a lagging learner. Waiting for it is preferred to reducing the number of voters.
+    /// The broker is a lagging learner. Waiting for it is preferred to reducing the number of
+    /// voters.
     LaggingLearner,
 }
 
-/// Chooses the metadata voters: an odd number, at most five. A voter keeps its vote unless it is lost and a replacement
-/// is available. A temporarily unavailable voter still counts, and a lost voter is better than none. New voters come
-/// from the racks that have the fewest.
+/// Chooses the metadata voters: an odd number, at most five. A voter keeps its vote unless it is
+/// lost and a replacement is available. A temporarily unavailable voter still counts, and a lost
+/// voter is better than none. New voters come from the racks that have the fewest.
 fn choose_voters(
     mut brokers: Vec<(VoterSuitability, NodeId, Option<&str>)>,
     current_voters: usize,
@@ -349,8 +359,9 @@ fn choose_voters(
 }
 
 impl Cluster {
-    /// Checks that this node is ready to serve: it has joined, its metadata is current, its replicas are open and its
-    /// disk is writable. Otherwise returns the reasons, one sentence each.
+    /// Checks that this node is ready to serve: it has joined, its metadata is current, its
+    /// replicas are open and its disk is writable. Otherwise returns the reasons, one sentence
+    /// each.
     pub fn ready(&self) -> Result<(), Vec<String>> {
         let reasons = self.unready_reasons();
         if reasons.is_empty() { Ok(()) } else { Err(reasons) }
@@ -378,7 +389,8 @@ impl Cluster {
             format!("{} is damaged on this node: {reason}", image.name_of(*group))
         });
         reasons.extend(damaged);
-        // A full disk does not make the node unready, because it must serve the requests that free space.
+        // A full disk does not make the node unready, because it must serve the requests that free
+        // space.
         reasons.extend(
             self.replicas.store().failure().map(|(_, reason)| format!("disk failure: {reason}")),
         );

@@ -28,8 +28,9 @@
 //!     └── producer_ids ── unique IDs for idempotent producers
 //! ```
 //!
-//! Settings are made canonical twice: by the node that receives the request, because the controller may run an older version, and
-//! by the controller. Only the controller rejects them, because its metadata is current.
+//! Settings are made canonical twice: by the node that receives the request, because the controller
+//! may run an older version, and by the controller. Only the controller rejects them, because its
+//! metadata is current.
 
 mod access_change;
 mod assignment;
@@ -172,14 +173,15 @@ pub(super) struct ControllerPlanning {
 
 /// This node's membership state.
 struct NodeMembershipState {
-    /// Whether this node has applied all metadata that was committed before it started. Until then, an object that it
-    /// does not know may still exist.
+    /// Whether this node has applied all metadata that was committed before it started. Until then,
+    /// an object that it does not know may still exist.
     caught_up: watch::Sender<bool>,
     /// Whether the replicas on this node have caught up with their leaders since it started.
     replica_catch_up: restart::CatchUp,
     /// The reason why the cluster rejects this node, if it does.
     rejection: watch::Sender<Option<String>>,
-    /// Cancelled when this node begins to shut down. It keeps serving, but reports that it is not ready.
+    /// Cancelled when this node begins to shut down. It keeps serving, but reports that it is not
+    /// ready.
     stopping: CancellationToken,
 }
 
@@ -265,7 +267,8 @@ impl Cluster {
         failures.filter(|(node, _)| !has_joined || *node != NodeId::WHOEVER).collect()
     }
 
-    /// Returns whether this node has peers and all of them have authenticated with the cluster secret since it started.
+    /// Returns whether this node has peers and all of them have authenticated with the cluster
+    /// secret since it started.
     pub fn all_peers_authenticated(&self) -> bool {
         self.router.node().all_peers_authenticated()
     }
@@ -306,8 +309,8 @@ impl Cluster {
         self.image().topic(name).cloned()
     }
 
-    /// Returns a retriable error to send in place of the not-found `error` if this node has not caught up with the
-    /// metadata since it started, because the object may exist after all.
+    /// Returns a retriable error to send in place of the not-found `error` if this node has not
+    /// caught up with the metadata since it started, because the object may exist after all.
     pub fn stale_metadata_error(&self, error: &Error) -> Option<Error> {
         let is_unknown = error.row().status == 404 && error.kind != ErrorKind::NotFound;
         if is_unknown { self.check_caught_up().err() } else { None }
@@ -318,7 +321,8 @@ impl Cluster {
         self.planning.live.views()
     }
 
-    /// Sets (`Some`) cluster-wide settings, or resets (`None`) them to each broker's own configuration.
+    /// Sets (`Some`) cluster-wide settings, or resets (`None`) them to each broker's own
+    /// configuration.
     pub async fn alter_live_settings(
         &self,
         changes: BTreeMap<String, Option<String>>,
@@ -330,7 +334,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Applies the cluster-wide settings to this node whenever they change. Runs for the lifetime of the broker.
+    /// Applies the cluster-wide settings to this node whenever they change. Runs for the lifetime
+    /// of the broker.
     pub(crate) async fn follow_settings(self: Arc<Self>) {
         let mut images = self.router.images();
         let mut live_changes = self.planning.live.subscribe();
@@ -346,8 +351,9 @@ impl Cluster {
         }
     }
 
-    /// Finalizes an upgrade by raising the cluster's feature level to the highest that all brokers support. Afterwards,
-    /// brokers cannot be downgraded. Fails while any broker supports a lower level than the others.
+    /// Finalizes an upgrade by raising the cluster's feature level to the highest that all brokers
+    /// support. Afterwards, brokers cannot be downgraded. Fails while any broker supports a lower
+    /// level than the others.
     pub async fn finalize(&self, deadline: Instant) -> Result<ClusterView, Error> {
         self.change_and_propagate(Change::Finalize, deadline).await?;
         Ok(self.view())
@@ -363,9 +369,11 @@ impl Cluster {
         self.create_assigned_topic(topic, None, deadline).await
     }
 
-    /// Creates a topic like [`Cluster::create_topic`], on the brokers of `assignment` if there is one.
+    /// Creates a topic like [`Cluster::create_topic`], on the brokers of `assignment` if there is
+    /// one.
     ///
-    /// An assignment determines the partition count and the replication factor. If `topic` specifies them, they must match.
+    /// An assignment determines the partition count and the replication factor. If `topic`
+    /// specifies them, they must match.
     pub async fn create_assigned_topic(
         &self,
         mut topic: NewTopic,
@@ -446,7 +454,8 @@ impl Cluster {
         self.add_assigned_partitions(name, count, None, deadline).await
     }
 
-    /// Grows a topic to `count` partitions, with the new ones on the brokers of `assignment` if there is one.
+    /// Grows a topic to `count` partitions, with the new ones on the brokers of `assignment` if
+    /// there is one.
     pub async fn add_assigned_partitions(
         &self,
         name: &TopicName,
@@ -471,8 +480,8 @@ impl Cluster {
         self.topic(name)
     }
 
-    /// Returns the log fault and the reason if the local metadata replica has stopped. The node can then no longer
-    /// follow its cluster.
+    /// Returns the log fault and the reason if the local metadata replica has stopped. The node can
+    /// then no longer follow its cluster.
     pub fn metadata_failure(&self) -> Option<(Option<raft::Fault>, String)> {
         match self.metadata.health() {
             GroupHealth::Broken(reason) => Some((self.metadata.fault(), reason)),

@@ -23,7 +23,8 @@ impl Cluster {
         Ok(plan.iter().map(to_view).collect())
     }
 
-    /// Starts replica moves. Returns once they are recorded in the metadata, without waiting for the data to be copied.
+    /// Starts replica moves. Returns once they are recorded in the metadata, without waiting for
+    /// the data to be copied.
     pub async fn move_replicas(
         &self,
         request: MoveRequest,
@@ -43,7 +44,8 @@ impl Cluster {
         Ok(result.groups.iter().filter_map(to_view).collect())
     }
 
-    /// Plans moves that even out the load across brokers, using the log sizes that the leaders report.
+    /// Plans moves that even out the load across brokers, using the log sizes that the leaders
+    /// report.
     pub async fn plan_balance(&self) -> MoveRequest {
         let image = self.image();
         let partitions = image.topics().flat_map(|(_, topic)| topic.partitions.iter());
@@ -53,14 +55,15 @@ impl Cluster {
         let size = |group: &GroupId| Some((*group, reports.leader(*group)?.1.size_bytes));
         let sizes = groups.iter().filter_map(size).collect();
         let capacity = self.placement_capacity(&image);
-        // Planning compares every replica with every broker, which is slow with thousands of replicas.
+        // Planning compares every replica with every broker, which is slow with thousands of
+        // replicas.
         let planning = blocking(move || balance(&image, &capacity, &sizes));
         let moves = planning.await.unwrap_or_default();
         MoveRequest::Groups { moves, cause: MoveCause::Balance }
     }
 
-    /// Returns whether the move that began at revision `since` is still the group's current move. Checks with the
-    /// controller, because the local metadata may be stale.
+    /// Returns whether the move that began at revision `since` is still the group's current move.
+    /// Checks with the controller, because the local metadata may be stale.
     pub(crate) async fn is_current_move(
         &self,
         group: GroupId,
@@ -97,8 +100,8 @@ impl Cluster {
         self.change(Change::FinishMove { group, since }, deadline).await.map(drop)
     }
 
-    /// Drains a broker, puts it into maintenance, or makes it active again. A drained broker's replicas go to
-    /// `successor` where possible.
+    /// Drains a broker, puts it into maintenance, or makes it active again. A drained broker's
+    /// replicas go to `successor` where possible.
     pub async fn set_broker_state(
         &self,
         broker: NodeId,
@@ -119,8 +122,8 @@ impl Cluster {
             .map(drop)
     }
 
-    /// Permanently removes a broker that has no replicas. A running broker must be decommissioned instead, because
-    /// removal would stop it immediately.
+    /// Permanently removes a broker that has no replicas. A running broker must be decommissioned
+    /// instead, because removal would stop it immediately.
     pub async fn remove_broker(&self, broker: NodeId, deadline: Instant) -> Result<(), Error> {
         if self.image().broker(broker).is_some() && self.first_running(&[broker]).await.is_some() {
             let message = format!("broker {broker} is running: decommission it, or stop it first");

@@ -1,5 +1,5 @@
-//! Decides which brokers can accept new replicas: those that respond and are below their replica limit. Brokers with a
-//! full disk are avoided where possible.
+//! Decides which brokers can accept new replicas: those that respond and are below their replica
+//! limit. Brokers with a full disk are avoided where possible.
 
 use super::Cluster;
 use raft::NodeId;
@@ -88,7 +88,8 @@ impl PlacementCapacity {
         self.check_replica_limit(subject, &live, placement)
     }
 
-    /// Checks a placement that a client chose: each partition needs a live majority to elect its first leader.
+    /// Checks a placement that a client chose: each partition needs a live majority to elect its
+    /// first leader.
     pub(super) fn place_assigned(
         &self,
         image: &Image,
@@ -131,10 +132,12 @@ impl PlacementCapacity {
         Ok(live)
     }
 
-    /// Places the consumer group coordinators. No consumer group can exist without them, so if every broker gets a
-    /// replica anyway, a temporarily unavailable broker does not block the placement as long as a majority responds.
+    /// Places the consumer group coordinators. No consumer group can exist without them, so if
+    /// every broker gets a replica anyway, a temporarily unavailable broker does not block the
+    /// placement as long as a majority responds.
     ///
-    /// `replicas-max` does not apply, because topics may have reached it before the first consumer group.
+    /// `replicas-max` does not apply, because topics may have reached it before the first consumer
+    /// group.
     pub(super) fn place_coordinators(
         &self,
         image: &Image,

@@ -1,7 +1,7 @@
 //! Fresh evidence of which brokers are up, for decisions that must not rely on cached liveness.
 //!
-//! [`Cluster::is_alive`] can be almost two seconds old. A [`Survey`] contains only responses to requests that were sent
-//! after it began.
+//! [`Cluster::is_alive`] can be almost two seconds old. A [`Survey`] contains only responses to
+//! requests that were sent after it began.
 
 use super::Cluster;
 use super::calls::{GetStatus, Probe, ProbeResponse};

@@ -1,7 +1,8 @@
-//! Cluster-wide unique IDs for idempotent producers, allocated from blocks that each broker reserves.
+//! Cluster-wide unique IDs for idempotent producers, allocated from blocks that each broker
+//! reserves.
 //!
-//! A block is numbered by the metadata revision of its reservation, which is unique. IDs that are unused when a broker
-//! stops are never allocated.
+//! A block is numbered by the metadata revision of its reservation, which is unique. IDs that are
+//! unused when a broker stops are never allocated.
 
 use super::{Change, Cluster};
 use parking_lot::MutexGuard;
@@ -23,7 +24,8 @@ impl Cluster {
             let result = self.change(Change::ReserveProducerIds, deadline).await?;
             let mut block = block(result.revision)?;
             let first = block.next();
-            // A concurrent caller may have reserved a block too. The rest of one block is then discarded.
+            // A concurrent caller may have reserved a block too. The rest of one block is then
+            // discarded.
             *self.producer_ids() = block;
             first
         };

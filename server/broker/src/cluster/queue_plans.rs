@@ -14,8 +14,8 @@ use uuid::Uuid;
 
 /// The maximum number of queues in a cluster.
 const QUEUES_MAX: usize = 2000;
-/// The maximum number of queues that read one topic. Their smallest shares of state must fit into one checkpoint of a
-/// partition.
+/// The maximum number of queues that read one topic. Their smallest shares of state must fit into
+/// one checkpoint of a partition.
 const QUEUES_PER_TOPIC_MAX: usize = 256;
 /// That limit while some leaders may not share the size of a checkpoint among the queues.
 const LEVEL_3_QUEUES_PER_TOPIC_MAX: usize = 16;
@@ -34,7 +34,8 @@ pub(crate) struct QueueChange {
     /// Whether the queue is created if it does not exist.
     pub(crate) creates: bool,
     pub(crate) settings: SettingChanges,
-    /// The topics to add, with their start offsets. A topic that the queue already reads keeps its progress.
+    /// The topics to add, with their start offsets. A topic that the queue already reads keeps its
+    /// progress.
     pub(crate) subscribe: QueueOffsets,
     pub(crate) unsubscribe: BTreeSet<Uuid>,
     /// The partitions that start again.
@@ -87,8 +88,8 @@ impl QueueChange {
         Ok(queue)
     }
 
-    /// Fails if the queue exists with other topics or settings. An equal queue is no conflict, so that a client can repeat
-    /// a creation whose response was lost.
+    /// Fails if the queue exists with other topics or settings. An equal queue is no conflict, so
+    /// that a client can repeat a creation whose response was lost.
     pub(crate) fn check_is_new(&self, image: &Image) -> Result<(), Error> {
         let Ok(current) = image.queue(&self.name) else { return Ok(()) };
         let settings = QueueSettings::default().with(&self.settings)?;
@@ -133,7 +134,8 @@ fn check_subscription(image: &Image, queue: &Queue, topic: Uuid) -> Result<(), E
     check_limit("partitions in all queues", partitions, QUEUE_PARTITIONS_MAX)
 }
 
-/// Checks the dead-letter topic. One that became unusable after it was set does not block other changes.
+/// Checks the dead-letter topic. One that became unusable after it was set does not block other
+/// changes.
 fn check_dead_letter_topic(image: &Image, queue: &Queue, is_new: bool) -> Result<(), Error> {
     let Some(name) = &queue.settings.dead_letter_topic else { return Ok(()) };
     let reason = match image.topic(name) {

@@ -5,12 +5,12 @@
 //!   without one           1 2 3 ──move──► 1 3 ──move──► 1 3 2      node 2 deletes its files, then copies the log again
 //! ```
 //!
-//! A move completes only when the other replicas form a quorum with the complete log, so the damaged files are kept for
-//! as long as they may be needed. No state is kept between the two moves: an even number of replicas indicates that one
-//! is missing.
+//! A move completes only when the other replicas form a quorum with the complete log, so the
+//! damaged files are kept for as long as they may be needed. No state is kept between the two
+//! moves: an even number of replicas indicates that one is missing.
 //!
-//! A damaged replica that still runs counts towards its group's quorum. It is replaced only while no other replica is
-//! stopped or damaged.
+//! A damaged replica that still runs counts towards its group's quorum. It is replaced only while
+//! no other replica is stopped or damaged.
 
 use super::Cluster;
 use super::calls::Change;
@@ -25,8 +25,8 @@ use tokio::time::{Instant, sleep};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Requests the replacement of local replicas that have been damaged for `repair-after-ms`. Runs for the lifetime
-    /// of the broker.
+    /// Requests the replacement of local replicas that have been damaged for `repair-after-ms`.
+    /// Runs for the lifetime of the broker.
     pub(crate) async fn run_rebuilds(self: Arc<Self>) {
         self.await_caught_up().await;
         let mut waiting: Vec<((GroupId, Member), Instant)> = Vec::new();
@@ -68,8 +68,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the groups whose local replica still runs although its log is partly damaged, with a description of the
-    /// damage.
+    /// Returns the groups whose local replica still runs although its log is partly damaged, with a
+    /// description of the damage.
     fn running_damaged(&self) -> Vec<(GroupId, String)> {
         let node = self.router.node();
         let is_damaged = |(id, _): &(GroupId, String)| {
@@ -78,8 +78,9 @@ impl Cluster {
         node.damaged().into_iter().filter(is_damaged).collect()
     }
 
-    /// Retires the damaged local replica if its group can do without it, and returns whether it did. A damaged leader
-    /// transfers leadership, because it could not replicate its log to the replacement.
+    /// Retires the damaged local replica if its group can do without it, and returns whether it
+    /// did. A damaged leader transfers leadership, because it could not replicate its log to the
+    /// replacement.
     async fn try_retire(&self, image: &Image, group: GroupId, reason: &str) -> bool {
         let mut others = image.placement(group).map(Placement::candidates).unwrap_or_default();
         others.retain(|node| *node != self.router.id());

@@ -1,8 +1,8 @@
-//! Recovery of groups that lost their quorum permanently. The most complete replica of each group continues alone, and
-//! new replicas join it.
+//! Recovery of groups that lost their quorum permanently. The most complete replica of each group
+//! continues alone, and new replicas join it.
 //!
-//! Acknowledged records that only the lost brokers had are lost. Recovery is therefore never automatic: an operator
-//! names the lost brokers, reviews what would be kept, and confirms.
+//! Acknowledged records that only the lost brokers had are lost. Recovery is therefore never
+//! automatic: an operator names the lost brokers, reviews what would be kept, and confirms.
 
 use super::Cluster;
 use super::calls::{Change, GetReplicaEnds, ReplicaEnd};
@@ -43,7 +43,8 @@ pub struct Recovery {
 /// The audit file of recoveries, in the data directory.
 const RECOVERIES_FILE: &str = "recovered.jsonl";
 
-/// Appends a pending recovery to the audit file: the lost brokers, and the state of the surviving replicas.
+/// Appends a pending recovery to the audit file: the lost brokers, and the state of the surviving
+/// replicas.
 pub fn record_recovery(dir: &Path, lost: &[u64], state: &Value) -> io::Result<()> {
     let line = json!({ "at": Timestamp::now().to_string(), "lost": lost, "had": state });
     let mut file = OpenOptions::new().create(true).append(true).open(dir.join(RECOVERIES_FILE))?;
@@ -52,8 +53,8 @@ pub fn record_recovery(dir: &Path, lost: &[u64], state: &Value) -> io::Result<()
 }
 
 impl Cluster {
-    /// Plans the recovery of the groups that have no quorum without the `lost` brokers. Queries the remaining brokers
-    /// and changes nothing.
+    /// Plans the recovery of the groups that have no quorum without the `lost` brokers. Queries the
+    /// remaining brokers and changes nothing.
     pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Recovery, Error> {
         self.check_caught_up()?;
         let image = self.image();
@@ -85,7 +86,8 @@ impl Cluster {
         let hosts: Vec<NodeId> = hosts.copied().collect::<BTreeSet<_>>().into_iter().collect();
         let (ends, unresponsive) = self.query_log_ends(&hosts, &groups).await;
         if let Some(broker) = unresponsive.first() {
-            // Its log may be the most complete one, and a recovery without it would discard that log.
+            // Its log may be the most complete one, and a recovery without it would discard that
+            // log.
             let message = format!(
                 "broker {broker} has replicas to recover but does not respond; start it, or add it to the lost brokers"
             );
@@ -94,7 +96,8 @@ impl Cluster {
         Ok(plan(&image, &self.placement_capacity(&image), lost, &without_quorum, &ends))
     }
 
-    /// Removes the `lost` brokers and restarts the affected groups from their surviving replicas, using a fresh plan.
+    /// Removes the `lost` brokers and restarts the affected groups from their surviving replicas,
+    /// using a fresh plan.
     pub async fn recover(&self, lost: &[NodeId], deadline: Instant) -> Result<RecoveryView, Error> {
         let Recovery { survivors, view } = self.plan_recovery(lost).await?;
         tracing::warn!(plan = ?view, "recovering replicas without their quorum, as requested");
@@ -110,7 +113,8 @@ impl Cluster {
         Ok(view)
     }
 
-    /// Returns the log ends of the replicas of `groups` that are open on `brokers`, and the brokers that did not respond.
+    /// Returns the log ends of the replicas of `groups` that are open on `brokers`, and the brokers
+    /// that did not respond.
     pub(super) async fn query_log_ends(
         &self,
         brokers: &[NodeId],
@@ -138,8 +142,8 @@ impl Cluster {
         (ends, unresponsive)
     }
 
-    /// Returns the log start offset and the high watermark of each group, from the local replica if there is one and
-    /// otherwise from other brokers.
+    /// Returns the log start offset and the high watermark of each group, from the local replica if
+    /// there is one and otherwise from other brokers.
     pub(crate) async fn offset_ranges(&self, groups: &BTreeSet<GroupId>) -> GroupOffsetRanges {
         let range = |end: &ReplicaEnd| (end.group, (end.log_start, end.high_watermark));
         let requested: Vec<GroupId> = groups.iter().copied().collect();
@@ -202,7 +206,8 @@ fn plan(
         let name = image.name_of(placement.group);
         let candidates = ends.get(&placement.group).into_iter().flatten();
         let mut candidates = candidates.filter(|(node, _)| placement.replicas.contains(node));
-        // The log with the later last entry has every committed entry that either log has (Raft, section 5.4.1).
+        // The log with the later last entry has every committed entry that either log has (Raft,
+        // section 5.4.1).
         let first = candidates.next();
         let best = candidates.fold(first, |best, other| match best {
             Some(best) if best.1.last >= other.1.last => Some(best),

@@ -1,7 +1,9 @@
-//! Gives the group coordinators their full number of replicas as soon as the cluster has enough brokers.
+//! Gives the group coordinators their full number of replicas as soon as the cluster has enough
+//! brokers.
 //!
-//! A coordinator has one replica if it was created in a cluster of fewer than three brokers, or if it was recovered from a
-//! single survivor. Users cannot set its replication factor, so the controller raises it with an ordinary move.
+//! A coordinator has one replica if it was created in a cluster of fewer than three brokers, or if
+//! it was recovered from a single survivor. Users cannot set its replication factor, so the
+//! controller raises it with an ordinary move.
 
 use super::Cluster;
 use super::calls::Change;
@@ -64,7 +66,8 @@ fn unreplicated(image: &Image) -> impl Iterator<Item = &Placement> {
         .filter(|placement| placement.replicas.len() == 1)
 }
 
-/// Plans [`REPLICAS`] replicas for each coordinator that has one, is not moving, and for which there are enough brokers.
+/// Plans [`REPLICAS`] replicas for each coordinator that has one, is not moving, and for which
+/// there are enough brokers.
 fn plan(image: &Image, capacity: &PlacementCapacity) -> Vec<NewPlacement> {
     let mut candidates = capacity.candidates(image, None);
     let mut moves = Vec::new();
@@ -82,7 +85,8 @@ fn plan(image: &Image, capacity: &PlacementCapacity) -> Vec<NewPlacement> {
             replicas.push(next);
         }
         if replicas.len() == REPLICAS {
-            // The first replica is the preferred leader. Rotating spreads the leaders over the brokers.
+            // The first replica is the preferred leader. Rotating spreads the leaders over the
+            // brokers.
             replicas.rotate_left(moves.len() % REPLICAS);
             moves.push(NewPlacement { group: placement.group, replicas });
         }

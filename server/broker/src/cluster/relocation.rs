@@ -1,5 +1,5 @@
-//! Chooses the target brokers for replica moves. It runs on the controller, or on any broker for a dry run, and is a
-//! pure function of the metadata and of which brokers respond.
+//! Chooses the target brokers for replica moves. It runs on the controller, or on any broker for a
+//! dry run, and is a pure function of the metadata and of which brokers respond.
 
 use super::placement_capacity::PlacementCapacity;
 use super::request::{REPLICATION_FACTORS, count};
@@ -227,7 +227,8 @@ fn plan_cancel(
     moves.collect()
 }
 
-/// Chooses a new broker for each replica on `drained`. A repair skips replicas for which no broker is available.
+/// Chooses a new broker for each replica on `drained`. A repair skips replicas for which no broker
+/// is available.
 fn plan_drain(
     image: &Image,
     capacity: &PlacementCapacity,
@@ -297,7 +298,8 @@ fn plan_rebuild(
     for (group, member) in damaged.iter().copied() {
         let mut replicas = target_replicas(image, group).to_vec();
         let Some(index) = replicas.iter().position(|node| *node == member.node) else { continue };
-        // Ignore a newer replica on the same node. Never drop the only copy, and drop one replica of a group at a time.
+        // Ignore a newer replica on the same node. Never drop the only copy, and drop one replica
+        // of a group at a time.
         if image.member(group, member.node) == member && matches!(replicas.len(), 3 | 5) {
             // A replica that is being removed may be damaged too.
             let excluded = image.placement(group).map(Placement::candidates).unwrap_or_default();
@@ -325,8 +327,8 @@ fn choose_broker(
     })
 }
 
-/// Returns the error for a replica that no broker can accept. It is retriable if an unresponsive broker could accept it
-/// later: right after a start, no broker has responded yet.
+/// Returns the error for a replica that no broker can accept. It is retriable if an unresponsive
+/// broker could accept it later: right after a start, no broker has responded yet.
 fn too_few_brokers(
     name: &str,
     factor: usize,

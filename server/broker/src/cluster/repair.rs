@@ -1,5 +1,5 @@
-//! Moves replicas off brokers that are being decommissioned, have been down for too long, or are overloaded. It runs on
-//! the controller, and the targets are planned like those of any other move.
+//! Moves replicas off brokers that are being decommissioned, have been down for too long, or are
+//! overloaded. It runs on the controller, and the targets are planned like those of any other move.
 
 use super::Cluster;
 use super::blocked::BLOCKING_AGE_MS;
@@ -25,7 +25,8 @@ impl Cluster {
         !timeout.is_zero() && broker != self.router.id() && self.liveness.silence(broker) >= timeout
     }
 
-    /// Repairs, drains and balances replicas while this node is the controller. Runs for the lifetime of the broker.
+    /// Repairs, drains and balances replicas while this node is the controller. Runs for the
+    /// lifetime of the broker.
     pub(crate) async fn run_repairs(self: Arc<Self>) {
         let mut ticker = interval(CHECK_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -80,8 +81,8 @@ impl Cluster {
         is_due
     }
 
-    /// Moves replicas to less loaded brokers, provided that all brokers are up and active, no move is in progress, and
-    /// every replica is in sync.
+    /// Moves replicas to less loaded brokers, provided that all brokers are up and active, no move
+    /// is in progress, and every replica is in sync.
     async fn balance_if_healthy(&self, image: &Image) {
         let is_available =
             |broker: NodeId| self.is_alive(broker) && image.state_of(broker) == BrokerState::Active;

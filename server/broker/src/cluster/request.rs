@@ -5,7 +5,8 @@ use protocol::api::TopicSummary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The supported replication factors. They are odd, because an even count tolerates no additional failure.
+/// The supported replication factors. They are odd, because an even count tolerates no additional
+/// failure.
 pub const REPLICATION_FACTORS: &[u32] = &[1, 3, 5];
 
 /// A topic to create.
@@ -15,8 +16,8 @@ pub struct NewTopic {
     pub name: TopicName,
     /// The number of partitions. Defaults to the node's setting.
     pub partitions: Option<u32>,
-    /// The replication factor: 1, 3 or 5, and at most the number of brokers. Defaults to 3, or to 1 with fewer than
-    /// three brokers.
+    /// The replication factor: 1, 3 or 5, and at most the number of brokers. Defaults to 3, or to 1
+    /// with fewer than three brokers.
     pub replication_factor: Option<u32>,
     /// The settings that override the defaults.
     pub config: BTreeMap<String, String>,

@@ -2,8 +2,9 @@
 //!
 //! Two checks keep such a restart from costing a partition its quorum:
 //!
-//! - A node that has started reports that it has caught up only once its replicas have been in sync. The result then stays,
-//!   and it never depends on the replicas of other nodes, so neither load nor a failed peer withdraws a node from service.
+//! - A node that has started reports that it has caught up only once its replicas have been in
+//!   sync. The result then stays, and it never depends on the replicas of other nodes, so neither
+//!   load nor a failed peer withdraws a node from service.
 //! - A node that is asked to stop can first wait until the others have a quorum without it.
 
 use super::Cluster;
@@ -22,7 +23,8 @@ const STOP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Whether this node's replicas have been in sync since it started.
 pub(super) struct CatchUp {
     is_complete: AtomicBool,
-    /// Allows one check at a time, because a check queries every broker and its callers need not authenticate.
+    /// Allows one check at a time, because a check queries every broker and its callers need not
+    /// authenticate.
     check_lock: Semaphore,
 }
 
@@ -33,8 +35,8 @@ impl CatchUp {
 }
 
 impl Cluster {
-    /// Checks that this node is [ready](Self::ready), and that its replicas have caught up with their leaders since it
-    /// started. Otherwise returns the reasons, one sentence each.
+    /// Checks that this node is [ready](Self::ready), and that its replicas have caught up with
+    /// their leaders since it started. Otherwise returns the reasons, one sentence each.
     pub async fn ready_and_caught_up(&self) -> Result<(), Vec<String>> {
         self.ready()?;
         let CatchUp { is_complete, check_lock } = &self.membership.replica_catch_up;
@@ -57,7 +59,8 @@ impl Cluster {
         }
     }
 
-    /// Counts the replicas on this node that are not in sync, but can become so without another broker returning.
+    /// Counts the replicas on this node that are not in sync, but can become so without another
+    /// broker returning.
     async fn count_lagging_replicas(&self) -> usize {
         let image = self.image();
         let node = self.router.id();
@@ -84,9 +87,11 @@ impl Cluster {
         lagging + self.count_behind_leaders(&leaders).await
     }
 
-    /// Counts the groups whose local replica does not reach the current end of its leader's log in time.
+    /// Counts the groups whose local replica does not reach the current end of its leader's log in
+    /// time.
     ///
-    /// A leader's list of in-sync replicas is not sufficient, because it may predate this node's restart.
+    /// A leader's list of in-sync replicas is not sufficient, because it may predate this node's
+    /// restart.
     async fn count_behind_leaders(&self, leaders: &BTreeMap<GroupId, NodeId>) -> usize {
         let groups: Vec<GroupId> = leaders.keys().copied().collect();
         let brokers = leaders.values().copied().collect::<BTreeSet<NodeId>>();
@@ -108,7 +113,8 @@ impl Cluster {
         }
     }
 
-    /// Marks this node as shutting down, and waits for at most `limit` until every group has a quorum without it.
+    /// Marks this node as shutting down, and waits for at most `limit` until every group has a
+    /// quorum without it.
     #[doc(hidden)]
     pub async fn await_safe_stop(&self, limit: Duration) {
         // This comes first, so that two nodes that stop together do not count on each other.
@@ -140,7 +146,8 @@ impl Cluster {
         let node = self.router.id();
         // The check fails only for a node that is not a member, which no quorum needs.
         let obstacle = self.safe_to_stop(node).await.ok()?.in_the_way.into_iter().next()?;
-        // If no other broker stays up, the whole cluster is being stopped, or this node is cut off from it.
+        // If no other broker stays up, the whole cluster is being stopped, or this node is cut off
+        // from it.
         let survey = self.survey(&image, &[]).await;
         let stays_up = |broker: NodeId| broker != node && survey.stays_up(broker);
         image.brokers().any(|broker| stays_up(broker.id)).then_some(obstacle)

@@ -1,11 +1,13 @@
-//! Decides whether a broker can be stopped: each of its groups must keep a majority that can commit.
+//! Decides whether a broker can be stopped: each of its groups must keep a majority that can
+//! commit.
 //!
-//! The decision uses only evidence that was gathered after the request arrived, because a leader's list of in-sync replicas
-//! can be a second old. A replica counts if all of the following hold:
+//! The decision uses only evidence that was gathered after the request arrived, because a leader's
+//! list of in-sync replicas can be a second old. A replica counts if all of the following hold:
 //!
 //! - its leader lists it as in sync;
 //! - its broker responds, is not shutting down, and has disk space for records;
-//! - it is neither stopped nor damaged, and has reached the end that the leader's log had during the request;
+//! - it is neither stopped nor damaged, and has reached the end that the leader's log had during
+//!   the request;
 //! - its broker can reach the other replicas that count.
 //!
 //! A broker is also unsafe to stop while its TLS files would not let it return as it is.
@@ -55,7 +57,8 @@ struct BrokerReports<'a> {
 }
 
 impl Cluster {
-    /// Reports the groups that would lose their majority if `broker` stopped now. Queries every broker.
+    /// Reports the groups that would lose their majority if `broker` stopped now. Queries every
+    /// broker.
     pub async fn safe_to_stop(&self, broker: NodeId) -> Result<StopView, Error> {
         self.safe_to_stop_with_reasons(broker).await.map(|(view, _)| view)
     }
@@ -113,7 +116,8 @@ impl Cluster {
         Ok((StopView { broker: broker.0, safe, in_the_way, unavailable }, reasons))
     }
 
-    /// Waits for enough followers to reach the current end of their leader's log, and returns the obstacles that remain.
+    /// Waits for enough followers to reach the current end of their leader's log, and returns the
+    /// obstacles that remain.
     async fn await_catch_up(
         &self,
         evidence: &BrokerReports<'_>,
@@ -193,7 +197,8 @@ impl BrokerReports<'_> {
         quorums.iter().filter_map(obstacle).collect()
     }
 
-    /// Returns why the replica of `group` on `node` does not count, as the end of a sentence about its broker.
+    /// Returns why the replica of `group` on `node` does not count, as the end of a sentence about
+    /// its broker.
     fn problem(&self, group: GroupId, node: NodeId, has_caught_up: bool) -> Option<&'static str> {
         let leader = self.status.leader(group);
         if !self.survey.0.contains_key(&node) {
@@ -212,7 +217,8 @@ impl BrokerReports<'_> {
     }
 }
 
-/// Returns a sentence that counts the groups that are in the way by their kind, and then each distinct cause.
+/// Returns a sentence that counts the groups that are in the way by their kind, and then each
+/// distinct cause.
 fn summarize(image: &Image, obstacles: &[Obstacle]) -> Vec<String> {
     let groups: BTreeSet<GroupId> = obstacles.iter().map(|it| it.group).collect();
     let partitions = groups.iter().filter(|group| image.group(**group).is_some()).count();

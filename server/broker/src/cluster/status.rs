@@ -1,5 +1,6 @@
-//! The status of every replica, and topic descriptions. All brokers are queried concurrently with a short timeout. A broker that does
-//! not respond is reported as down, and its partitions as leaderless unless another broker leads them.
+//! The status of every replica, and topic descriptions. All brokers are queried concurrently with a
+//! short timeout. A broker that does not respond is reported as down, and its partitions as
+//! leaderless unless another broker leads them.
 
 use super::calls::{GetStatus, GroupStatus, NodeStatus};
 use super::{Cluster, capacity};
@@ -18,7 +19,8 @@ use std::time::Duration;
 use storage::Log;
 use tokio::time::Instant;
 
-/// The timeout of a health query to a broker. It is short, so that problems are reported within two seconds.
+/// The timeout of a health query to a broker. It is short, so that problems are reported within two
+/// seconds.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a broker to describe the partitions that it leads.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -203,7 +205,8 @@ impl Cluster {
 }
 
 impl ClusterStatusReports {
-    /// Returns whether `broker` responded and its replica of `group` is neither stopped nor damaged.
+    /// Returns whether `broker` responded and its replica of `group` is neither stopped nor
+    /// damaged.
     pub(super) fn is_replica_healthy(&self, broker: NodeId, group: GroupId) -> bool {
         !self.unresponsive.contains(&broker)
             && !self.broken.iter().any(|(node, id, _)| (*node, *id) == (broker, group))
@@ -251,15 +254,16 @@ impl ClusterStatusReports {
     }
 }
 
-/// Returns the size in bytes of each group's log. A single blocking task reads all sizes, because there may be
-/// thousands.
+/// Returns the size in bytes of each group's log. A single blocking task reads all sizes, because
+/// there may be thousands.
 async fn log_sizes(groups: &[Group]) -> Vec<u64> {
     let logs: Vec<Log> = groups.iter().map(|group| group.log().clone()).collect();
     let sizes = move || logs.iter().map(|log| log.disk_bytes().unwrap_or(0)).collect();
     blocking(sizes).await.unwrap_or_default()
 }
 
-/// Estimates how many bytes of a log each follower has, assuming that all entries have the same size.
+/// Estimates how many bytes of a log each follower has, assuming that all entries have the same
+/// size.
 fn copied_bytes(group: &Group, followers: &[ReplicaProgress], size: u64) -> Vec<(NodeId, u64)> {
     let state = group.log().state();
     let first = state.purged.map_or(0, |marker| marker.position.index.get());

@@ -1,9 +1,11 @@
 //! Ensures that all brokers use the same location for tiered storage.
 //!
-//! Before the first topic is tiered, every live broker must read a probe that the controller has just written. The
-//! controller then writes the cluster's marker, by which brokers recognize the location from then on.
+//! Before the first topic is tiered, every live broker must read a probe that the controller has
+//! just written. The controller then writes the cluster's marker, by which brokers recognize the
+//! location from then on.
 //!
-//! All paths begin with the cluster id, so two clusters in one location never touch each other's objects.
+//! All paths begin with the cluster id, so two clusters in one location never touch each other's
+//! objects.
 
 use super::Cluster;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
@@ -50,7 +52,8 @@ pub(crate) fn has_tiered_topic(image: &Image) -> bool {
     image.topics().any(|(_, topic)| topic.settings.is_tiered())
 }
 
-/// Checks the location on the controller, if a command makes the first topic tiered. Later topics do not depend on it.
+/// Checks the location on the controller, if a command makes the first topic tiered. Later topics
+/// do not depend on it.
 pub(super) async fn prepare_location(
     cluster: &Cluster,
     command: &Command,
@@ -76,7 +79,8 @@ pub(super) async fn prepare_location(
             Ok(Err(_)) | Err(_) => Err(no_response(&format!("broker {broker}"))),
         }
     };
-    // A broker that has just started does not count as alive yet, but it must be able to read the location too.
+    // A broker that has just started does not count as alive yet, but it must be able to read the
+    // location too.
     let others = image.brokers().map(|it| it.id).filter(|id| {
         *id != router.id() && router.node().reachable(*id).is_ok() && !router.node().is_silent(*id)
     });

@@ -1,4 +1,5 @@
-//! Turns requests that create, grow or configure topics into metadata commands. These are pure functions of the image.
+//! Turns requests that create, grow or configure topics into metadata commands. These are pure
+//! functions of the image.
 
 use super::assignment::ReplicaAssignment;
 use super::placement_capacity::PlacementCapacity;
@@ -159,7 +160,8 @@ pub(super) fn plan_create(
     Ok(Plan::Propose { command, created: Some(created) })
 }
 
-/// Plans a new topic that is a copy. It has its source's settings, so the defaults for new topics do not apply.
+/// Plans a new topic that is a copy. It has its source's settings, so the defaults for new topics
+/// do not apply.
 pub(super) fn plan_copy(
     image: &Image,
     capacity: &PlacementCapacity,
@@ -187,7 +189,8 @@ pub(super) fn plan_copy(
     })
 }
 
-/// Plans the growth of a topic to `requested` partitions. An assignment covers the new partitions only.
+/// Plans the growth of a topic to `requested` partitions. An assignment covers the new partitions
+/// only.
 pub(super) fn plan_growth(
     image: &Image,
     capacity: &PlacementCapacity,
@@ -232,8 +235,8 @@ fn matches_layout(topic: &Topic, new: &NewTopic) -> bool {
         && new.replication_factor.is_none_or(|factor| factor == topic.replication_factor())
 }
 
-/// Checks that only the topic that the schema registry reads is assigned to it. `topic` has the name and the partition
-/// count, or is `None` for the defaults of all topics.
+/// Checks that only the topic that the schema registry reads is assigned to it. `topic` has the
+/// name and the partition count, or is `None` for the defaults of all topics.
 fn check_registry(settings: &Settings, topic: Option<(&TopicName, u32)>) -> Result<(), Error> {
     if !settings.is_registry() || topic == Some((&registry::topic_name(), 1)) {
         return Ok(());

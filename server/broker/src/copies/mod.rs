@@ -1,9 +1,10 @@
 //! Keeps other writers out of the topics that a mirror or a restore is writing.
 //!
-//! The metadata records which session has claimed a topic, and the session sends heartbeats to the controller. A write to a
-//! claimed topic waits until one of two things happens. If the session sends further heartbeats, the write is refused. If
-//! the session expires, the controller records that the topic has other writers, and the write proceeds. A write that
-//! follows the kill of a mirror therefore succeeds after a delay, and the next mirror knows about it.
+//! The metadata records which session has claimed a topic, and the session sends heartbeats to the
+//! controller. A write to a claimed topic waits until one of two things happens. If the session
+//! sends further heartbeats, the write is refused. If the session expires, the controller records
+//! that the topic has other writers, and the write proceeds. A write that follows the kill of a
+//! mirror therefore succeeds after a delay, and the next mirror knows about it.
 
 mod sessions;
 
@@ -28,11 +29,13 @@ use uuid::Uuid;
 pub(super) const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The longest session timeout.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_mins(1);
-/// The heartbeats that prove that a session is running. The first may have been sent just before the session was killed.
+/// The heartbeats that prove that a session is running. The first may have been sent just before
+/// the session was killed.
 const HEARTBEATS_AWAITED: u64 = 2;
 /// The interval at which a waiting request checks for heartbeats.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// The maximum number of writes per node that wait for the controller's decision. Further ones fail with a retriable error.
+/// The maximum number of writes per node that wait for the controller's decision. Further ones fail
+/// with a retriable error.
 const WAITING_WRITES_MAX: usize = 64;
 
 /// The sessions of mirrors and restores that write to this cluster.
@@ -122,7 +125,8 @@ impl Copies {
         self.router.route(self, &self.controller(), GetMirrors, deadline).await
     }
 
-    /// Returns the status of all mirrored topics if this node is the controller, and an empty list otherwise.
+    /// Returns the status of all mirrored topics if this node is the controller, and an empty list
+    /// otherwise.
     pub fn local_mirrors(&self) -> Vec<MirrorView> {
         let status = |sessions: MutexGuard<'_, Sessions>| {
             sessions.mirrors(&self.router.image(), Instant::now())
@@ -160,7 +164,8 @@ impl Copies {
         Err(Error::new(ErrorKind::PolicyViolation, message))
     }
 
-    /// Returns whether a running session has claimed a topic. Waits until the session sends heartbeats or expires.
+    /// Returns whether a running session has claimed a topic. Waits until the session sends
+    /// heartbeats or expires.
     pub(super) async fn check_claim(
         &self,
         topic: Uuid,
@@ -187,7 +192,8 @@ impl Copies {
         Ok(sessions)
     }
 
-    /// Confirms that no other node has become the controller, which would receive the heartbeats instead.
+    /// Confirms that no other node has become the controller, which would receive the heartbeats
+    /// instead.
     async fn confirm_leadership(
         &self,
         target: &Target,

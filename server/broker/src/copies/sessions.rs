@@ -1,4 +1,5 @@
-//! The heartbeats and progress reports of copy sessions. Only the controller has them, and only in memory.
+//! The heartbeats and progress reports of copy sessions. Only the controller has them, and only in
+//! memory.
 
 use protocol::api::{CopyKind, CopyState, MirrorReport, MirrorView, TopicReport};
 use server_core::error::{Error, ErrorKind};
@@ -10,14 +11,16 @@ use uuid::Uuid;
 
 /// The number of sessions whose heartbeats are tracked.
 const SESSIONS_MAX: usize = 256;
-/// How long a session's errors about topics that it has not claimed are shown after its last heartbeat.
+/// How long a session's errors about topics that it has not claimed are shown after its last
+/// heartbeat.
 const UNCLAIMED_ERROR_TTL: Duration = Duration::from_secs(10);
 
 /// The sessions from which the controller has received heartbeats in one term.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     term: u64,
-    /// When this controller first used the table. A session without heartbeats expires relative to this time.
+    /// When this controller first used the table. A session without heartbeats expires relative to
+    /// this time.
     since: Option<Instant>,
     by_id: BTreeMap<Uuid, Session>,
 }

@@ -26,7 +26,8 @@ pub(crate) struct CommitForward {
     pub(super) metadata_revision: u64,
 }
 
-/// The offsets of a coordinator, by group. Their size is bounded by that of the coordinator's state.
+/// The offsets of a coordinator, by group. Their size is bounded by that of the coordinator's
+/// state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ExportedOffsets(Vec<(GroupName, Vec<OffsetCommit>)>);
 
@@ -74,7 +75,8 @@ impl ConsumerGroups {
         Ok(exported)
     }
 
-    /// Commits offsets for a group from outside of it. Partitions that a member owns make the commit fail.
+    /// Commits offsets for a group from outside of it. Partitions that a member owns make the
+    /// commit fail.
     pub async fn import_offsets(
         &self,
         group: GroupName,

@@ -1,8 +1,8 @@
 //! Inter-broker calls for consumer groups, served by the leader of the group's coordinator.
 //!
-//! Every call can be retried after a lost response: a join carries its attempt ID, a poll its ticket, and a commit
-//! absolute offsets, and the other calls are idempotent. A change that never gets a response still has an unknown
-//! outcome.
+//! Every call can be retried after a lost response: a join carries its attempt ID, a poll its
+//! ticket, and a commit absolute offsets, and the other calls are idempotent. A change that never
+//! gets a response still has an unknown outcome.
 
 use super::describe::{GroupListingRow, GroupSnapshot};
 use super::request::OffsetReset;
@@ -17,8 +17,8 @@ use server_core::coordinator::{
 use server_core::error::{Error, ErrorKind};
 use std::time::Duration;
 
-/// Defines calls by kind, request type, reply type, retry safety, and optionally the error that shows that an earlier
-/// attempt succeeded.
+/// Defines calls by kind, request type, reply type, retry safety, and optionally the error that
+/// shows that an earlier attempt succeeded.
 macro_rules! calls {
     ($($kind:literal $call:ty => $reply:ty, $retry_safety:ident $(, $gone:ident => $done:expr)?;)*) => { $(
         impl Call for $call {
@@ -185,7 +185,8 @@ pub(crate) struct GetCommitted {
     pub(super) partitions: Option<Vec<TopicPartition>>,
 }
 
-/// Requests offsets like [`GetCommitted`], each with whether a transaction is replacing it. Needs feature level 2.
+/// Requests offsets like [`GetCommitted`], each with whether a transaction is replacing it. Needs
+/// feature level 2.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetOffsetsWithStability {
     pub(super) group: GroupName,
@@ -238,8 +239,8 @@ pub(crate) struct GetPositions {
     pub(super) member: MemberId,
 }
 
-/// Queries whether the client received the complete response to a poll. It is sent to the node that served the poll,
-/// which need not be the coordinator.
+/// Queries whether the client received the complete response to a poll. It is sent to the node that
+/// served the poll, which need not be the coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CheckPollDelivery {
     pub(super) group: GroupName,

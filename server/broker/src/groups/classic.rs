@@ -68,7 +68,8 @@ impl CurrentGroup {
     }
 }
 
-/// Returns the topics that a member subscribes to. They are known only if the group's protocol type is `consumer`.
+/// Returns the topics that a member subscribes to. They are known only if the group's protocol type
+/// is `consumer`.
 pub(super) fn member_topics(member: &ClassicMember, group: &ClassicGroup) -> Vec<String> {
     if group.protocol_type != CONSUMER {
         return Vec::new();
@@ -87,7 +88,8 @@ impl ClassicGroups {
         }
     }
 
-    /// Returns a counter that increases whenever a group changes its rebalance phase, to wake waiting requests.
+    /// Returns a counter that increases whenever a group changes its rebalance phase, to wake
+    /// waiting requests.
     pub(super) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
@@ -137,14 +139,16 @@ impl ClassicGroups {
         self.leader_state(term).clock.wake_at(due, tokio::time::Instant::now().into_std()).into()
     }
 
-    /// Returns the semaphore that admits one task at a time to replicate the group, if the group has unreplicated changes.
+    /// Returns the semaphore that admits one task at a time to replicate the group, if the group
+    /// has unreplicated changes.
     pub(super) fn pending_store(&self, term: u64, name: &GroupName) -> Option<Arc<Semaphore>> {
         let state = self.leader_state(term);
         let group = state.groups.get(name).filter(|group| group.rebalancer.needs_store())?;
         Some(Arc::clone(&group.store_lock))
     }
 
-    /// Returns whether members are joining or leaving the group, which its replicated state does not show yet.
+    /// Returns whether members are joining or leaving the group, which its replicated state does
+    /// not show yet.
     pub(super) fn is_rebalancing(&self, term: u64, name: &GroupName) -> bool {
         let state = self.leader_state(term);
         state.groups.get(name).is_some_and(|group| group.rebalancer.state() != ClassicState::Stable)
@@ -171,14 +175,16 @@ impl ClassicGroups {
         }
     }
 
-    /// Returns the names of all classic and native groups, including those that are not replicated yet.
+    /// Returns the names of all classic and native groups, including those that are not replicated
+    /// yet.
     pub(super) fn all_names(&self) -> BTreeSet<GroupName> {
         let mut names = self.names();
         self.committed.with_groups(|groups| names.extend(groups.iter().map(|it| it.0.clone())));
         names
     }
 
-    /// Returns the names of the classic groups that have members, including those that are not replicated yet.
+    /// Returns the names of the classic groups that have members, including those that are not
+    /// replicated yet.
     pub(super) fn names(&self) -> BTreeSet<GroupName> {
         let state = self.leader_state.lock();
         let mut names: BTreeSet<GroupName> = state.groups.keys().cloned().collect();

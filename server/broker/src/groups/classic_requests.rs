@@ -1,5 +1,5 @@
-//! Requests from members of classic groups. Kafka clients locate a group's coordinator themselves, so these requests
-//! are never forwarded: any other broker responds that it is not the coordinator.
+//! Requests from members of classic groups. Kafka clients locate a group's coordinator themselves,
+//! so these requests are never forwarded: any other broker responds that it is not the coordinator.
 
 use super::ConsumerGroups;
 use super::classic::CurrentGroup;
@@ -22,14 +22,15 @@ use std::time::Duration;
 use storage::planted;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The lowest epoch of a KIP-848 member. Epoch 0 means joining, so a member reports this one while its group has had
-/// nothing to assign and is still in generation 0.
+/// The lowest epoch of a KIP-848 member. Epoch 0 means joining, so a member reports this one while
+/// its group has had nothing to assign and is still in generation 0.
 pub const FIRST_EPOCH: u32 = 1;
 /// The timeout for replicating a change of a group.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for a coordinator to confirm its leadership.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The delay between lease renewal attempts. It prevents a busy loop, because a stopped Raft group fails immediately.
+/// The delay between lease renewal attempts. It prevents a busy loop, because a stopped Raft group
+/// fails immediately.
 const LEASE_BACKOFF: Duration = Duration::from_millis(10);
 
 /// The reason why a request from a classic member failed.
@@ -110,8 +111,8 @@ impl ConsumerGroups {
         Ok(ClassicRequestContext { groups: self, coordinator, target, name, term })
     }
 
-    /// Returns the broker that currently coordinates a group, if known. Creates the coordinators if there are none, and
-    /// waits briefly for an election in progress.
+    /// Returns the broker that currently coordinates a group, if known. Creates the coordinators if
+    /// there are none, and waits briefly for an election in progress.
     pub async fn find_coordinator(&self, name: &GroupName) -> Result<Option<raft::NodeId>, Error> {
         let target = self.coordinator_of(name, Instant::now() + STORE_TIMEOUT).await?;
         let placement = Placement::new(target.group, target.candidates);
@@ -149,7 +150,8 @@ impl ConsumerGroups {
         }
     }
 
-    /// Returns the assignment that the leader of a classic group computed for the member, once it is replicated.
+    /// Returns the assignment that the leader of a classic group computed for the member, once it
+    /// is replicated.
     pub async fn sync_classic(
         &self,
         name: &GroupName,
@@ -197,8 +199,9 @@ impl ConsumerGroups {
         Ok(results)
     }
 
-    /// Commits offsets for a member, or without a member if the group is empty. Returns the partitions that were
-    /// skipped because another member owns them: a former owner must not rewind the new owner's offsets.
+    /// Commits offsets for a member, or without a member if the group is empty. Returns the
+    /// partitions that were skipped because another member owns them: a former owner must not
+    /// rewind the new owner's offsets.
     pub async fn commit_classic(
         &self,
         name: &GroupName,
@@ -255,8 +258,9 @@ impl ConsumerGroups {
         })
     }
 
-    /// Checks the member that a transactional producer names with its offsets, and returns the group's coordinator and
-    /// the committer. A producer may name no member, and may commit during a rebalance.
+    /// Checks the member that a transactional producer names with its offsets, and returns the
+    /// group's coordinator and the committer. A producer may name no member, and may commit during
+    /// a rebalance.
     pub(crate) async fn transactional_committer(
         &self,
         name: &GroupName,

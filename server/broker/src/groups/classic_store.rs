@@ -1,4 +1,5 @@
-//! Replication of classic groups. One task at a time proposes a group's state, and all other requests wait for it.
+//! Replication of classic groups. One task at a time proposes a group's state, and all other
+//! requests wait for it.
 
 use super::coordinator::{CoordinatorContext, RETRY_BACKOFF, now_ms};
 use crate::routing::NotServed;
@@ -9,10 +10,11 @@ use server_core::error::{Error, ErrorKind};
 use tokio::time::{Instant, timeout_at};
 
 impl CoordinatorContext<'_> {
-    /// Replicates a classic group if it has unreplicated changes, or waits for the task that is doing so.
+    /// Replicates a classic group if it has unreplicated changes, or waits for the task that is
+    /// doing so.
     ///
-    /// A state that the coordinator rejects permanently is not an error here: the members' `SyncGroup` requests report
-    /// it.
+    /// A state that the coordinator rejects permanently is not an error here: the members'
+    /// `SyncGroup` requests report it.
     pub(super) async fn store_classic(&self, term: u64, name: &GroupName) -> Result<(), NotServed> {
         let classics = &self.coordinator.classics;
         let Some(store_lock) = classics.pending_store(term, name) else { return Ok(()) };
@@ -51,7 +53,8 @@ impl CoordinatorContext<'_> {
         Ok(())
     }
 
-    /// Processes the expired timers of the coordinator's classic groups, and returns when to check again.
+    /// Processes the expired timers of the coordinator's classic groups, and returns when to check
+    /// again.
     pub(super) async fn tick_classics(&self, term: u64) -> Option<Instant> {
         let classics = &self.coordinator.classics;
         let mut next = None;

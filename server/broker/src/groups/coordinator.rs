@@ -1,7 +1,7 @@
 //! A coordinator of consumer groups on this node: its replica, and the timers that its leader runs.
 //!
-//! Every replicated state change is a command. Only the leader decides when a timed command is due, by its own clock,
-//! and proposes it. The proposals of a deposed leader fail.
+//! Every replicated state change is a command. Only the leader decides when a timed command is due,
+//! by its own clock, and proposes it. The proposals of a deposed leader fail.
 
 use super::ConsumerGroups;
 use super::classic::ClassicGroups;
@@ -38,7 +38,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The term of a group's first leader.
 const FIRST_TERM: u64 = 1;
-/// Changes within this interval are processed together, which bounds the cost of many small commits.
+/// Changes within this interval are processed together, which bounds the cost of many small
+/// commits.
 pub(super) const COALESCE_INTERVAL: Duration = Duration::from_millis(10);
 /// The timeout of a timer-driven command.
 const TIMER_COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -119,7 +120,8 @@ impl Coordinator {
         leadership.share_groups.expire(now);
     }
 
-    /// Confirms the quorum regularly while this node leads groups with members. Runs as long as the replica.
+    /// Confirms the quorum regularly while this node leads groups with members. Runs as long as the
+    /// replica.
     async fn run_session_clock(self: Arc<Self>) {
         let mut roles = self.group.watch_role();
         let mut memberships = self.groups.changes();
@@ -150,7 +152,8 @@ impl Coordinator {
             let confirmed = self.leadership(term).clock().confirmed_at().map(Instant::from_std);
             let next = match confirmed.map(|confirmed| confirmed + CONFIRM_INTERVAL) {
                 Some(next) if started_at < next => next,
-                // The first confirmation only starts the clocks, and the election has just shown a quorum.
+                // The first confirmation only starts the clocks, and the election has just shown a
+                // quorum.
                 None => {
                     self.confirm_clocks(term);
                     continue;
@@ -176,7 +179,8 @@ pub(crate) struct GroupProgress {
     pub(crate) name: GroupName,
     /// The number of members.
     pub(crate) members: usize,
-    /// The next offset to consume in each partition that has a committed offset or is assigned to a member.
+    /// The next offset to consume in each partition that has a committed offset or is assigned to a
+    /// member.
     pub(crate) next_offsets: Vec<(TopicPartition, u64)>,
 }
 
@@ -195,14 +199,15 @@ pub(super) struct CoordinatorContext<'a> {
 }
 
 impl CoordinatorContext<'_> {
-    /// Returns the term in which this node leads the coordinator, or an error that names the leader.
+    /// Returns the term in which this node leads the coordinator, or an error that names the
+    /// leader.
     pub(super) fn leader_term(&self) -> Result<u64, NotServed> {
         let term = self.coordinator.term();
         term.ok_or_else(|| self.groups.router.not_leader(self.coordinator.group.leader()))
     }
 
-    /// Confirms that this node still leads the coordinator and has applied everything that was committed before the
-    /// call.
+    /// Confirms that this node still leads the coordinator and has applied everything that was
+    /// committed before the call.
     pub(super) async fn confirm_leadership(&self) -> Result<u64, NotServed> {
         let term = self.leader_term()?;
         let _stage = stages::begin(Stage::Confirm, Some(self.coordinator.group.id()));
@@ -216,8 +221,8 @@ impl CoordinatorContext<'_> {
         }
     }
 
-    /// Proposes a command and returns its result. If the coordinator is full, evicts empty groups without offsets and
-    /// retries.
+    /// Proposes a command and returns its result. If the coordinator is full, evicts empty groups
+    /// without offsets and retries.
     pub(super) async fn execute(&self, command: &Command) -> Result<Applied, NotServed> {
         self.execute_entry(|| self.propose(command)).await
     }
@@ -279,8 +284,8 @@ impl CoordinatorContext<'_> {
         self.groups.router.image().has_level(FENCING_LEVEL)
     }
 
-    /// Records that a member has the records below the offsets that it has just committed. They are not delivered again,
-    /// even if the node that sent them can no longer confirm that.
+    /// Records that a member has the records below the offsets that it has just committed. They are
+    /// not delivered again, even if the node that sent them can no longer confirm that.
     pub(super) fn confirm_deliveries(
         &self,
         term: u64,
@@ -306,8 +311,9 @@ impl CoordinatorContext<'_> {
         }
     }
 
-    /// Removes the oldest groups that have neither members nor offsets, unless another request has done so since the
-    /// count of evictions was `evictions`. Returns whether capacity may have been freed.
+    /// Removes the oldest groups that have neither members nor offsets, unless another request has
+    /// done so since the count of evictions was `evictions`. Returns whether capacity may have been
+    /// freed.
     async fn evict_vacant(&self, evictions: u64) -> Result<bool, NotServed> {
         let Ok(_permit) = timeout_at(self.deadline, self.coordinator.eviction_lock.acquire()).await
         else {
@@ -334,8 +340,8 @@ impl CoordinatorContext<'_> {
 }
 
 impl ConsumerGroups {
-    /// Opens a coordinator's replica and starts its timer tasks, which run until it is closed. Returns the replica and its
-    /// transactions.
+    /// Opens a coordinator's replica and starts its timer tasks, which run until it is closed.
+    /// Returns the replica and its transactions.
     pub(crate) async fn open(
         self: &Arc<Self>,
         spec: GroupSpec,
@@ -454,7 +460,8 @@ impl ConsumerGroups {
             leadership.due_within(groups, catalog, moment, self.rebalance_delay)
         });
         due.commands.retain(|command| {
-            // Classic members that are still joining would lose the offsets that they are about to fetch.
+            // Classic members that are still joining would lose the offsets that they are about to
+            // fetch.
             !matches!(command, Command::Abandon { group, .. } | Command::ExpireOffsets { group, .. }
                 if coordinator.classics.is_rebalancing(term, group))
         });
@@ -465,10 +472,12 @@ impl ConsumerGroups {
         let mut outcome = stream::iter(due.commands)
             .map(|command| async move {
                 if let Command::Assign { group, .. } = &command {
-                    // Store the start offsets first, because an assigned partition no longer counts as new.
+                    // Store the start offsets first, because an assigned partition no longer counts
+                    // as new.
                     match context.store_starts(group, None, topics).await {
                         Err(NotServed::Failed(error)) if error.kind == ErrorKind::GroupFull => {
-                            // The member then starts at the end that the log has when it first reads.
+                            // The member then starts at the end that the log has when it first
+                            // reads.
                             tracing::warn!(%group, %error, "cannot store the group's start offsets");
                         }
                         outcome => outcome?,

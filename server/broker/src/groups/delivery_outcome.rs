@@ -1,4 +1,5 @@
-//! Calls that depend on whether a member's last delivery arrived, which only the node that served the poll knows.
+//! Calls that depend on whether a member's last delivery arrived, which only the node that served
+//! the poll knows.
 
 use super::ConsumerGroups;
 use super::calls::CheckPollDelivery;
@@ -14,8 +15,9 @@ use tokio::time::Instant;
 const DELIVERY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ConsumerGroups {
-    /// Makes a call that depends on whether a member's last delivery arrived. The call carries this node's receipt. If
-    /// another node served the last poll, that node is queried and the call is repeated.
+    /// Makes a call that depends on whether a member's last delivery arrived. The call carries this
+    /// node's receipt. If another node served the last poll, that node is queried and the call is
+    /// repeated.
     pub(super) async fn call_with_receipt<C, T>(
         &self,
         group: &GroupName,
@@ -39,8 +41,8 @@ impl ConsumerGroups {
         }
     }
 
-    /// Returns whether delivery `number` arrived, according to the node that sent it. If that node is unreachable,
-    /// the delivery counts as lost.
+    /// Returns whether delivery `number` arrived, according to the node that sent it. If that node
+    /// is unreachable, the delivery counts as lost.
     async fn has_arrived(
         &self,
         group: &GroupName,

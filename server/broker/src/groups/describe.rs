@@ -1,4 +1,5 @@
-//! Descriptions of consumer groups, which combine the coordinator's state with log offsets from the partition leaders.
+//! Descriptions of consumer groups, which combine the coordinator's state with log offsets from the
+//! partition leaders.
 
 use super::ConsumerGroups;
 use super::classic::{CurrentGroup, member_topics};
@@ -132,7 +133,8 @@ impl GroupSnapshot {
     }
 }
 
-/// Maps each partition to its owner, or to the member that it is being assigned to if it has no owner.
+/// Maps each partition to its owner, or to the member that it is being assigned to if it has no
+/// owner.
 fn partition_owners(members: &[MemberView]) -> BTreeMap<TopicPartition, &str> {
     let mut owners = BTreeMap::new();
     let targets = members.iter().map(|member| (member, &member.target));
@@ -153,7 +155,8 @@ fn classic_generation(group: &ClassicGroup) -> u32 {
     u32::try_from(group.generation).unwrap_or_default()
 }
 
-/// Describes a member of a classic group. Its topics and partitions are known only if the protocol type is `consumer`.
+/// Describes a member of a classic group. Its topics and partitions are known only if the protocol
+/// type is `consumer`.
 fn classic_view(id: &str, member: &ClassicMember, group: &ClassicGroup) -> MemberView {
     let topics = member_topics(member, group);
     let assignment = Bytes::copy_from_slice(&member.assignment);
@@ -258,8 +261,8 @@ fn lag_view(
 }
 
 impl ConsumerGroups {
-    /// Describes a group, with the log offsets and the lag of every partition that is assigned or has a committed
-    /// offset.
+    /// Describes a group, with the log offsets and the lag of every partition that is assigned or
+    /// has a committed offset.
     pub(super) async fn view(&self, snapshot: &GroupSnapshot, coordinator: u64) -> GroupView {
         let image = self.router.image();
         // Ignore offsets from an earlier topic of the same name.
@@ -311,7 +314,8 @@ impl ConsumerGroups {
     }
 }
 
-/// Returns whether a committed offset belongs to the current topic, rather than to a deleted topic of the same name.
+/// Returns whether a committed offset belongs to the current topic, rather than to a deleted topic
+/// of the same name.
 pub(super) fn is_current_offset(image: &Image, tp: &TopicPartition, stored: &Committed) -> bool {
     image.topic(&tp.topic).is_ok_and(|topic| topic.id == stored.topic_id)
 }

@@ -1,5 +1,5 @@
-//! Consumer groups, accessible through any node. Each group is managed by the leader of one coordinator, whose state
-//! machine is [`server_core::coordinator`].
+//! Consumer groups, accessible through any node. Each group is managed by the leader of one
+//! coordinator, whose state machine is [`server_core::coordinator`].
 //!
 //! ```text
 //!   any node                                   the coordinator's leader
@@ -14,9 +14,9 @@
 //!
 //! Kafka clients that use the classic protocol compute the assignment themselves: see [`classic`].
 //!
-//! Replicated state survives failover. State that only the leader keeps (the last heartbeats, and the positions of
-//! members with `delivery=server`) is rebuilt by the next leader, so no records are lost but some may be delivered
-//! twice.
+//! Replicated state survives failover. State that only the leader keeps (the last heartbeats, and
+//! the positions of members with `delivery=server`) is rebuilt by the next leader, so no records
+//! are lost but some may be delivered twice.
 
 mod bulk;
 mod calls;
@@ -82,11 +82,12 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-/// The maximum number of heartbeats from this node that may long-poll a coordinator, because each occupies an
-/// inter-broker call slot. Beyond it, a poll checks for assignment changes only when its next heartbeat is due.
+/// The maximum number of heartbeats from this node that may long-poll a coordinator, because each
+/// occupies an inter-broker call slot. Beyond it, a poll checks for assignment changes only when
+/// its next heartbeat is due.
 const WAITING_HEARTBEATS_MAX: usize = 256;
-/// The longest that a heartbeat waits locally when too many are long-polling. It cannot see assignment changes during
-/// that time.
+/// The longest that a heartbeat waits locally when too many are long-polling. It cannot see
+/// assignment changes during that time.
 const LOCAL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The consumer groups of the cluster, and the coordinators on this node.
@@ -147,7 +148,8 @@ impl ConsumerGroups {
         })
     }
 
-    /// Handles a member's heartbeat, which acknowledges a generation, and returns the member's assignment.
+    /// Handles a member's heartbeat, which acknowledges a generation, and returns the member's
+    /// assignment.
     pub async fn heartbeat(
         &self,
         request: Heartbeat,
@@ -180,8 +182,8 @@ impl ConsumerGroups {
         self.call_coordinator(&group, subscribe, deadline).await
     }
 
-    /// Removes a member. With auto-commit, first commits the records that it has received: those in responses that
-    /// arrived, or in deliveries that its polls acknowledged.
+    /// Removes a member. With auto-commit, first commits the records that it has received: those in
+    /// responses that arrived, or in deliveries that its polls acknowledged.
     pub async fn leave(
         &self,
         group: &GroupName,
@@ -192,7 +194,8 @@ impl ConsumerGroups {
         self.call_with_receipt(group, member, leave, deadline).await
     }
 
-    /// Removes a member without committing its last delivery, whose records the group then reads again.
+    /// Removes a member without committing its last delivery, whose records the group then reads
+    /// again.
     pub async fn leave_without_commit(
         &self,
         group: &GroupName,
@@ -219,7 +222,8 @@ impl ConsumerGroups {
         self.store_offsets(&group, committer, offsets, deadline).await
     }
 
-    /// Commits the offsets that follow the records that a member with `delivery=server` has received.
+    /// Commits the offsets that follow the records that a member with `delivery=server` has
+    /// received.
     pub async fn commit_received(
         &self,
         group: &GroupName,
@@ -231,10 +235,12 @@ impl ConsumerGroups {
         self.call_with_receipt(group, member, commit, deadline).await
     }
 
-    /// Returns a group's committed offsets for `partitions` in the given order, or for all partitions. The result
-    /// includes every commit that was acknowledged before the call. An unknown group has no offsets.
+    /// Returns a group's committed offsets for `partitions` in the given order, or for all
+    /// partitions. The result includes every commit that was acknowledged before the call. An
+    /// unknown group has no offsets.
     ///
-    /// Waits briefly for offsets that an open transaction has committed, and then fails with `UnstableOffsets`.
+    /// Waits briefly for offsets that an open transaction has committed, and then fails with
+    /// `UnstableOffsets`.
     pub async fn committed_offsets(
         &self,
         group: &GroupName,
@@ -292,7 +298,8 @@ impl ConsumerGroups {
         Ok(self.view(&snapshot, leader).await)
     }
 
-    /// Lists the members of a group, each with the address from which it joined, if that was recorded.
+    /// Lists the members of a group, each with the address from which it joined, if that was
+    /// recorded.
     #[doc(hidden)]
     pub async fn members_with_hosts(
         &self,
@@ -301,8 +308,8 @@ impl ConsumerGroups {
         Ok(self.fetch_snapshot(group).await?.1.members_with_hosts())
     }
 
-    /// Returns the position of a member with `delivery=server` in each of its partitions. A position is `None` if
-    /// nothing was delivered or committed yet.
+    /// Returns the position of a member with `delivery=server` in each of its partitions. A
+    /// position is `None` if nothing was delivered or committed yet.
     pub async fn positions(
         &self,
         group: &GroupName,
@@ -356,7 +363,8 @@ impl ConsumerGroups {
         self.call_coordinator(group, commit, deadline).await
     }
 
-    /// Validates offsets and binds them to the current IDs of their topics. Also returns the metadata revision.
+    /// Validates offsets and binds them to the current IDs of their topics. Also returns the
+    /// metadata revision.
     fn bind_offsets(&self, offsets: Vec<NewOffset>) -> Result<(Vec<OffsetCommit>, u64), Error> {
         let image = self.router.image();
         let mut rows = Vec::with_capacity(offsets.len());

@@ -1,7 +1,7 @@
 //! The user and the address from which a member joined.
 //!
-//! They are replicated among the member's settings, which every release can store. The coordinator matches the member's
-//! pattern against that user's ACLs, and Kafka's tools show the address.
+//! They are replicated among the member's settings, which every release can store. The coordinator
+//! matches the member's pattern against that user's ACLs, and Kafka's tools show the address.
 
 use super::request::JoinGroup;
 use crate::access::{Access, Credential, Identity};
@@ -16,11 +16,13 @@ use std::sync::Arc;
 const PREFIX: &str = "origin.";
 const HOST: &str = "origin.host";
 const USER: &str = "origin.user";
-/// Present if an identity provider authenticated the user, who then inherits nothing from an administrator of that name.
+/// Present if an identity provider authenticated the user, who then inherits nothing from an
+/// administrator of that name.
 const FROM_PROVIDER: &str = "origin.provider";
 
 impl JoinGroup {
-    /// Records the client that adds the member. Its pattern then matches only topics that this client may describe.
+    /// Records the client that adds the member. Its pattern then matches only topics that this
+    /// client may describe.
     #[must_use]
     pub fn with_origin(mut self, identity: &Identity, host: IpAddr) -> Self {
         self.settings.insert(HOST.to_owned(), host.to_string());
@@ -50,7 +52,8 @@ pub(super) struct MemberAcls(pub(super) Arc<Access>);
 
 impl MemberAcls {
     fn permissions(&self, member: &MemberSpec, user: &str) -> Option<Arc<Permissions>> {
-        // Each request of the member is authenticated by itself, so the credential's expiry does not matter here.
+        // Each request of the member is authenticated by itself, so the credential's expiry does
+        // not matter here.
         let proof = if member.settings.contains_key(FROM_PROVIDER) {
             Credential::Signed { until: i64::MAX }
         } else {

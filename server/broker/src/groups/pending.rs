@@ -1,5 +1,5 @@
-//! Offsets in transactions. A group's coordinator takes part in a transaction like a partition, behind a
-//! [gate](server_core::transaction) of its own.
+//! Offsets in transactions. A group's coordinator takes part in a transaction like a partition,
+//! behind a [gate](server_core::transaction) of its own.
 
 use super::calls::GetOffsetsWithStability;
 use super::coordinator::{Coordinator, CoordinatorContext, now_ms};
@@ -28,14 +28,15 @@ pub(crate) struct TransactionOffsets {
     by: Option<Committer>,
     offsets: Vec<OffsetCommit>,
     metadata_revision: u64,
-    /// The Kafka consumer that `by` stands for. Kafka requests are never forwarded, so it is not sent.
+    /// The Kafka consumer that `by` stands for. Kafka requests are never forwarded, so it is not
+    /// sent.
     #[serde(skip)]
     member: Option<KafkaMember>,
 }
 
 impl ConsumerGroups {
-    /// Returns a group's committed offsets without waiting for transactions. Each comes with whether an open
-    /// transaction has committed another offset for its partition.
+    /// Returns a group's committed offsets without waiting for transactions. Each comes with
+    /// whether an open transaction has committed another offset for its partition.
     pub async fn offsets_with_stability(
         &self,
         group: &GroupName,
@@ -55,7 +56,8 @@ impl ConsumerGroups {
         Ok(rows.collect())
     }
 
-    /// Validates the offsets that a Kafka producer sends to its transaction, and binds them to the current IDs of their topics.
+    /// Validates the offsets that a Kafka producer sends to its transaction, and binds them to the
+    /// current IDs of their topics.
     pub(crate) fn transaction_offsets(
         &self,
         group: GroupName,
@@ -77,8 +79,8 @@ impl ConsumerGroups {
         Ok(TransactionOffsets { by: Some(commit.by), ..offsets })
     }
 
-    /// Stores pending offsets on a coordinator that this node leads. `serial` asks the transaction's coordinator whether
-    /// the producer may write.
+    /// Stores pending offsets on a coordinator that this node leads. `serial` asks the
+    /// transaction's coordinator whether the producer may write.
     pub(crate) async fn commit_pending(
         &self,
         target: &Target,

@@ -1,6 +1,7 @@
-//! Server-side fetching for a member. The coordinator returns the member's positions, the node that received the poll
-//! reads from the partitions, and the coordinator advances the member before any record is sent. Records from
-//! partitions that were revoked in the meantime are therefore discarded.
+//! Server-side fetching for a member. The coordinator returns the member's positions, the node that
+//! received the poll reads from the partitions, and the coordinator advances the member before any
+//! record is sent. Records from partitions that were revoked in the meantime are therefore
+//! discarded.
 //!
 //! ```text
 //!  begin ──► read without waiting ──► empty? ──► wait for a record, or for a rebalance ───┐
@@ -11,13 +12,15 @@
 //! ```
 //!
 //! Advancing the member does not prove that the response arrived. The next poll settles that (see
-//! [`deliveries`](server_core::coordinator::deliveries)), using this node's [`receipts`](super::receipts).
+//! [`deliveries`](server_core::coordinator::deliveries)), using this node's
+//! [`receipts`](super::receipts).
 //!
-//! A poll reads committed records. Transaction markers and aborted batches arrive as holes, which do not end the wait.
-//! The member passes them with the next records, or with an empty delivery when the wait is over.
+//! A poll reads committed records. Transaction markers and aborted batches arrive as holes, which
+//! do not end the wait. The member passes them with the next records, or with an empty delivery
+//! when the wait is over.
 //!
-//! Each poll starts at a different partition and gives every partition an equal share of its byte limit, so that a busy
-//! partition cannot starve the others.
+//! Each poll starts at a different partition and gives every partition an equal share of its byte
+//! limit, so that a busy partition cannot starve the others.
 
 use super::ConsumerGroups;
 use super::calls::{BeginPoll, BeginPollReply, EndPoll, MemberHeartbeat};
@@ -63,7 +66,8 @@ impl MemberPollResult {
 }
 
 impl PartitionPollResult {
-    /// Returns the step that advances the member to `next`, or `None` if its position does not change.
+    /// Returns the step that advances the member to `next`, or `None` if its position does not
+    /// change.
     ///
     /// # Panics
     /// If `next` is outside the readable range, because the group would then skip records.
@@ -81,11 +85,13 @@ impl PartitionPollResult {
 }
 
 impl ConsumerGroups {
-    /// Reads the next records for a member. `render` builds the response from them and returns, for each partition, the
-    /// offset up to which it used records. The member advances to exactly those offsets if the response arrives. The
-    /// caller must report that through the receipt, or the records are redelivered.
+    /// Reads the next records for a member. `render` builds the response from them and returns, for
+    /// each partition, the offset up to which it used records. The member advances to exactly those
+    /// offsets if the response arrives. The caller must report that through the receipt, or the
+    /// records are redelivered.
     ///
-    /// If partitions are revoked during the poll, the rendered response is discarded and `render` is called again.
+    /// If partitions are revoked during the poll, the rendered response is discarded and `render`
+    /// is called again.
     pub async fn poll<T>(
         &self,
         poll: Poll,
@@ -95,8 +101,8 @@ impl ConsumerGroups {
         self.poll_prepared(poll, ReadSource::Leader, prepare, |polled, ()| render(polled)).await
     }
 
-    /// Polls as [`Self::poll`] does. `prepare` does the work on the records that may wait, such as looking up schemas,
-    /// and `render` receives its result.
+    /// Polls as [`Self::poll`] does. `prepare` does the work on the records that may wait, such as
+    /// looking up schemas, and `render` receives its result.
     #[doc(hidden)]
     pub async fn poll_prepared<P, F: Future<Output = Result<P, Error>>, T>(
         &self,
@@ -110,8 +116,9 @@ impl ConsumerGroups {
         loop {
             let deadline = wait_deadline.max(Instant::now()) + READ_TIMEOUT;
             let started = self.begin_poll(&poll, deadline).await?;
-            // Tickets are consecutive unless another poll has begun or another process has the member's id. This request
-            // may then belong to the earlier process, which must not take the records of its successor.
+            // Tickets are consecutive unless another poll has begun or another process has the
+            // member's id. This request may then belong to the earlier process, which must not take
+            // the records of its successor.
             let ticket = started.start.ticket;
             let mut polled = Polled {
                 assignment: started.assignment.clone(),
@@ -240,7 +247,8 @@ impl ConsumerGroups {
         while let Some((partition, position, found)) = reading.next().await {
             match found {
                 Ok(found) => {
-                    // Holes do not count, or the poll could wait without having read every partition.
+                    // Holes do not count, or the poll could wait without having read every
+                    // partition.
                     let filled = found.batches.iter().filter(|batch| batch.record_count() > 0);
                     bytes += filled.map(|batch| batch.bytes().len()).sum::<usize>();
                     reads.reads.push(PartitionPollResult { partition, position, found });
@@ -258,7 +266,8 @@ impl ConsumerGroups {
         Ok(reads)
     }
 
-    /// Reads a partition at the member's position, or according to `reset` if it has no valid position.
+    /// Reads a partition at the member's position, or according to `reset` if it has no valid
+    /// position.
     async fn read_partition(
         &self,
         source: ReadSource,
@@ -286,7 +295,8 @@ impl ConsumerGroups {
             (Err(error), Some(fallback))
                 if error.kind == ErrorKind::OffsetOutOfRange && position.is_some() =>
             {
-                // If the position was deleted, resume at the log start offset so that no remaining record is skipped.
+                // If the position was deleted, resume at the log start offset so that no remaining
+                // record is skipped.
                 let is_below_start = error.range.is_some_and(|(start, _)| position < Some(start));
                 let fallback = if is_below_start { FetchFrom::Earliest } else { fallback };
                 tracing::info!(partition = %tp, %error, begin = ?fallback, "resetting a member's out-of-range position");
@@ -296,8 +306,8 @@ impl ConsumerGroups {
         }
     }
 
-    /// Waits until one of the partitions has records, and stores them in `read`. Returns `true` if the poll must
-    /// instead start again, because the assignment changed or a heartbeat is due.
+    /// Waits until one of the partitions has records, and stores them in `read`. Returns `true` if
+    /// the poll must instead start again, because the assignment changed or a heartbeat is due.
     async fn wait_for_records(
         &self,
         poll: &Poll,

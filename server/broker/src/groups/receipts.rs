@@ -1,4 +1,5 @@
-//! Tracks whether this node's poll responses reached their clients. Only the node that wrote a response can know that.
+//! Tracks whether this node's poll responses reached their clients. Only the node that wrote a
+//! response can know that.
 //!
 //! ```text
 //!   in flight ─► written ──► received      the client has sent its next request on the connection
@@ -6,8 +7,8 @@
 //!      └────────────┴──► lost              an error, a closed or reset connection
 //! ```
 //!
-//! A response that this node has no record of, because it restarted or never wrote it, counts as lost. Its records are
-//! redelivered, which is the safe choice.
+//! A response that this node has no record of, because it restarted or never wrote it, counts as
+//! lost. Its records are redelivered, which is the safe choice.
 
 use parking_lot::Mutex;
 use server_core::coordinator::{GroupName, MemberId, Received};
@@ -19,12 +20,13 @@ use storage::MemoryPart;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The maximum number of members whose last response is tracked. At the limit, the older half is discarded.
+/// The maximum number of members whose last response is tracked. At the limit, the older half is
+/// discarded.
 const RECEIPTS_MAX: usize = 32 * 1024;
 /// The estimated memory use of one entry, including its group and member names.
 const RECEIPT_BYTES: usize = 512;
-/// How long the next poll waits for a response that is still being written. The client may receive the last byte just
-/// before this node sees the write complete.
+/// How long the next poll waits for a response that is still being written. The client may receive
+/// the last byte just before this node sees the write complete.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks whether a connection has failed, even if no read has detected that yet.
@@ -61,16 +63,16 @@ struct GenerationalReceipts {
     old: BTreeMap<GroupMemberKey, LastPollResponse>,
 }
 
-/// A handle for reporting whether a response was delivered. If the last clone is dropped without a report, the response
-/// counts as lost.
+/// A handle for reporting whether a response was delivered. If the last clone is dropped without a
+/// report, the response counts as lost.
 #[derive(Debug, Clone)]
 pub struct Receipt(Arc<ReceiptNotifier>);
 
 struct ReceiptNotifier(watch::Sender<ReceiptState>);
 
 impl Receipt {
-    /// Reports that the whole response was written. `is_broken` is called later to check whether the connection has
-    /// failed.
+    /// Reports that the whole response was written. `is_broken` is called later to check whether
+    /// the connection has failed.
     pub fn written(&self, is_broken: impl Fn() -> bool + Send + Sync + 'static) {
         self.0.0.send_replace(ReceiptState::Written(Arc::new(is_broken)));
     }
@@ -149,8 +151,8 @@ impl Receipts {
         receipts.young.get(&key).or_else(|| receipts.old.get(&key)).cloned()
     }
 
-    /// Returns the number and the outcome of the last delivery that this node sent to a member, if it has a record of
-    /// one.
+    /// Returns the number and the outcome of the last delivery that this node sent to a member, if
+    /// it has a record of one.
     pub(super) async fn received(&self, group: &GroupName, member: &MemberId) -> Received {
         let Some(response) = self.last(group, member) else { return Received::Untold };
         let number = response.number;

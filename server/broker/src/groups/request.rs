@@ -12,7 +12,8 @@ use server_core::partition::PartitionFetchResult;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Where a member starts in a partition that has no committed offset, or whose committed offset is out of range.
+/// Where a member starts in a partition that has no committed offset, or whose committed offset is
+/// out of range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OffsetReset {
@@ -53,9 +54,11 @@ impl OffsetReset {
 pub struct JoinGroup {
     /// The group to join, which is created if it does not exist.
     pub group: GroupName,
-    /// The member ID, generated if omitted. Repeating a join with the same ID does not add a second member.
+    /// The member ID, generated if omitted. Repeating a join with the same ID does not add a second
+    /// member.
     pub member: Option<MemberId>,
-    /// The static member ID. A member that rejoins with it takes over the previous assignment without a rebalance.
+    /// The static member ID. A member that rejoins with it takes over the previous assignment
+    /// without a rebalance.
     pub instance: Option<InstanceId>,
     /// The client ID, used for display only.
     pub client: String,
@@ -73,7 +76,8 @@ pub struct JoinGroup {
     pub auto_commit: bool,
     /// Where the member starts without a committed offset (`Delivery::Server`).
     pub auto_offset_reset: OffsetReset,
-    /// A few short settings that are stored with the member for the HTTP interface, such as the record format.
+    /// A few short settings that are stored with the member for the HTTP interface, such as the
+    /// record format.
     pub settings: BTreeMap<String, String>,
 }
 
@@ -85,8 +89,8 @@ pub(super) fn reset_policy(spec: &MemberSpec) -> OffsetReset {
     value.and_then(|name| OffsetReset::from_name(name).ok()).unwrap_or_default()
 }
 
-/// Returns whether a member starts at the end of partitions without a committed offset. A member that fetches itself
-/// and has not set a policy decides on the client, so the result is `false`.
+/// Returns whether a member starts at the end of partitions without a committed offset. A member
+/// that fetches itself and has not set a policy decides on the client, so the result is `false`.
 pub(super) fn starts_at_latest(spec: &MemberSpec) -> bool {
     let has_policy = spec.settings.contains_key(AUTO_OFFSET_RESET);
     (spec.delivery == Delivery::Server || has_policy) && reset_policy(spec) == OffsetReset::Latest
@@ -104,7 +108,8 @@ pub struct Joined {
     pub assignment: MemberAssignment,
     /// How long the member may go without a heartbeat.
     pub session_timeout: Duration,
-    /// The recommended heartbeat interval: a third of the session timeout, and at most three seconds.
+    /// The recommended heartbeat interval: a third of the session timeout, and at most three
+    /// seconds.
     pub heartbeat_interval: Duration,
 }
 
@@ -115,8 +120,8 @@ pub struct Heartbeat {
     pub group: GroupName,
     /// The member that sends the heartbeat.
     pub member: MemberId,
-    /// The generation that the member acknowledges, which confirms that it has stopped reading the partitions revoked
-    /// in it. `None` only renews the session.
+    /// The generation that the member acknowledges, which confirms that it has stopped reading the
+    /// partitions revoked in it. `None` only renews the session.
     pub generation: Option<u32>,
     /// How long the response may be held until there is a new generation or a partition to revoke.
     pub wait: Duration,
@@ -155,7 +160,8 @@ pub enum SeekTo {
     Beginning,
     /// The end of the log.
     End,
-    /// The first record at or after this timestamp in milliseconds, or the end of the log if there is none.
+    /// The first record at or after this timestamp in milliseconds, or the end of the log if there
+    /// is none.
     Timestamp(i64),
 }
 
@@ -168,11 +174,11 @@ pub struct Poll {
     pub member: MemberId,
     /// How long to wait for the first record.
     pub wait: Duration,
-    /// A soft limit on the stored size of the returned batches. No batch is added once it is reached, but the first
-    /// batch is always returned.
+    /// A soft limit on the stored size of the returned batches. No batch is added once it is
+    /// reached, but the first batch is always returned.
     pub bytes_max: usize,
-    /// The number of the last delivery that the client received. A later delivery is sent again. If `None`, the node
-    /// that sent the last response decides whether it arrived.
+    /// The number of the last delivery that the client received. A later delivery is sent again. If
+    /// `None`, the node that sent the last response decides whether it arrived.
     pub delivered: Option<u64>,
 }
 
@@ -181,11 +187,11 @@ pub struct Poll {
 pub struct Polled {
     /// The member's current assignment.
     pub assignment: MemberAssignment,
-    /// The term of the coordinator that served the poll. After a term change, delivery restarts at the committed
-    /// offsets.
+    /// The term of the coordinator that served the poll. After a term change, delivery restarts at
+    /// the committed offsets.
     pub coordinator_term: u64,
-    /// The records of each partition. A first batch may begin before its `from`, and those earlier records must be
-    /// skipped.
+    /// The records of each partition. A first batch may begin before its `from`, and those earlier
+    /// records must be skipped.
     pub partitions: Vec<PolledPartition>,
 }
 
@@ -196,7 +202,8 @@ pub struct Delivered<T> {
     pub answer: T,
     /// The delivery number, which the next poll may acknowledge.
     pub number: u64,
-    /// The handle for reporting whether the response reached the client, or `None` if the response delivers nothing.
+    /// The handle for reporting whether the response reached the client, or `None` if the response
+    /// delivers nothing.
     pub receipt: Option<Receipt>,
 }
 
@@ -233,8 +240,8 @@ pub enum ResetTo {
 pub struct ResetOffsets {
     /// The group, which is created if it does not exist.
     pub group: GroupName,
-    /// The topics whose partitions are all reset. If this and `partitions` are both empty, every partition with a
-    /// committed offset is reset.
+    /// The topics whose partitions are all reset. If this and `partitions` are both empty, every
+    /// partition with a committed offset is reset.
     pub topics: Vec<TopicName>,
     /// Individual partitions to reset.
     pub partitions: Vec<TopicPartition>,

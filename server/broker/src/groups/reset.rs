@@ -1,5 +1,5 @@
-//! Resets the offsets of an empty group. The new offset of every partition is resolved first, and then all are
-//! committed atomically.
+//! Resets the offsets of an empty group. The new offset of every partition is resolved first, and
+//! then all are committed atomically.
 //!
 //! | target | new offset |
 //! |---|---|
@@ -28,8 +28,8 @@ use tokio::time::Instant;
 const LOOKUPS_IN_FLIGHT_MAX: usize = 16;
 
 impl ConsumerGroups {
-    /// Resets the committed offsets of a group without members, and returns the old and new offsets. A dry run commits
-    /// nothing.
+    /// Resets the committed offsets of a group without members, and returns the old and new
+    /// offsets. A dry run commits nothing.
     pub async fn reset_offsets(
         &self,
         reset: ResetOffsets,

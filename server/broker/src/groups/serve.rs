@@ -37,7 +37,8 @@ const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(3);
 /// How long a read of offsets waits for the transactions that have committed newer ones.
 const STABILITY_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Returns a member's heartbeat interval: at most a third of the session timeout, so that two heartbeats can be lost.
+/// Returns a member's heartbeat interval: at most a third of the session timeout, so that two
+/// heartbeats can be lost.
 pub(super) fn heartbeat_interval(session_timeout_ms: u32) -> Duration {
     (Duration::from_millis(u64::from(session_timeout_ms)) / 3).min(HEARTBEAT_INTERVAL_MAX)
 }
@@ -127,8 +128,8 @@ impl GroupCallContext<'_> {
         self.context.coordinator.leadership(term).renew_session(self.name, member, now);
     }
 
-    /// Renews a member's session, or completes its expulsion if that was already decided. A member that is in the group
-    /// afterwards has a full session.
+    /// Renews a member's session, or completes its expulsion if that was already decided. A member
+    /// that is in the group afterwards has a full session.
     async fn renew_or_expel(&self, term: u64, member: &MemberId) -> Result<(), NotServed> {
         self.renew_session(term, member);
         let expulsion =
@@ -139,8 +140,9 @@ impl GroupCallContext<'_> {
         Ok(())
     }
 
-    /// Fails if another process has joined under the member's id since `spec` was read. The delivery state belongs to one
-    /// process, so a request must check this after each wait before it touches that state.
+    /// Fails if another process has joined under the member's id since `spec` was read. The
+    /// delivery state belongs to one process, so a request must check this after each wait before
+    /// it touches that state.
     fn check_not_replaced(&self, spec: &MemberSpec) -> Result<(), Error> {
         if self.members()?.member(&spec.id)?.spec().attempt == spec.attempt {
             return Ok(());
@@ -186,8 +188,9 @@ impl GroupCallContext<'_> {
         Ok(assignment)
     }
 
-    /// Redelivers the records that a member may not have processed. A join under its ID shows that its process was
-    /// restarted, and the new process may continue polling even though that join was rejected.
+    /// Redelivers the records that a member may not have processed. A join under its ID shows that
+    /// its process was restarted, and the new process may continue polling even though that join
+    /// was rejected.
     async fn restart_member(&self, term: u64, member: &MemberId) -> Result<(), NotServed> {
         let Ok(group) = self.members() else { return Ok(()) };
         let spec = group.member(member).map(Member::spec);
@@ -203,8 +206,9 @@ impl GroupCallContext<'_> {
         Ok(())
     }
 
-    /// Makes the generation of a member's earlier processes stale, because their requests carry the same member id. Returns
-    /// the new assignment, or `None` if the feature level does not allow that.
+    /// Makes the generation of a member's earlier processes stale, because their requests carry the
+    /// same member id. Returns the new assignment, or `None` if the feature level does not allow
+    /// that.
     async fn fence(&self, member: &MemberId) -> Result<Option<MemberAssignment>, NotServed> {
         if storage::planted!(ReplacedUnfenced) {
             return Ok(None);
@@ -245,7 +249,8 @@ impl GroupCallContext<'_> {
         }
     }
 
-    /// Handles a heartbeat. Waits for an assignment change for up to `wait`, but not beyond the heartbeat interval.
+    /// Handles a heartbeat. Waits for an assignment change for up to `wait`, but not beyond the
+    /// heartbeat interval.
     async fn heartbeat(&self, call: &MemberHeartbeat) -> Result<MemberAssignment, NotServed> {
         let MemberHeartbeat { member, generation, wait, .. } = call;
         let coordinator = self.context.coordinator;
@@ -288,8 +293,8 @@ impl GroupCallContext<'_> {
             }
             sleep_until((Instant::now() + COALESCE_INTERVAL).min(wait_deadline)).await;
             term = self.context.leader_term()?;
-            // A coordinator that was isolated in the meantime must not confirm partitions that other members may own by
-            // now.
+            // A coordinator that was isolated in the meantime must not confirm partitions that
+            // other members may own by now.
             if coordinator.group.renew_lease(self.context.deadline).await.is_err() {
                 return Err(NotServed::no_leader());
             }
@@ -381,7 +386,8 @@ impl GroupCallContext<'_> {
         Ok(DescribeGroupReply { leader: self.context.groups.router.id(), group })
     }
 
-    /// Returns the group's committed offsets once no transaction is replacing them. An unknown group has none.
+    /// Returns the group's committed offsets once no transaction is replacing them. An unknown
+    /// group has none.
     async fn committed(
         &self,
         call: &GetCommitted,
@@ -391,7 +397,8 @@ impl GroupCallContext<'_> {
         let groups = &self.context.coordinator.groups;
         let mut rows = groups
             .with_groups(|groups| committed_offsets(groups, self.name, call.partitions.as_deref()));
-        // Each partition is read until it is stable once. A busy group may never be stable in all at the same time.
+        // Each partition is read until it is stable once. A busy group may never be stable in all
+        // at the same time.
         for row in &mut rows {
             while row.2 {
                 let partition = std::slice::from_ref(&row.0);
@@ -453,7 +460,8 @@ impl GroupCallContext<'_> {
         Ok(())
     }
 
-    /// Commits the records that a member with `delivery=server` has received since its last commit, if any.
+    /// Commits the records that a member with `delivery=server` has received since its last commit,
+    /// if any.
     async fn store_received(
         &self,
         term: u64,
@@ -515,8 +523,8 @@ impl GroupCallContext<'_> {
         Ok(Ok(()))
     }
 
-    /// Renews the member's session and returns the term and the current group. Fails unless the member uses
-    /// `delivery=server`.
+    /// Renews the member's session and returns the term and the current group. Fails unless the
+    /// member uses `delivery=server`.
     async fn check_server_delivery(
         &self,
         member: &MemberId,
@@ -536,7 +544,8 @@ impl GroupCallContext<'_> {
         }
     }
 
-    /// Begins a poll: settles the previous delivery, releases revoked partitions, and takes over newly assigned ones.
+    /// Begins a poll: settles the previous delivery, releases revoked partitions, and takes over
+    /// newly assigned ones.
     async fn begin_poll(
         &self,
         call: &BeginPoll,
@@ -562,8 +571,8 @@ impl GroupCallContext<'_> {
         if has_auto_commit(spec) && (commit_now || due == Due::Acknowledge) {
             match self.store_received(term, spec, CommitRule::Forward).await {
                 Err(NotServed::Failed(error)) => {
-                    // The next poll retries the commit. At worst the next owner gets the records again, so none are
-                    // lost.
+                    // The next poll retries the commit. At worst the next owner gets the records
+                    // again, so none are lost.
                     tracing::debug!(group = %self.name, %member, %error, "auto-commit failed");
                 }
                 result => result?,
@@ -576,7 +585,8 @@ impl GroupCallContext<'_> {
         // The steps above may have waited while another process took over the member's id.
         self.check_not_replaced(spec)?;
         let topics = self.topic_ids(&assignment.assigned);
-        // A partition whose offset is not stable yet is left for a later poll, unless the member has a position in it.
+        // A partition whose offset is not stable yet is left for a later poll, unless the member
+        // has a position in it.
         let mut readable = assignment.assigned.clone();
         let unstable: Vec<_> = self
             .context
@@ -610,8 +620,8 @@ impl GroupCallContext<'_> {
         let spec = group.member(member)?.spec();
         let starts = advances.iter().filter(|advance| advance.before.is_none());
         if reset_policy(spec) == OffsetReset::Latest && starts.clone().next().is_some() {
-            // Commit the offset that `latest` resolved to. Otherwise a new coordinator would resolve it again and skip
-            // the records produced in between.
+            // Commit the offset that `latest` resolved to. Otherwise a new coordinator would
+            // resolve it again and skip the records produced in between.
             let starts = starts.map(|advance| (advance.at.clone(), advance.from));
             self.commit_for_member(spec, starts, CommitRule::Forward).await?;
         }
@@ -636,7 +646,8 @@ impl GroupCallContext<'_> {
         ids
     }
 
-    /// Returns the committed offsets of `partitions`, ignoring offsets from earlier topics of the same name.
+    /// Returns the committed offsets of `partitions`, ignoring offsets from earlier topics of the
+    /// same name.
     fn stored_offsets(&self, partitions: &Partitions) -> BTreeMap<TopicPartition, u64> {
         let image = self.context.groups.router.image();
         self.context.coordinator.groups.with_groups(|groups| {
@@ -694,7 +705,8 @@ fn check_owned<'a>(
     }
 }
 
-/// Returns a group's committed offsets, each with whether a transaction is replacing it. An unknown group has none.
+/// Returns a group's committed offsets, each with whether a transaction is replacing it. An unknown
+/// group has none.
 fn committed_offsets(
     groups: &Groups,
     name: &GroupName,

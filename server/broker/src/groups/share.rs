@@ -1,4 +1,5 @@
-//! Access to the members of Kafka share groups. As for classic groups, requests are never forwarded.
+//! Access to the members of Kafka share groups. As for classic groups, requests are never
+//! forwarded.
 
 use super::ConsumerGroups;
 use super::classic_requests::ClassicError;
@@ -10,7 +11,8 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 impl ConsumerGroups {
-    /// Runs `work` with the share groups and the session time of the coordinator of `name`, which this node must lead.
+    /// Runs `work` with the share groups and the session time of the coordinator of `name`, which
+    /// this node must lead.
     #[doc(hidden)]
     pub async fn with_share_groups<T>(
         &self,
@@ -25,8 +27,8 @@ impl ConsumerGroups {
         Ok(result)
     }
 
-    /// Returns the queues that this node coordinates, each with whether it has members. Until the coordinators exist,
-    /// every node returns all queues.
+    /// Returns the queues that this node coordinates, each with whether it has members. Until the
+    /// coordinators exist, every node returns all queues.
     #[doc(hidden)]
     pub fn coordinated_queues(&self) -> Vec<(GroupName, bool)> {
         let image = self.router.image();
@@ -43,7 +45,8 @@ impl ConsumerGroups {
         image.queues().filter_map(row).collect()
     }
 
-    /// Rejects the name of a queue for a consumer group, since both kinds share their names and ACLs.
+    /// Rejects the name of a queue for a consumer group, since both kinds share their names and
+    /// ACLs.
     pub(super) fn check_not_queue(&self, name: &GroupName) -> Result<(), Error> {
         if !self.router.image().has_queue(name.as_str()) {
             return Ok(());

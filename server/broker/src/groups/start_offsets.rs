@@ -1,5 +1,5 @@
-//! Stores the start offsets of groups that begin at `latest`. This happens on a join, a subscription or an assignment,
-//! and at the latest on the first poll.
+//! Stores the start offsets of groups that begin at `latest`. This happens on a join, a
+//! subscription or an assignment, and at the latest on the first poll.
 
 use super::ConsumerGroups;
 use super::coordinator::{CoordinatorContext, now_ms};
@@ -22,17 +22,18 @@ const LOG_END_TIMEOUT: Duration = Duration::from_millis(500);
 const LOOKUPS_IN_FLIGHT_MAX: usize = 64;
 /// The maximum number of start offsets in one command.
 const STARTS_MAX: usize = 1000;
-/// How long a join waits for the local metadata to catch up with that of the node that received the request.
+/// How long a join waits for the local metadata to catch up with that of the node that received the
+/// request.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ConsumerGroups {
-    /// Returns the topics at metadata `revision` or later. If that revision does not arrive soon, returns the locally
-    /// known topics.
+    /// Returns the topics at metadata `revision` or later. If that revision does not arrive soon,
+    /// returns the locally known topics.
     pub(super) async fn topics_since(&self, revision: u64) -> Topics {
         let mut images = self.router.images();
         let caught_up = images.wait_for(|image| image.revision() >= revision);
-        // Without this wait, a topic created just before the join would count as created after it, and be read from the
-        // start.
+        // Without this wait, a topic created just before the join would count as created after it,
+        // and be read from the start.
         drop(timeout(METADATA_TIMEOUT, caught_up).await);
         Topics::of(&self.router.image())
     }
@@ -53,8 +54,8 @@ impl ConsumerGroups {
 }
 
 impl CoordinatorContext<'_> {
-    /// Stores a group's start offset in every partition that needs one. `newcomer` is the member that is joining, if
-    /// any.
+    /// Stores a group's start offset in every partition that needs one. `newcomer` is the member
+    /// that is joining, if any.
     pub(super) async fn store_starts(
         &self,
         group: &GroupName,

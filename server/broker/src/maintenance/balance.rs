@@ -1,9 +1,11 @@
-//! Preferred-leader election. Leaderships return to their preferred replicas gradually: a few per second, and only to
-//! in-sync replicas on brokers that have been up for a while. They also move off a broker that is being drained or
-//! whose disk is full. Replicas in a topic's `leader.rack` are preferred to the first replica.
+//! Preferred-leader election. Leaderships return to their preferred replicas gradually: a few per
+//! second, and only to in-sync replicas on brokers that have been up for a while. They also move
+//! off a broker that is being drained or whose disk is full. Replicas in a topic's `leader.rack`
+//! are preferred to the first replica.
 //!
-//! Balancing pauses while many groups are holding elections, because a leadership transferred then would likely be lost
-//! again. For the same reason, a group whose leadership came back from its preferred replica is skipped for a while.
+//! Balancing pauses while many groups are holding elections, because a leadership transferred then
+//! would likely be lost again. For the same reason, a group whose leadership came back from its
+//! preferred replica is skipped for a while.
 
 use crate::cluster::Cluster;
 use crate::replicas::Replicas;
@@ -17,16 +19,18 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// The interval between balancing rounds.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of leadership transfers per round. Each stalls its partition for a few milliseconds.
+/// The maximum number of leadership transfers per round. Each stalls its partition for a few
+/// milliseconds.
 const TRANSFERS_PER_ROUND: usize = 4;
 /// The maximum number of leadership transfers per round from a broker that should lead nothing.
 const TRANSFERS_WHEN_DRAINING: usize = 32;
-/// How long a broker must have been up to receive leaderships, so that a flapping broker does not keep getting them.
+/// How long a broker must have been up to receive leaderships, so that a flapping broker does not
+/// keep getting them.
 const UPTIME_MIN: Duration = Duration::from_secs(5);
 /// The number of rounds over which elections are counted.
 const WINDOW_ROUNDS: usize = 10;
-/// The number of local elections within those rounds that is considered normal. With many groups, the limit is one per
-/// `STABLE_GROUPS_PER_ELECTION` groups instead.
+/// The number of local elections within those rounds that is considered normal. With many groups,
+/// the limit is one per `STABLE_GROUPS_PER_ELECTION` groups instead.
 const STABLE_ELECTIONS_MAX: u64 = 8;
 const STABLE_GROUPS_PER_ELECTION: u64 = 100;
 /// How long a group is skipped after a transfer if its leadership came back.
@@ -40,7 +44,8 @@ struct ElectionRateWindow {
 }
 
 impl ElectionRateWindow {
-    /// Records the total number of elections since the start, and returns whether unusually many were recent.
+    /// Records the total number of elections since the start, and returns whether unusually many
+    /// were recent.
     fn record(&mut self, elections: u64, groups: u64) -> bool {
         if self.counts.len() > WINDOW_ROUNDS {
             self.counts.pop_front();
@@ -61,8 +66,8 @@ impl RecentLeaderTransfers {
         self.0.insert(group, (term, now));
     }
 
-    /// Returns whether the group's leadership was recently transferred and has come back. A transfer that never took
-    /// effect may be retried.
+    /// Returns whether the group's leadership was recently transferred and has come back. A
+    /// transfer that never took effect may be retried.
     fn has_returned(&self, group: GroupId, term: Term, now: Instant) -> bool {
         self.0.get(&group).is_some_and(|(transfer_term, at)| {
             term > *transfer_term && now.duration_since(*at) < TRANSFER_COOLDOWN
@@ -127,8 +132,8 @@ impl Balancer {
     }
 }
 
-/// Returns the node that should lead the group instead of this one. A broker with a full disk should lead no
-/// partitions, and a drained broker should lead nothing.
+/// Returns the node that should lead the group instead of this one. A broker with a full disk
+/// should lead no partitions, and a drained broker should lead nothing.
 fn transfer_target(
     image: &Image,
     group: &Group,

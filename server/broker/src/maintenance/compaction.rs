@@ -1,8 +1,8 @@
-//! Log compaction. Periodically, this node decides how far each partition that it leads should be compacted, and then
-//! compacts its own replicas, one at a time, up to the replicated goal.
+//! Log compaction. Periodically, this node decides how far each partition that it leads should be
+//! compacted, and then compacts its own replicas, one at a time, up to the replicated goal.
 //!
-//! A replica's progress is not persisted. After a restart, the node makes one pass over each compacted log, at the
-//! normal throttled rate.
+//! A replica's progress is not persisted. After a restart, the node makes one pass over each
+//! compacted log, at the normal throttled rate.
 
 use super::repack::Repack;
 use super::throttle::throttle;
@@ -27,8 +27,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The maximum interval between checks, which need no disk I/O.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(15);
-/// The maximum number of concurrent compaction proposals. Each is a log entry with its own flush, which competes with
-/// producers.
+/// The maximum number of concurrent compaction proposals. Each is a log entry with its own flush,
+/// which competes with producers.
 const PROPOSALS_IN_FLIGHT_MAX: usize = 16;
 /// The timeout of a proposal. A failed one is repeated at the next check.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,7 +76,8 @@ impl Compactor {
         let stopping = self.stopping.clone();
         let mut append_times = BTreeMap::new();
         loop {
-            // Sleep first, so that the other brokers' clock readings have arrived before the first check.
+            // Sleep first, so that the other brokers' clock readings have arrived before the first
+            // check.
             let pause = self.live.pause(check_interval);
             if stopping.run_until_cancelled(pause).await.is_none() {
                 return;
@@ -120,7 +121,8 @@ impl Compactor {
             .collect()
     }
 
-    /// Adds a sample to the append times of each replica whose topic has a maximum lag, and drops all others.
+    /// Adds a sample to the append times of each replica whose topic has a maximum lag, and drops
+    /// all others.
     async fn sample_append_times(
         &self,
         replicas: &[CompactedReplica],
@@ -167,7 +169,8 @@ impl Compactor {
         }
         let watermark = group.watermark();
         let (sealed, active) = group.log().segment_ends();
-        // The records of an open transaction must not supersede anything, because it may still abort.
+        // The records of an open transaction must not supersede anything, because it may still
+        // abort.
         let mut stable = Offset::new(state.transactions.last_stable_offset(&watermark));
         if planted!(CompactPastLso) {
             stable = watermark.high_watermark;
@@ -178,7 +181,8 @@ impl Compactor {
             log_start: watermark.log_start,
             high_watermark: stable,
         };
-        // The leader's next check is one interval away, and a follower may start its pass one interval later.
+        // The leader's next check is one interval away, and a follower may start its pass one
+        // interval later.
         let margin = 2 * check_interval(&self.live.current());
         let margin_ms = u64::try_from(margin.as_millis()).unwrap_or(u64::MAX);
         let overdue = append_times.and_then(|times| times.overdue(*lag, margin_ms, now_ms));
@@ -253,7 +257,8 @@ impl Compactor {
         }
     }
 
-    /// Trims the prefix of a log that no longer has any records, which frees it without copying anything.
+    /// Trims the prefix of a log that no longer has any records, which frees it without copying
+    /// anything.
     async fn trim_compacted(&self, group: &Group, first_kept: Offset) {
         let log_start = group.watermark().log_start;
         let frees_segments = group.log().sealed_ends().iter().any(|end| {
@@ -277,15 +282,15 @@ fn check_interval(config: &Config) -> Duration {
     config.retention_check.min(CHECK_INTERVAL_MAX)
 }
 
-/// Returns the timestamp of the batch at `offset`, which stands in for an append time that was not sampled, such as one
-/// before a restart.
+/// Returns the timestamp of the batch at `offset`, which stands in for an append time that was not
+/// sampled, such as one before a restart.
 async fn first_timestamp(group: &Group, offset: Offset) -> Option<i64> {
     let batches = group.read(offset, 1).await.ok()?;
     Some(batches.first()?.max_timestamp()).filter(|timestamp| *timestamp >= 0)
 }
 
-/// Runs a throttled pass on blocking threads, and keeps `memory` at the pass's memory use. Returns the complete pass, or
-/// `None` if it is cancelled.
+/// Runs a throttled pass on blocking threads, and keeps `memory` at the pass's memory use. Returns
+/// the complete pass, or `None` if it is cancelled.
 async fn run_pass(
     mut pass: Pass,
     memory: &MemoryGauge,

@@ -1,5 +1,6 @@
-//! Counts the records of each sealed segment while it is still in the page cache, so that lag and queue totals need not read
-//! a backlog. Followers count too, because any of them may become the leader.
+//! Counts the records of each sealed segment while it is still in the page cache, so that lag and
+//! queue totals need not read a backlog. Followers count too, because any of them may become the
+//! leader.
 
 use crate::replicas::Replicas;
 use std::sync::Arc;

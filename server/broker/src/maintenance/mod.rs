@@ -1,5 +1,5 @@
-//! Background maintenance: replica reconciliation, preferred-leader election, moves, retention, compaction and
-//! scrubbing.
+//! Background maintenance: replica reconciliation, preferred-leader election, moves, retention,
+//! compaction and scrubbing.
 //!
 //! ```text
 //!   Reconciler ── opens, reconfigures and removes this node's replicas to match the metadata

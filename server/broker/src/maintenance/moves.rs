@@ -1,6 +1,6 @@
-//! Changes the members of Raft groups to match the moves in the metadata. Each group's leader takes the steps (see
-//! [`raft::Membership`]), and reports to the controller when the move is complete. The process is stateless, so a new
-//! leader simply continues it.
+//! Changes the members of Raft groups to match the moves in the metadata. Each group's leader takes
+//! the steps (see [`raft::Membership`]), and reports to the controller when the move is complete.
+//! The process is stateless, so a new leader simply continues it.
 
 use crate::cluster::Cluster;
 use crate::routing::Router;
@@ -14,20 +14,21 @@ use std::time::Duration;
 use storage::planted;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The maximum number of groups that one broker moves concurrently. Each sends its whole log to the new replicas, and a
-/// receiving node writes the data from all brokers sequentially.
+/// The maximum number of groups that one broker moves concurrently. Each sends its whole log to the
+/// new replicas, and a receiving node writes the data from all brokers sequentially.
 const MOVES_IN_FLIGHT_MAX: usize = 4;
 /// The timeout of a membership change or a metadata change.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a move may make no progress before it yields to other groups. Its new replicas keep catching up.
+/// How long a move may make no progress before it yields to other groups. Its new replicas keep
+/// catching up.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The polling interval while replicas catch up.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between checks for moving groups that this node has started to lead.
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Returns whether a step is complete when it returns. Other steps continue in the background: replicas catch up, or a
-/// leadership transfer was only requested and may still fail.
+/// Returns whether a step is complete when it returns. Other steps continue in the background:
+/// replicas catch up, or a leadership transfer was only requested and may still fail.
 fn is_synchronous(step: &Step) -> bool {
     match step {
         Step::Settle | Step::CatchUp(_) | Step::HandOver(_) => false,
@@ -44,7 +45,8 @@ pub(crate) struct Mover {
 impl Mover {
     /// Carries out moves for the lifetime of the broker.
     pub(crate) async fn run(self) {
-        // A node that has just started may see moves that are already finished, and would undo later changes.
+        // A node that has just started may see moves that are already finished, and would undo
+        // later changes.
         self.cluster.await_caught_up().await;
         let mut images = self.router.images();
         let mut moving = FuturesUnordered::new();
@@ -82,7 +84,8 @@ impl Mover {
         }
         let mut waiting: Vec<GroupId> = image.moves().map(|(group, _)| group).collect();
         waiting.retain(|group| !in_flight.contains(group) && self.is_leader(*group));
-        // Moves that were not worked on yet go first, starting with the groups that have the fewest live replicas.
+        // Moves that were not worked on yet go first, starting with the groups that have the fewest
+        // live replicas.
         waiting.sort_by_cached_key(|group| {
             (last_attempt.get(group).copied(), self.live_replica_count(image, *group))
         });
@@ -101,8 +104,8 @@ impl Mover {
         replica.is_some_and(|group| matches!(group.role(), Role::Leading { .. }))
     }
 
-    /// Advances one group's move until it is complete, this node loses the leadership, or it is time to yield to other
-    /// groups.
+    /// Advances one group's move until it is complete, this node loses the leadership, or it is
+    /// time to yield to other groups.
     async fn drive_move(&self, group: GroupId) -> GroupId {
         let mut yield_at = Instant::now() + STALL_TIMEOUT;
         while Instant::now() < yield_at {
@@ -118,8 +121,8 @@ impl Mover {
                 return group;
             }
             let deadline = Instant::now() + STEP_TIMEOUT;
-            // Another leader may have completed a later move, so the replicas that this step would promote may be
-            // deleted.
+            // Another leader may have completed a later move, so the replicas that this step would
+            // promote may be deleted.
             if matches!(replica.next_step(&target), Step::Replace(_))
                 && !self.cluster.is_current_move(group, pending.since, deadline).await
             {
@@ -151,7 +154,8 @@ impl Mover {
         group
     }
 
-    /// Reports to the controller that a group has its target members. A failed report is repeated later.
+    /// Reports to the controller that a group has its target members. A failed report is repeated
+    /// later.
     async fn report_complete(&self, group: GroupId, name: &str, since: u64) {
         match self.cluster.finish_move(group, since, Instant::now() + STEP_TIMEOUT).await {
             Ok(()) => tracing::info!(%group, "{name} has moved"),

@@ -1,5 +1,6 @@
-//! Reconciles this node with the metadata: opens, removes and reconfigures the replicas of partitions and coordinators,
-//! and updates the peer addresses. Passes run one at a time, and the groups within a pass run concurrently.
+//! Reconciles this node with the metadata: opens, removes and reconfigures the replicas of
+//! partitions and coordinators, and updates the peer addresses. Passes run one at a time, and the
+//! groups within a pass run concurrently.
 
 use crate::cluster::Cluster;
 use crate::groups::ConsumerGroups;
@@ -17,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The maximum number of groups that are opened or removed concurrently. Each waits for the disk, and a node may have
-/// hundreds.
+/// The maximum number of groups that are opened or removed concurrently. Each waits for the disk,
+/// and a node may have hundreds.
 const GROUPS_IN_FLIGHT_MAX: usize = 16;
 /// The delay before retrying a failed removal, or an open that failed for a transient reason.
 const RETRY_BACKOFF: Duration = Duration::from_secs(5);
@@ -74,7 +75,8 @@ impl Reconciler {
         let opened =
             plan.open.into_iter().chain(plan.take_over).map(|spec| (spec, false)).chain(replaced);
         let opening = opened.map(|(spec, has_old_files)| async move {
-            // The files of an earlier replica belong to a different member of the group, so remove them first.
+            // The files of an earlier replica belong to a different member of the group, so remove
+            // them first.
             (!has_old_files || self.remove(spec.id).await) && self.open(spec, image).await
         });
         let opened = stream::iter(opening).buffer_unordered(GROUPS_IN_FLIGHT_MAX);
@@ -118,8 +120,8 @@ impl Reconciler {
     }
 }
 
-/// Returns the state of a replica that could not be opened. The node has already logged the reason and lists it as
-/// broken. A lack of disk space or file descriptors is retried.
+/// Returns the state of a replica that could not be opened. The node has already logged the reason
+/// and lists it as broken. A lack of disk space or file descriptors is retried.
 fn state_after_error(error: &io::Error) -> LocalReplicaState {
     match storage::fault::of_storage(error) {
         Some(fault) if fault.is_transient() => LocalReplicaState::Closed,

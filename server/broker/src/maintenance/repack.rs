@@ -1,4 +1,5 @@
-//! Repacks the start of a partition that this node leads. [`server_core::compaction`] has the rules.
+//! Repacks the start of a partition that this node leads. [`server_core::compaction`] has the
+//! rules.
 
 use super::throttle::throttle;
 use crate::replicas::Replicas;
@@ -28,8 +29,9 @@ pub(super) struct Repack<'a> {
 }
 
 impl Repack<'_> {
-    /// Repacks the partition if that is due, and returns the offsets that are packed now. Dropping the future leaves packs
-    /// without an index, which have no effect and are purged with the next prefix.
+    /// Repacks the partition if that is due, and returns the offsets that are packed now. Dropping
+    /// the future leaves packs without an index, which have no effect and are purged with the next
+    /// prefix.
     pub(super) async fn run(&self) -> io::Result<Option<Range<Offset>>> {
         if planted!(NeverRepacked) {
             return Ok(None);
@@ -64,8 +66,8 @@ impl Repack<'_> {
         let epochs = blocking(move || epoch_starts(&log, end)).await??;
         let epochs = epochs.iter().map(|it| (Term::new(it.epoch), Offset::new(it.start_offset)));
         let index = PackIndex::new(range.start, packs, epochs.collect())?;
-        // A replica that has reached a later goal would not compact these packs to it. All earlier proposals are applied by
-        // now, and only the caller's task proposes goals in this term.
+        // A replica that has reached a later goal would not compact these packs to it. All earlier
+        // proposals are applied by now, and only the caller's task proposes goals in this term.
         if goal != decisions.snapshot().goal() {
             return Ok(None);
         }
@@ -103,7 +105,8 @@ impl Repack<'_> {
         }
     }
 
-    /// Returns whether every replica accepts records. One that rejects a pack could not receive a later trim either.
+    /// Returns whether every replica accepts records. One that rejects a pack could not receive a
+    /// later trim either.
     fn has_disk_space(&self) -> bool {
         let placement = self.image.placement(self.group.id());
         placement.is_some_and(|it| {

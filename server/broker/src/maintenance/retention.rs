@@ -1,5 +1,5 @@
-//! Retention. Periodically, this node checks the partitions that it leads and proposes the trims that their topics'
-//! settings require. Every replica then deletes its own segments.
+//! Retention. Periodically, this node checks the partitions that it leads and proposes the trims
+//! that their topics' settings require. Every replica then deletes its own segments.
 
 use crate::cluster::Cluster;
 use crate::replicas::Replicas;
@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 /// The maximum delay before the first check after a start.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(10);
-/// The maximum number of concurrent trim proposals. Each is a log entry with its own flush, which competes with
-/// producers.
+/// The maximum number of concurrent trim proposals. Each is a log entry with its own flush, which
+/// competes with producers.
 const TRIMS_IN_FLIGHT_MAX: usize = 16;
 /// The timeout of a trim. A failed one is repeated at the next check.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,7 +35,8 @@ pub(crate) struct RetentionEnforcer {
 impl RetentionEnforcer {
     /// Enforces retention for the lifetime of the broker.
     pub(crate) async fn run(self) {
-        // Sleep first, so that the other brokers' clock readings have arrived before the first check.
+        // Sleep first, so that the other brokers' clock readings have arrived before the first
+        // check.
         self.live.pause(|config| config.retention_check.min(FIRST_CHECK_DELAY)).await;
         loop {
             let image = self.router.image();
@@ -69,7 +70,8 @@ impl RetentionEnforcer {
         }
     }
 
-    /// Returns the new log start offset of a group, if this node leads it and retention requires a trim.
+    /// Returns the new log start offset of a group, if this node leads it and retention requires a
+    /// trim.
     async fn trim_offset(
         &self,
         group: &Group,
@@ -83,7 +85,8 @@ impl RetentionEnforcer {
         let watermark = group.watermark();
         let log = group.log().clone();
         let read_ends = move || {
-            // Only a queue's updates are large enough to be worth reading the segments of an earlier release.
+            // Only a queue's updates are large enough to be worth reading the segments of an
+            // earlier release.
             if has_queue && retention.bytes.is_some() {
                 log.measure_batches()?;
             }

@@ -1,12 +1,13 @@
-//! Scrubbing. Every segment is read once per `scrub-every-ms`, so that damage is found while the other replicas are
-//! still intact.
+//! Scrubbing. Every segment is read once per `scrub-every-ms`, so that damage is found while the
+//! other replicas are still intact.
 //!
-//! Nothing else reads a follower's old segments. A failed read marks the log as damaged, just like a failed consumer
-//! read. The health report then shows it, and `cluster::rebuild` replaces the replica.
+//! Nothing else reads a follower's old segments. A failed read marks the log as damaged, just like
+//! a failed consumer read. The health report then shows it, and `cluster::rebuild` replaces the
+//! replica.
 //!
-//! A hash assigns each segment a time within the interval. That spreads the work evenly and leaves no progress to lose
-//! in a restart. The time differs in each interval, so a node that is down at the same time every week does not always
-//! miss the same segments.
+//! A hash assigns each segment a time within the interval. That spreads the work evenly and leaves
+//! no progress to lose in a restart. The time differs in each interval, so a node that is down at
+//! the same time every week does not always miss the same segments.
 
 use crate::replicas::Replicas;
 use crate::routing::Router;
@@ -84,8 +85,8 @@ fn check_interval(scrub_interval: Duration) -> Duration {
     (scrub_interval / 10).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)
 }
 
-/// Returns whether the segment is scheduled within `time_ms`. Checking the last two intervals suffices, because a
-/// longer range covers one of them entirely.
+/// Returns whether the segment is scheduled within `time_ms`. Checking the last two intervals
+/// suffices, because a longer range covers one of them entirely.
 fn is_due(segment: impl Hash, period_ms: u64, time_ms: &Range<u64>) -> bool {
     let Some(last) = time_ms.end.checked_div(period_ms) else { return false };
     (last.saturating_sub(1)..=last).any(|interval| {

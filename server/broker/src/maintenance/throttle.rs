@@ -1,4 +1,5 @@
-//! The rate limit of compaction and repacking, which leaves the remaining disk bandwidth to producers and consumers.
+//! The rate limit of compaction and repacking, which leaves the remaining disk bandwidth to
+//! producers and consumers.
 
 use std::time::Duration;
 use tokio::time::sleep;

@@ -1,6 +1,6 @@
-//! Cluster events, found by comparing consecutive snapshots of this node's state. Each node reports its own
-//! leaderships, disk and replicas, and the controller reports topics, brokers and moves, so each event is reported
-//! once.
+//! Cluster events, found by comparing consecutive snapshots of this node's state. Each node reports
+//! its own leaderships, disk and replicas, and the controller reports topics, brokers and moves, so
+//! each event is reported once.
 
 use super::Monitor;
 use jiff::Timestamp;
@@ -18,7 +18,8 @@ use tokio::time::{MissedTickBehavior, interval};
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of events that a node retains.
 pub(super) const EVENTS_MAX: usize = 10_000;
-/// The maximum number of simultaneous changes of one kind that get separate events. More are merged into one event.
+/// The maximum number of simultaneous changes of one kind that get separate events. More are merged
+/// into one event.
 const SEPARATE_EVENTS_MAX: usize = 8;
 /// The number of objects that a merged event names.
 const NAMED_MAX: usize = 4;
@@ -72,8 +73,8 @@ struct EventStateSnapshot {
     /// The terms in which this node leads groups.
     led: BTreeMap<GroupId, u64>,
     stopped: BTreeSet<GroupId>,
-    /// For groups that this node leads: the follower that lost acknowledged entries, and the last index that it had
-    /// acknowledged.
+    /// For groups that this node leads: the follower that lost acknowledged entries, and the last
+    /// index that it had acknowledged.
     regressions: BTreeMap<GroupId, (NodeId, Index)>,
     unresponsive: BTreeSet<NodeId>,
     disk: DiskState,
@@ -81,15 +82,17 @@ struct EventStateSnapshot {
 }
 
 impl Monitor {
-    /// Compares snapshots periodically and records the differences as events. Runs for the lifetime of the broker.
+    /// Compares snapshots periodically and records the differences as events. Runs for the lifetime
+    /// of the broker.
     pub(super) async fn watch_events(self: Arc<Self>) {
         let mut ticker = interval(SNAPSHOT_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let version = server_core::metadata::Software::current(0).version;
         self.events.add("started", format!("node {} runs version {version}", self.router.id()));
         let mut previous: Option<EventStateSnapshot> = None;
-        // The unresponsive brokers that a controller has reported. The set does not change while there is no live
-        // controller, so that the next controller reports the failure of the previous one.
+        // The unresponsive brokers that a controller has reported. The set does not change while
+        // there is no live controller, so that the next controller reports the failure of the
+        // previous one.
         let mut reported: Option<BTreeSet<NodeId>> = None;
         loop {
             let tick = ticker.tick().await;
@@ -186,7 +189,8 @@ impl Monitor {
 
     fn record_liveness_events(&self, reported: &BTreeSet<NodeId>, current: &EventStateSnapshot) {
         let EventStateSnapshot { image, unresponsive, .. } = current;
-        // These events are never merged, because the console reads each broker's outages from their texts.
+        // These events are never merged, because the console reads each broker's outages from their
+        // texts.
         for node in unresponsive.difference(reported) {
             self.events.add("broker-silent", format!("not responding: node {node}"));
         }

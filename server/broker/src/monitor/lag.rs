@@ -1,8 +1,9 @@
-//! Consumer group lag, in records and in time. Each node reports only the groups that it coordinates, so every group is
-//! reported once across the cluster.
+//! Consumer group lag, in records and in time. Each node reports only the groups that it
+//! coordinates, so every group is reported once across the cluster.
 //!
-//! Lag in time is not read from the log. The ends of partitions are sampled: the oldest sample whose end lies beyond
-//! the group's committed offset gives the time since which the group has had records to read.
+//! Lag in time is not read from the log. The ends of partitions are sampled: the oldest sample
+//! whose end lies beyond the group's committed offset gives the time since which the group has had
+//! records to read.
 
 use crate::cluster::Cluster;
 use crate::groups::ConsumerGroups;
@@ -19,10 +20,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The maximum number of group and topic pairs that are exported as metric series. Those with the largest lag are
-/// chosen.
+/// The maximum number of group and topic pairs that are exported as metric series. Those with the
+/// largest lag are chosen.
 pub const LAG_SERIES_MAX: usize = 1000;
-/// The maximum number of high watermark samples per partition. Beyond it, every second sample is dropped.
+/// The maximum number of high watermark samples per partition. Beyond it, every second sample is
+/// dropped.
 const WATERMARK_SAMPLES_MAX: usize = 32;
 /// The number of lag samples kept per group, which covers ten minutes.
 const HISTORY_MAX: usize = 60;
@@ -98,12 +100,14 @@ impl Lags {
         Arc::clone(&self.current.lock())
     }
 
-    /// Returns the lag samples of the last ten minutes, for the time in which this node coordinated the group.
+    /// Returns the lag samples of the last ten minutes, for the time in which this node coordinated
+    /// the group.
     pub(super) fn history(&self, group: &str) -> Vec<LagSample> {
         self.history.lock().0.get(group).into_iter().flatten().copied().collect()
     }
 
-    /// Samples the high watermarks of all partitions that this node's groups consume, and recomputes the lags.
+    /// Samples the high watermarks of all partitions that this node's groups consume, and
+    /// recomputes the lags.
     pub(super) async fn sample(
         &self,
         image: &Image,
@@ -169,7 +173,8 @@ impl Lags {
     }
 }
 
-/// Returns the number of records from each of the given offsets on, for the partitions that respond in time.
+/// Returns the number of records from each of the given offsets on, for the partitions that respond
+/// in time.
 async fn count_unread(
     replicas: &Replicas,
     starts: BTreeMap<TopicPartition, BTreeSet<u64>>,

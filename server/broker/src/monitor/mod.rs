@@ -1,5 +1,5 @@
-//! Monitoring data of this node, for metrics, activity requests and the console. Tasks sample it every few seconds and
-//! cache it, so that readers never wait.
+//! Monitoring data of this node, for metrics, activity requests and the console. Tasks sample it
+//! every few seconds and cache it, so that readers never wait.
 //!
 //! ```text
 //!   Monitor ── the activity of this node, and on request of all nodes
@@ -119,7 +119,8 @@ impl Monitor {
         });
     }
 
-    /// Creates the stage recorder for a request that began at `started_at`. `traceparent` is the client's header, if any.
+    /// Creates the stage recorder for a request that began at `started_at`. `traceparent` is the
+    /// client's header, if any.
     #[doc(hidden)]
     pub fn stages(&self, started_at: std::time::Instant, traceparent: Option<&str>) -> Stages {
         Stages::of_trace(started_at, self.traces.begin(traceparent))
@@ -130,8 +131,8 @@ impl Monitor {
         stages::join_trace(self.traces.remote_context(trace));
     }
 
-    /// Records that a request completed or that its client disconnected. A slow request is logged and reported as an
-    /// event, and the spans of a traced request are exported.
+    /// Records that a request completed or that its client disconnected. A slow request is logged
+    /// and reported as an event, and the spans of a traced request are exported.
     #[doc(hidden)]
     pub fn record_request(&self, stages: &Stages, describe: impl Fn() -> RequestView) {
         self.traces.end(stages, &describe);
@@ -139,24 +140,26 @@ impl Monitor {
         self.slow.record(stages, |group| self.router.name_of(group), describe, outage);
     }
 
-    /// Returns the number of requests whose traces were exported, and the number whose traces were dropped.
+    /// Returns the number of requests whose traces were exported, and the number whose traces were
+    /// dropped.
     pub fn traces(&self) -> (u64, u64) {
         self.traces.counts()
     }
 
-    /// Returns the number of slow requests since this node started, by the stage that took the most time.
+    /// Returns the number of slow requests since this node started, by the stage that took the most
+    /// time.
     pub fn slow_requests(&self) -> BTreeMap<&'static str, u64> {
         self.slow.totals()
     }
 
-    /// Returns the histogram of timer delays. More than a few milliseconds indicates that the process is short of CPU
-    /// time.
+    /// Returns the histogram of timer delays. More than a few milliseconds indicates that the
+    /// process is short of CPU time.
     pub fn delays(&self) -> DurationCounts {
         self.delays.read()
     }
 
-    /// Returns a cluster health report that is at most ten seconds old, if this node is the controller or knows of
-    /// none.
+    /// Returns a cluster health report that is at most ten seconds old, if this node is the
+    /// controller or knows of none.
     #[doc(hidden)]
     pub fn health_report(&self) -> Option<HealthReport> {
         self.health.lock().clone()
@@ -217,7 +220,8 @@ impl Monitor {
         all
     }
 
-    /// Returns, by node, the recent samples that an earlier call of [`Self::activity`] returned and that `reports` lack.
+    /// Returns, by node, the recent samples that an earlier call of [`Self::activity`] returned and
+    /// that `reports` lack.
     #[doc(hidden)]
     pub fn earlier_samples(&self, reports: &[NodeActivity]) -> Vec<(u64, Vec<ActivitySample>)> {
         self.peer_samples.missing_from(reports)
@@ -232,8 +236,8 @@ impl Monitor {
         image.brokers().map(|broker| broker.id).filter(is_in_state).map(|id| id.0).collect()
     }
 
-    /// Returns the latest `limit` events since `since_ms` (milliseconds since the Unix epoch) from all nodes that
-    /// respond, oldest first.
+    /// Returns the latest `limit` events since `since_ms` (milliseconds since the Unix epoch) from
+    /// all nodes that respond, oldest first.
     pub async fn events(&self, since_ms: i64, limit: usize) -> Vec<EventView> {
         let mut all = self.query_peers(GetEvents { since_ms }).await.concat();
         all.extend(self.events.since(since_ms));
@@ -242,7 +246,8 @@ impl Monitor {
         all.split_off(skipped)
     }
 
-    /// Returns a consumer group's lag over the last ten minutes, oldest first, even if its coordinator changed.
+    /// Returns a consumer group's lag over the last ten minutes, oldest first, even if its
+    /// coordinator changed.
     pub async fn lag_history(&self, group: &str) -> Vec<LagSample> {
         let mut all = self.query_peers(GetLagHistory { group: group.to_owned() }).await.concat();
         all.extend(self.lags.history(group));
@@ -282,8 +287,8 @@ impl Monitor {
         }
     }
 
-    /// Returns the local size of each topic. A single blocking task reads all log sizes, because there may be
-    /// thousands.
+    /// Returns the local size of each topic. A single blocking task reads all log sizes, because
+    /// there may be thousands.
     async fn topic_sizes(&self) -> HashMap<Uuid, u64> {
         let image = self.router.image();
         let groups = self.router.node().groups().into_iter();

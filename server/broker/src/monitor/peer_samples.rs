@@ -1,5 +1,5 @@
-//! Copies of the samples that other nodes have reported. A node loses its own samples when it stops. Without the copies,
-//! its share would disappear from the cluster's past rates.
+//! Copies of the samples that other nodes have reported. A node loses its own samples when it
+//! stops. Without the copies, its share would disappear from the cluster's past rates.
 
 use super::samples::{SAMPLE_WINDOW_MS, SAMPLES_MAX};
 use parking_lot::Mutex;

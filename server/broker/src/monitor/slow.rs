@@ -18,7 +18,8 @@ const EVENT_INTERVAL: Duration = Duration::from_secs(10);
 /// The description of a request for logs and traces. It is built only if the request is reported.
 #[derive(Debug, Clone)]
 pub struct RequestView {
-    /// The ID by which the client can identify the request: its `Request-Id`, or its Kafka correlation ID.
+    /// The ID by which the client can identify the request: its `Request-Id`, or its Kafka
+    /// correlation ID.
     pub id: String,
     /// The kind of request: an HTTP method and route, or a Kafka API name.
     pub name: String,
@@ -67,8 +68,8 @@ struct LatencyBreakdown {
 }
 
 impl LatencyBreakdown {
-    /// Returns the breakdown of a request if it was slow. Time spent waiting for new records or throttled by a quota is
-    /// intended and does not count.
+    /// Returns the breakdown of a request if it was slow. Time spent waiting for new records or
+    /// throttled by a quota is intended and does not count.
     fn if_slow(
         intervals: &[StageInterval],
         elapsed: Duration,
@@ -118,7 +119,8 @@ impl SlowRequests {
         Self { live, state: Mutex::default() }
     }
 
-    /// Counts and logs a completed request if it was slow. `outage` describes the brokers that do not respond.
+    /// Counts and logs a completed request if it was slow. `outage` describes the brokers that do
+    /// not respond.
     pub(super) fn record(
         &self,
         stages: &Stages,
@@ -136,7 +138,8 @@ impl SlowRequests {
         };
         let view = describe();
         let (stage, stage_time) = breakdown.dominant_stage();
-        // A wait for another broker has no stage of its own, or shows only that there was no leader or no quorum.
+        // A wait for another broker has no stage of its own, or shows only that there was no leader
+        // or no quorum.
         let may_await_broker = stage == OTHER
             || [Stage::Serve, Stage::Leader, Stage::Confirm].map(Stage::name).contains(&stage);
         let cause = stages.cause().or_else(|| may_await_broker.then(outage).flatten());
@@ -176,8 +179,8 @@ impl SlowRequests {
         Some(if count == 1 { slowest } else { format!("{count} requests; the slowest: {slowest}") })
     }
 
-    /// Returns the number of slow requests since the start, by the stage that took the most time. Stages without any
-    /// are included, so that the first occurrence shows as an increase.
+    /// Returns the number of slow requests since the start, by the stage that took the most time.
+    /// Stages without any are included, so that the first occurrence shows as an increase.
     pub(super) fn totals(&self) -> BTreeMap<&'static str, u64> {
         let stages = Stage::ALL.iter().filter(|stage| !stage.is_intentional());
         let zeros = stages.map(|stage| (stage.name(), 0)).chain([(OTHER, 0)]);

@@ -1,7 +1,8 @@
 //! Locks records for a receiver in the partitions that this node leads.
 //!
-//! A record is handed out only after its lock is replicated, so a new leader does not deliver it again while the receiver
-//! works on it. The lock runs from the moment that it is taken, so every wait after the first lock ends at a cutoff.
+//! A record is handed out only after its lock is replicated, so a new leader does not deliver it
+//! again while the receiver works on it. The lock runs from the moment that it is taken, so every
+//! wait after the first lock ends at a cutoff.
 
 use super::Queues;
 use super::leader::{PendingCommit, QueueLeader};
@@ -23,9 +24,11 @@ use tokio::time::{Instant, timeout_at};
 
 /// The size at which no more records are added to a response.
 pub const RECEIVE_BYTES_MAX: usize = 8 << 20;
-/// The size of the reads after which a receiver gets what was found so far. Locked records keep their reads in memory.
+/// The size of the reads after which a receiver gets what was found so far. Locked records keep
+/// their reads in memory.
 const SCANNED_BYTES_MAX: usize = 16 << 20;
-/// Locked records wait for those of other partitions for at most their lock duration divided by this.
+/// Locked records wait for those of other partitions for at most their lock duration divided by
+/// this.
 pub(super) const LOCK_WAIT_DIVISOR: u32 = 4;
 
 /// Who receives records, and how many more.
@@ -39,7 +42,8 @@ pub struct AcquireLimits {
 }
 
 impl AcquireLimits {
-    /// Allows `records` records, and stops after the one that reaches `bytes`. `lock_ms` overrides the queue's setting.
+    /// Allows `records` records, and stops after the one that reaches `bytes`. `lock_ms` overrides
+    /// the queue's setting.
     pub fn new(holder: Holder, lock_ms: Option<u64>, records: usize, bytes: usize) -> Self {
         Self {
             holder,
@@ -55,8 +59,9 @@ impl AcquireLimits {
         self.records == 0 || self.bytes == 0
     }
 
-    /// Returns whether a record may join the response. One that must be delivered `alone` needs a response of its own.
-    /// So does an oversized one: it can fail its response, which must not cost other records a delivery.
+    /// Returns whether a record may join the response. One that must be delivered `alone` needs a
+    /// response of its own. So does an oversized one: it can fail its response, which must not cost
+    /// other records a delivery.
     fn admits(&self, bytes: usize, alone: bool) -> bool {
         let needs_own_response = alone || bytes > RECEIVE_BYTES_MAX;
         !(needs_own_response && self.has_records)
@@ -133,14 +138,16 @@ struct Acquisition<'a> {
 }
 
 impl Queues {
-    /// Counts a receiver against this node's limit on concurrent fetches, until the permit is dropped.
+    /// Counts a receiver against this node's limit on concurrent fetches, until the permit is
+    /// dropped.
     #[doc(hidden)]
     pub fn admit_receiver(&self) -> Result<OwnedSemaphorePermit, Error> {
         self.replicas.admission().fetch()
     }
 
-    /// Locks available records, in the order of `leaders`, and returns them once the locks are replicated. It does not wait
-    /// for records. The result omits the partitions that have neither records nor an error.
+    /// Locks available records, in the order of `leaders`, and returns them once the locks are
+    /// replicated. It does not wait for records. The result omits the partitions that have neither
+    /// records nor an error.
     pub async fn acquire(
         &self,
         leaders: &[Arc<QueueLeader>],
@@ -181,7 +188,8 @@ impl Queues {
                 timeout_at(acquisition.cutoff, locking).await.unwrap_or(Ok(()))
             };
 
-            // An error after the first lock is not reported, because the locked records can still be delivered.
+            // An error after the first lock is not reported, because the locked records can still
+            // be delivered.
             let Some(until_ms) = locks.until_ms else {
                 if let Err(error) = result {
                     acquisition.failed.push((leader.group(), error));
@@ -190,7 +198,8 @@ impl Queues {
             };
             acquisition.replicate(locks, until_ms);
 
-            // A partition that always commits after the cutoff would starve beside faster ones, so it gets a turn alone.
+            // A partition that always commits after the cutoff would starve beside faster ones, so
+            // it gets a turn alone.
             if is_first && leader.was_too_slow.swap(false, Ordering::Relaxed) {
                 break;
             }
@@ -198,7 +207,8 @@ impl Queues {
         acquisition
     }
 
-    /// Locks the available records of one partition, and reads the log wherever the dispatcher needs a record.
+    /// Locks the available records of one partition, and reads the log wherever the dispatcher
+    /// needs a record.
     async fn lock_records(
         &self,
         locks: &mut Locks<'_>,
@@ -212,7 +222,8 @@ impl Queues {
         if !leader.has_records() {
             return Ok(());
         }
-        // A failed count blocks only the unread records, so it is reported after the others are locked.
+        // A failed count blocks only the unread records, so it is reported after the others are
+        // locked.
         let counted = timeout_at(deadline, self.count_expired(leader)).await.unwrap_or(Ok(()));
         let Ok(mut reader) = timeout_at(deadline, leader.reader.lock()).await else {
             return Ok(());
@@ -254,8 +265,8 @@ impl<'a> Acquisition<'a> {
         self.locked.last().map_or(0, |(locks, _)| locks.scanned_bytes)
     }
 
-    /// Starts to replicate locks that end at `until_ms`, and brings the cutoff forward to leave most of their time to
-    /// the receiver.
+    /// Starts to replicate locks that end at `until_ms`, and brings the cutoff forward to leave
+    /// most of their time to the receiver.
     fn replicate(&mut self, locks: Locks<'a>, until_ms: i64) {
         let wait_max = locks.leader.time_until(until_ms) / LOCK_WAIT_DIVISOR;
         self.cutoff = self.cutoff.min(Instant::now() + wait_max);
@@ -263,8 +274,8 @@ impl<'a> Acquisition<'a> {
         self.locked.push((locks, commit));
     }
 
-    /// Waits until one partition has replicated its locks. That may take until the deadline, because the receiver has
-    /// nothing to lose before then.
+    /// Waits until one partition has replicated its locks. That may take until the deadline,
+    /// because the receiver has nothing to lose before then.
     async fn await_first_commit(&self, deadline: Instant) {
         // Only a lock brings the cutoff forward, so `select_ok` gets at least one future.
         if self.cutoff < deadline {
@@ -273,7 +284,8 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    /// Returns the records whose locks are replicated by the cutoff, and takes the other deliveries back.
+    /// Returns the records whose locks are replicated by the cutoff, and takes the other deliveries
+    /// back.
     async fn hand_out_committed(
         self,
         deadline: Instant,
@@ -286,7 +298,8 @@ impl<'a> Acquisition<'a> {
             awaited.push((locks, committed));
         }
 
-        // No record is handed out before the last wait, so a cancelled receiver takes all of them back.
+        // No record is handed out before the last wait, so a cancelled receiver takes all of them
+        // back.
         let mut outcomes: Vec<_> =
             self.failed.into_iter().map(|(group, error)| (group, Err(error))).collect();
         for (locks, committed) in awaited {
@@ -298,7 +311,8 @@ impl<'a> Acquisition<'a> {
 }
 
 impl Locks<'_> {
-    /// Locks records for as long as `chunk` has the next one. Returns the offset that has to be read to continue.
+    /// Locks records for as long as `chunk` has the next one. Returns the offset that has to be
+    /// read to continue.
     fn fill(
         &mut self,
         dispatcher: &mut Dispatcher,
@@ -339,7 +353,8 @@ impl Locks<'_> {
         self.records.push(LockedRecord { stored: record.clone(), delivery_count });
     }
 
-    /// Passes the records to the receiver. From here on, only a settlement or the end of their locks frees them.
+    /// Passes the records to the receiver. From here on, only a settlement or the end of their
+    /// locks frees them.
     fn hand_out(mut self) -> Acquired {
         let leader = self.leader;
         let mut records = std::mem::take(&mut self.records);

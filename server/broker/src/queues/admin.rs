@@ -32,16 +32,16 @@ pub struct QueueEdit {
     pub start: Option<FetchFrom>,
     /// The topics to remove, with their progress.
     pub unsubscribe: BTreeSet<TopicName>,
-    /// The partitions that start again at a position, without their locks, counts and dead records. An offset outside
-    /// the log is moved to its nearer end.
+    /// The partitions that start again at a position, without their locks, counts and dead records.
+    /// An offset outside the log is moved to its nearer end.
     pub reset: BTreeMap<TopicPartition, FetchFrom>,
     /// Whether the change is only validated.
     pub validate_only: bool,
 }
 
 impl Queues {
-    /// Changes a queue and returns its new definition. The start offsets are fixed now, so the queue misses no record
-    /// that is produced afterwards.
+    /// Changes a queue and returns its new definition. The start offsets are fixed now, so the
+    /// queue misses no record that is produced afterwards.
     pub async fn edit(
         &self,
         name: &GroupName,
@@ -73,7 +73,8 @@ impl Queues {
         self.submit(name, edit, request, deadline).await
     }
 
-    /// Changes a queue for a Kafka client. A queue that this creates starts with the cluster's defaults for share groups.
+    /// Changes a queue for a Kafka client. A queue that this creates starts with the cluster's
+    /// defaults for share groups.
     #[doc(hidden)]
     pub async fn edit_share_group(
         &self,
@@ -90,7 +91,8 @@ impl Queues {
         self.edit(name, edit, deadline).await
     }
 
-    /// Resolves the offsets of an edit, and sends it to the controller as the given kind of request.
+    /// Resolves the offsets of an edit, and sends it to the controller as the given kind of
+    /// request.
     async fn submit(
         &self,
         name: &GroupName,
@@ -102,7 +104,8 @@ impl Queues {
         let image = self.router.image();
         let mut change = unresolved_change(&image, name, &edit)?;
         if let Err(error) = self.require_extensions("a queue's delay") {
-            // A controller of the previous release does not know the setting, not even to restore its default.
+            // A controller of the previous release does not know the setting, not even to restore
+            // its default.
             if change
                 .settings
                 .remove(names::DELAY)

@@ -73,7 +73,8 @@ impl Message for AcquireReply {
     }
 }
 
-/// Waits until one of `groups` that the broker leads may have a record. The reply is whether one has.
+/// Waits until one of `groups` that the broker leads may have a record. The reply is whether one
+/// has.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct AwaitRecords {
     pub(super) queue: String,
@@ -233,7 +234,8 @@ impl Call for ExportProgress {
     }
 }
 
-/// Replaces the progress of a queue in a partition with that of another cluster. It needs feature level 4.
+/// Replaces the progress of a queue in a partition with that of another cluster. It needs feature
+/// level 4.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ImportProgress {
     pub(super) queue: String,

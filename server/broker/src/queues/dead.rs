@@ -15,7 +15,8 @@ use tokio::time::Instant;
 const LISTS_IN_FLIGHT_MAX: usize = 16;
 
 impl Queues {
-    /// Returns up to `max` dead records from a position on, ordered by topic, partition and offset, and the record after them.
+    /// Returns up to `max` dead records from a position on, ordered by topic, partition and offset,
+    /// and the record after them.
     #[doc(hidden)]
     pub async fn list_dead(
         &self,

@@ -1,7 +1,8 @@
 //! Writes failed records to their queue's dead-letter topic.
 //!
-//! A record is replicated as dying before its dead letter is written, and as dead only afterwards. A new leader
-//! therefore repeats an unfinished write, and the idempotency key keeps that from adding a second copy.
+//! A record is replicated as dying before its dead letter is written, and as dead only afterwards.
+//! A new leader therefore repeats an unfinished write, and the idempotency key keeps that from
+//! adding a second copy.
 
 use super::Queues;
 use super::leader::QueueLeader;
@@ -95,7 +96,8 @@ impl Queues {
         join_all(writes).await.into_iter().collect()
     }
 
-    /// Writes one dead letter. If it cannot have its record, it still tells of the failure, and says what is missing.
+    /// Writes one dead letter. If it cannot have its record, it still tells of the failure, and
+    /// says what is missing.
     async fn write_letter(
         &self,
         leader: &QueueLeader,
@@ -161,7 +163,8 @@ impl Queues {
         self.replicas.append_letter(topic, letter.partition_key(), batch, deadline).await
     }
 
-    /// Returns the number of dead letters that this node has written without their records, although the queue copies them.
+    /// Returns the number of dead letters that this node has written without their records,
+    /// although the queue copies them.
     #[doc(hidden)]
     pub fn incomplete_letters(&self) -> u64 {
         self.incomplete_letters.load(Ordering::Relaxed)

@@ -1,4 +1,5 @@
-//! Lists and describes queues. The counts are those of the leaders, and may include changes that are being replicated.
+//! Lists and describes queues. The counts are those of the leaders, and may include changes that
+//! are being replicated.
 
 use super::calls::{GetQueueDetails, GetQueueStats, PartitionDetails, QueueStats};
 use super::leader::{QueueLeader, RecordTimes};
@@ -79,8 +80,9 @@ impl Queues {
         self.local_leaders(queue).iter().map(|leader| self.details(leader)).collect()
     }
 
-    /// Counts the backlogs in the partitions that this node leads, and reads the times of their first ready records. Until
-    /// then, [`Self::local_partitions`] takes each new offset for a record.
+    /// Counts the backlogs in the partitions that this node leads, and reads the times of their
+    /// first ready records. Until then, [`Self::local_partitions`] takes each new offset for a
+    /// record.
     #[doc(hidden)]
     pub async fn count_backlogs(&self) {
         let image = self.router.image();

@@ -1,5 +1,6 @@
-//! The task of a queue's leader in one partition. It replicates one update at a time, so all requests that arrive
-//! meanwhile share the next one. An idle queue proposes nothing, so that its partition can become quiescent.
+//! The task of a queue's leader in one partition. It replicates one update at a time, so all
+//! requests that arrive meanwhile share the next one. An idle queue proposes nothing, so that its
+//! partition can become quiescent.
 
 use super::Queues;
 use super::leader::QueueLeader;
@@ -10,7 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The time after which an update is proposed again. It is long, because each attempt may add an entry to the log.
+/// The time after which an update is proposed again. It is long, because each attempt may add an
+/// entry to the log.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_mins(1);
 /// The delay after a failed proposal.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -68,8 +70,8 @@ fn take_update(leader: &QueueLeader) -> Option<(u64, QueueCommand)> {
     Some((state.taken, state.dispatcher.take_update(leader.cursor)))
 }
 
-/// Proposes an update until it is committed. Later updates build on it, so it can be neither skipped nor appended in
-/// another term.
+/// Proposes an update until it is committed. Later updates build on it, so it can be neither
+/// skipped nor appended in another term.
 async fn propose(leader: &QueueLeader, command: QueueCommand) {
     let proposal = Proposal::command(encode_queue_command(command));
     loop {

@@ -37,9 +37,11 @@ pub struct QueueLeader {
     /// The clock of the locks. It is never set again, so a step of the wall clock ends no lock.
     lock_clock: SteadyClock,
     pub(super) state: Mutex<State>,
-    /// Held while records are read and locked, so that concurrent receivers do not read the same ones.
+    /// Held while records are read and locked, so that concurrent receivers do not read the same
+    /// ones.
     pub(super) reader: tokio::sync::Mutex<Reader>,
-    /// Whether the last receiver did not wait for its locks here. The next one that starts here asks no other partition.
+    /// Whether the last receiver did not wait for its locks here. The next one that starts here
+    /// asks no other partition.
     pub(super) was_too_slow: AtomicBool,
     /// Wakes the driver when there is something to replicate.
     pub(super) changed: Notify,
@@ -168,8 +170,8 @@ impl QueueLeader {
         self.replica.id()
     }
 
-    /// Applies a Kafka client's decisions, all or none. Returns `None` unless `holder` has the lock of every record in the
-    /// ranges that is not acknowledged yet.
+    /// Applies a Kafka client's decisions, all or none. Returns `None` unless `holder` has the lock
+    /// of every record in the ranges that is not acknowledged yet.
     pub fn settle_ranges(
         self: &Arc<Self>,
         holder: Holder,
@@ -206,8 +208,8 @@ impl QueueLeader {
     }
 
     async fn await_records(&self) {
-        // Every change that frees a record is replicated, and therefore publishes a watermark too. Only the passing of a
-        // delivery time is not.
+        // Every change that frees a record is replicated, and therefore publishes a watermark too.
+        // Only the passing of a delivery time is not.
         let mut watermarks = self.replica.watch_watermark();
         while !self.has_records() {
             let due_in = self.update(|dispatcher, _| dispatcher.ms_until_due());
@@ -220,7 +222,8 @@ impl QueueLeader {
         }
     }
 
-    /// Returns whether a receiver may find a record, if necessary after counting the expired ones before it.
+    /// Returns whether a receiver may find a record, if necessary after counting the expired ones
+    /// before it.
     pub(super) fn has_records(&self) -> bool {
         self.update(|dispatcher, end| {
             dispatcher.next(end).is_some() || dispatcher.uncounted().is_some_and(|it| it.end < end)
@@ -235,13 +238,14 @@ impl QueueLeader {
         state.is_compacted_only = topic.settings.is_compacted_only();
     }
 
-    /// Adopts the time that the brokers agree on, so that a corrected clock applies to delivery times.
+    /// Adopts the time that the brokers agree on, so that a corrected clock applies to delivery
+    /// times.
     pub(super) fn set_wall_clock(&self, now_ms: i64) {
         self.state.lock().wall_clock = SteadyClock::starting_at(now_ms);
     }
 
-    /// Brings the dispatcher up to the current time and log start, and runs `change` with it and the last stable offset.
-    /// Any changes are replicated in the background.
+    /// Brings the dispatcher up to the current time and log start, and runs `change` with it and
+    /// the last stable offset. Any changes are replicated in the background.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Dispatcher, u64) -> T) -> T {
         let watermark = self.replica.watermark();
         let end = self.transactions.last_stable_offset(&watermark);
@@ -265,7 +269,8 @@ impl QueueLeader {
         result
     }
 
-    /// Counts the unread records, so that the dispatcher's backlog is exact. After a failure, the previous count remains.
+    /// Counts the unread records, so that the dispatcher's backlog is exact. After a failure, the
+    /// previous count remains.
     pub(super) async fn count_backlog(&self) {
         let mut unread = self.update(|dispatcher, end| dispatcher.unread(end));
         let Ok(records) = self.count_records(&unread.offsets).await else { return };
@@ -278,7 +283,8 @@ impl QueueLeader {
         }
     }
 
-    /// Returns the number of unread records from the first one that the queue's delay still holds back.
+    /// Returns the number of unread records from the first one that the queue's delay still holds
+    /// back.
     async fn count_too_recent(&self, unread: &Range<u64>) -> u64 {
         let delay_ms = self.state.lock().dispatcher.settings.delay_ms;
         if delay_ms == 0 || unread.is_empty() {
@@ -302,7 +308,8 @@ impl QueueLeader {
         Ok(counts.iter().sum())
     }
 
-    /// Requests an update that covers all changes so far. Even without changes, its commit confirms the leadership.
+    /// Requests an update that covers all changes so far. Even without changes, its commit confirms
+    /// the leadership.
     pub(super) fn commit(self: &Arc<Self>) -> PendingCommit {
         let mut state = self.state.lock();
         state.awaited = state.taken + 1;

@@ -54,7 +54,8 @@ impl Letter {
         key.unwrap_or(self.idempotency_key.as_bytes())
     }
 
-    /// Encodes the letter, or returns `None` if no batch can hold it. This may take long for a large record.
+    /// Encodes the letter, or returns `None` if no batch can hold it. This may take long for a
+    /// large record.
     pub(super) fn encode(&self) -> Option<RecordBatch> {
         let record = self.record.as_ref().ok();
         let decoded = record.map(|it| it.record.decode());

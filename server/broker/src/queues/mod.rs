@@ -76,7 +76,8 @@ pub struct Queues {
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
     groups: Arc<ConsumerGroups>,
-    /// The leaders by partition and cursor. A cursor has one leader per term, which stays until the term ends.
+    /// The leaders by partition and cursor. A cursor has one leader per term, which stays until the
+    /// term ends.
     leaders: Mutex<BTreeMap<(GroupId, u64), Arc<QueueLeader>>>,
     /// For each subscription, the right to wait for records on behalf of this node's long polls.
     watchers: Mutex<BTreeMap<Subscription, Arc<Semaphore>>>,
@@ -121,7 +122,8 @@ impl Queues {
     /// Returns the leader of a queue in the partition of `group`, which this node must lead.
     pub fn leader(&self, name: &str, group: GroupId) -> Result<Arc<QueueLeader>, NotServed> {
         let replica = self.router.node().group(group).ok_or_else(NotServed::no_leader)?;
-        // The lock covers the role and the image, so that a leader which was removed for either is never started again.
+        // The lock covers the role and the image, so that a leader which was removed for either is
+        // never started again.
         let mut leaders = self.leaders.lock();
         let Role::Leading { term } = replica.role() else {
             return Err(self.router.not_leader(replica.leader()));
@@ -158,13 +160,15 @@ impl Queues {
         Ok(leader)
     }
 
-    /// Returns the leader of a queue in a partition, for a request that does not confirm the leadership by replicating.
+    /// Returns the leader of a queue in a partition, for a request that does not confirm the
+    /// leadership by replicating.
     fn current_leader(&self, name: &str, target: &Target) -> Result<Arc<QueueLeader>, NotServed> {
         let leader = self.leader(name, target.group)?;
         if leader.replica.has_quorum() { Ok(leader) } else { Err(NotServed::no_leader()) }
     }
 
-    /// Checks that the cluster's feature level allows `feature`, which came after the queues themselves.
+    /// Checks that the cluster's feature level allows `feature`, which came after the queues
+    /// themselves.
     #[doc(hidden)]
     pub fn require_extensions(&self, feature: &str) -> Result<(), Error> {
         let result = self.router.image().require_level(QUEUE_EXTENSIONS_LEVEL, feature);

@@ -1,4 +1,5 @@
-//! Reads the committed records of a partition for a queue, and keeps the latest reads decoded for the next receivers.
+//! Reads the committed records of a partition for a queue, and keeps the latest reads decoded for
+//! the next receivers.
 
 use super::Queues;
 use crate::replicas::ReadPurpose;
@@ -24,7 +25,8 @@ const CHUNK_RECORDS_MAX: usize = 2048;
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// The number of chunks that a reader keeps: one for unread records and one for redeliveries.
 const CHUNKS_MAX: usize = 2;
-/// The size of a decompressed batch above which a chunk copies about this much of it, instead of keeping all of it.
+/// The size of a decompressed batch above which a chunk copies about this much of it, instead of
+/// keeping all of it.
 const SHARED_BATCH_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of chunks that a node decompresses concurrently.
 pub(super) const DECOMPRESSIONS_MAX: usize = 4;

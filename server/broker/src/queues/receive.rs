@@ -1,8 +1,8 @@
 //! Receives records of a queue through any node.
 //!
-//! The brokers are asked one after another, because parallel requests would lock more records than the receiver takes.
-//! A long poll waits with calls that lock nothing. Only one receiver per queue and node makes those calls, so a single
-//! record does not wake all idle workers.
+//! The brokers are asked one after another, because parallel requests would lock more records than
+//! the receiver takes. A long poll waits with calls that lock nothing. Only one receiver per queue
+//! and node makes those calls, so a single record does not wake all idle workers.
 
 use super::acquire::{AcquireLimits, Acquired, LOCK_WAIT_DIVISOR};
 use super::calls::{Acquire, AcquireReply, AwaitRecords};
@@ -26,16 +26,18 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 /// How long a broker may take to lock records.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How much earlier than its caller a broker gives up, so that it does not hand out records to nobody.
+/// How much earlier than its caller a broker gives up, so that it does not hand out records to
+/// nobody.
 const REPLY_TIME: Duration = Duration::from_millis(500);
 /// The duration of one wait on a broker. A partition that has moved is found by the next one.
 const WATCH_TIME: Duration = Duration::from_secs(1);
 /// The delay before a long poll asks again after a failure.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// How long the receivers on a node start at the same partition, which lets them share its replication rounds.
+/// How long the receivers on a node start at the same partition, which lets them share its
+/// replication rounds.
 const STICKY_MS: i64 = 50;
-/// Receivers ask their own broker first, which saves a hop, except in one of this many periods. Those keep a local
-/// backlog from starving the partitions of other brokers.
+/// Receivers ask their own broker first, which saves a hop, except in one of this many periods.
+/// Those keep a local backlog from starving the partitions of other brokers.
 const FAIR_PERIODS: usize = 4;
 
 /// The parameters of a receive.
@@ -59,7 +61,8 @@ impl Receive {
     }
 }
 
-/// The partitions of a queue and the brokers that may lead them, in the order in which they are asked.
+/// The partitions of a queue and the brokers that may lead them, in the order in which they are
+/// asked.
 struct Sources {
     groups: Vec<GroupId>,
     brokers: Vec<NodeId>,
@@ -113,7 +116,8 @@ impl Round {
     fn add_reply(&mut self, reply: AcquireReply, asked_at: Instant) {
         self.is_served |= reply.is_leader;
         self.has_failures |= reply.has_failures;
-        // The limits of an empty reply may be reduced by records that were locked and then taken back.
+        // The limits of an empty reply may be reduced by records that were locked and then taken
+        // back.
         if reply.acquired.is_empty() {
             return;
         }
@@ -128,7 +132,8 @@ impl Round {
         self.last_error = Some(error);
     }
 
-    /// Returns the records. One leader's reply is a success, so that an unavailable partition does not stop the queue.
+    /// Returns the records. One leader's reply is a success, so that an unavailable partition does
+    /// not stop the queue.
     fn into_result(self, queue: &Queue) -> Result<Vec<Acquired>, Error> {
         if self.is_served {
             return Ok(self.acquired);
@@ -141,8 +146,8 @@ impl Round {
 }
 
 impl Queues {
-    /// Locks and returns records of the topics of `queue`. It fails only if it has no records and no broker served it.
-    /// `interrupted` ends the wait early, but never discards records.
+    /// Locks and returns records of the topics of `queue`. It fails only if it has no records and
+    /// no broker served it. `interrupted` ends the wait early, but never discards records.
     pub async fn receive(
         &self,
         queue: &Queue,
@@ -166,7 +171,8 @@ impl Queues {
             }
             let _stage = stages::begin(Stage::Wait, None);
             let watch = async {
-                // A broker that announces records and then fails would otherwise be asked in a tight loop.
+                // A broker that announces records and then fails would otherwise be asked in a
+                // tight loop.
                 if has_failures && first_broker.is_some() {
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
@@ -199,7 +205,8 @@ impl Queues {
         let image = self.router.image();
         image.queue(&queue.name)?;
         let mut partitions: Vec<_> = placements(&image, queue).collect();
-        // The hash keeps a worker that polls periodically from always starting at the same partition.
+        // The hash keeps a worker that polls periodically from always starting at the same
+        // partition.
         let turn = (self.replicas.now_ms() / STICKY_MS).cast_unsigned()
             ^ self.router.id().0.reverse_bits();
         let turn = usize::try_from(murmur2(&turn.to_le_bytes())).unwrap_or(0);
@@ -224,7 +231,8 @@ impl Queues {
         Ok(Sources { groups: partitions.iter().map(|it| it.group).collect(), brokers })
     }
 
-    /// Asks each broker once, until the receiver has enough or its first records have waited too long.
+    /// Asks each broker once, until the receiver has enough or its first records have waited too
+    /// long.
     async fn gather(&self, queue: &Queue, sources: &Sources, receive: Receive) -> Round {
         let mut round = Round::new(queue, receive);
         for broker in &sources.brokers {

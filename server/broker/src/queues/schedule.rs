@@ -1,7 +1,8 @@
 //! Reads the log for a queue's [schedule](server_core::queue), so that no receiver has to.
 //!
-//! A leader passes scheduled records as they arrive, which keeps any number of them from delaying a later job. It looks for
-//! them only as far ahead as it could admit other records, so a backlog without any costs one short read.
+//! A leader passes scheduled records as they arrive, which keeps any number of them from delaying a
+//! later job. It looks for them only as far ahead as it could admit other records, so a backlog
+//! without any costs one short read.
 
 use super::Queues;
 use super::leader::QueueLeader;
@@ -18,7 +19,8 @@ impl Queues {
     /// Keeps the schedule of a leader current. It never returns.
     pub(super) async fn keep_schedule(&self, leader: &QueueLeader) {
         loop {
-            // A read fails when the log is trimmed or the leader changes, and the next attempt takes that into account.
+            // A read fails when the log is trimmed or the leader changes, and the next attempt
+            // takes that into account.
             if Box::pin(self.update_schedule(leader)).await.is_err() {
                 sleep(RETRY_BACKOFF).await;
             }
@@ -49,7 +51,8 @@ impl Queues {
         Ok(true)
     }
 
-    /// Examines the next unread chunk, and admits all records up to its last scheduled one. Returns false if there is none.
+    /// Examines the next unread chunk, and admits all records up to its last scheduled one. Returns
+    /// false if there is none.
     async fn look_ahead(&self, leader: &QueueLeader) -> Result<bool, NotServed> {
         let window = leader.update(|dispatcher, end| {
             let next = dispatcher.next_unread(end).filter(|_| dispatcher.is_extended)?;
@@ -88,8 +91,8 @@ impl Queues {
     }
 }
 
-/// Admits the unread records up to the offset `last`, for as long as `chunk` has the next one. Returns the offset that has
-/// to be read to continue.
+/// Admits the unread records up to the offset `last`, for as long as `chunk` has the next one.
+/// Returns the offset that has to be read to continue.
 fn admit_from(leader: &QueueLeader, chunk: &Chunk, last: u64) -> Option<u64> {
     leader.update(|dispatcher, end| {
         loop {

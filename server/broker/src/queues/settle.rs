@@ -54,7 +54,8 @@ impl Queues {
         }
     }
 
-    /// Applies one decision to deliveries, and returns the status of each. After an error, nothing has changed.
+    /// Applies one decision to deliveries, and returns the status of each. After an error, nothing
+    /// has changed.
     pub async fn settle(
         &self,
         queue: &Queue,
@@ -108,8 +109,9 @@ impl Queues {
         })
     }
 
-    /// Queues dead records again: all of them, or those among some offsets of one partition. Returns their number.
-    /// After an error, some may have been queued, and the request can be repeated.
+    /// Queues dead records again: all of them, or those among some offsets of one partition.
+    /// Returns their number. After an error, some may have been queued, and the request can be
+    /// repeated.
     pub async fn redrive(
         &self,
         queue: &Queue,

@@ -1,4 +1,5 @@
-//! Keeps the leaders of queues in step with the metadata and with this node's leaderships, also without requests.
+//! Keeps the leaders of queues in step with the metadata and with this node's leaderships, also
+//! without requests.
 
 use super::{Queues, placements};
 use futures::{StreamExt, stream};
@@ -66,7 +67,8 @@ impl Queues {
         });
     }
 
-    /// Makes one attempt to drop the cursors that the metadata no longer has, if this node leads the partition.
+    /// Makes one attempt to drop the cursors that the metadata no longer has, if this node leads
+    /// the partition.
     pub(super) async fn drop_old_cursors(&self, replica: &Group) {
         let stored =
             self.replicas.replicated(replica.id()).map_or_else(Vec::new, |it| it.queues.cursors());

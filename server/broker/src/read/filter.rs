@@ -6,7 +6,8 @@ use protocol::timestamp;
 use serde_json::Value;
 use server_core::error::{Error, ErrorKind};
 
-/// The conditions of a search, as the user wrote them. A record matches if it meets all given conditions.
+/// The conditions of a search, as the user wrote them. A record matches if it meets all given
+/// conditions.
 #[derive(Debug, Default)]
 pub struct SearchConditions {
     /// Text that the key or the value must contain.
@@ -78,8 +79,8 @@ impl RecordFilter {
         })
     }
 
-    /// Returns whether a record matches, using its decoded key and value in place of their bytes. The cheapest
-    /// conditions are checked first.
+    /// Returns whether a record matches, using its decoded key and value in place of their bytes.
+    /// The cheapest conditions are checked first.
     pub(super) fn matches(&self, record: &RecordRef<'_>, decoded: DecodedText<'_>) -> bool {
         let key = decoded.key.map(str::as_bytes).or(record.key);
         let value = decoded.value.map(str::as_bytes).or(record.value);
@@ -120,7 +121,8 @@ mod tests {
     use super::*;
     use protocol::batch::{BatchBuilder, Compression};
 
-    /// Returns whether the filter matches a record with key `k`, this value, header `source: web` and timestamp 1000.
+    /// Returns whether the filter matches a record with key `k`, this value, header `source: web`
+    /// and timestamp 1000.
     fn matches(conditions: &SearchConditions, value: &str) -> bool {
         let filter = RecordFilter::new(conditions).unwrap();
         let mut builder = BatchBuilder::new();

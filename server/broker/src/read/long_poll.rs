@@ -1,7 +1,7 @@
 //! A fetch that waits for records rather than for offsets.
 //!
-//! Transaction markers and aborted batches arrive as holes: batches that span offsets but have no records. A hole ends
-//! the wait on the leader, so the fetch is repeated after it.
+//! Transaction markers and aborted batches arrive as holes: batches that span offsets but have no
+//! records. A hole ends the wait on the leader, so the fetch is repeated after it.
 
 use crate::replicas::{Fetch, Fetched, ReadSource, Replicas};
 use protocol::api::Isolation;
@@ -12,8 +12,8 @@ use tokio::time::Instant;
 /// The number of holes after which a long poll returns without records.
 const HOLES_MAX: usize = 1000;
 
-/// Reads a partition, and waits up to `fetch.wait` for a record. The result begins with the holes before that record, so
-/// that the reader's position passes them.
+/// Reads a partition, and waits up to `fetch.wait` for a record. The result begins with the holes
+/// before that record, so that the reader's position passes them.
 pub async fn long_poll(
     replicas: &Replicas,
     source: ReadSource,
@@ -31,7 +31,8 @@ pub async fn long_poll(
             break;
         }
         let rest = Fetch { from: FetchFrom::Offset(next_offset(&read)), wait, ..fetch.clone() };
-        // The holes are a valid result. A failure that persists is reported by the reader's next fetch.
+        // The holes are a valid result. A failure that persists is reported by the reader's next
+        // fetch.
         let Ok(mut rest) = replicas.read_from(source, rest, isolation).await else { break };
         let is_idle = rest.batches.is_empty();
         read.fetched.batches.append(&mut rest.fetched.batches);
@@ -49,8 +50,8 @@ pub(crate) fn has_records(fetched: &Fetched) -> bool {
     fetched.batches.iter().any(|batch| batch.record_count() > 0)
 }
 
-/// Returns whether a reader of several partitions should stop waiting: this one has records, or more to read after its
-/// holes.
+/// Returns whether a reader of several partitions should stop waiting: this one has records, or
+/// more to read after its holes.
 pub(crate) fn ends_wait(read: &PartitionRead, isolation: Isolation) -> bool {
     has_records(read) || (!read.batches.is_empty() && next_offset(read) < read.end(isolation))
 }

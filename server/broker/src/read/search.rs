@@ -1,7 +1,8 @@
 //! A scan of a topic for the records that match a filter.
 //!
-//! The partitions are read one page at a time, in round-robin order, up to the end that each had when the search began.
-//! After each page the search sleeps for as long as the page took, so that it does not delay producers.
+//! The partitions are read one page at a time, in round-robin order, up to the end that each had
+//! when the search began. After each page the search sleeps for as long as the page took, so that
+//! it does not delay producers.
 
 use super::filter::{DecodedText, RecordFilter};
 use crate::replicas::{Fetch, Fetched, Replicas};
@@ -76,7 +77,8 @@ pub struct PageMatcher<'a> {
 }
 
 impl TopicSearch {
-    /// Resolves the start and end offset of each partition. The search ends after `matches_max` matches.
+    /// Resolves the start and end offset of each partition. The search ends after `matches_max`
+    /// matches.
     pub async fn open(
         replicas: &Replicas,
         topic: &TopicName,
@@ -103,9 +105,10 @@ impl TopicSearch {
 
     /// Fetches and scans the next page. After an error, the next step retries the same page.
     ///
-    /// `prepare` does the work on a page that may wait, such as looking up schemas. `decode` receives its result, passes
-    /// the page's records to the matcher in order, and returns the offset after the last one that it consumed. It may
-    /// stop early, for example when its response is full.
+    /// `prepare` does the work on a page that may wait, such as looking up schemas. `decode`
+    /// receives its result, passes the page's records to the matcher in order, and returns the
+    /// offset after the last one that it consumed. It may stop early, for example when its response
+    /// is full.
     pub async fn step<P, F: Future<Output = Result<P, Error>>>(
         &mut self,
         replicas: &Replicas,

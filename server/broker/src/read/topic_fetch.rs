@@ -1,8 +1,8 @@
 //! A fetch from several partitions of a topic.
 //!
-//! Available records are returned immediately. The fetch waits only if no partition has records, and then returns as
-//! soon as one does. Each fetch starts with a different partition, so that a busy partition cannot use up the byte limit
-//! every time and starve the others.
+//! Available records are returned immediately. The fetch waits only if no partition has records,
+//! and then returns as soon as one does. Each fetch starts with a different partition, so that a
+//! busy partition cannot use up the byte limit every time and starve the others.
 
 use super::long_poll::{ends_wait, has_records, long_poll};
 use crate::replicas::{Fetch, ReadSource, Replicas};
@@ -41,7 +41,8 @@ pub struct TopicFetch<'a> {
 }
 
 impl<'a> TopicFetch<'a> {
-    /// Reads all partitions without waiting. The `bytes_max` and `wait` of the first fetch apply to the whole request.
+    /// Reads all partitions without waiting. The `bytes_max` and `wait` of the first fetch apply to
+    /// the whole request.
     ///
     /// Fails only if every partition fails, with the first error.
     pub async fn start(
@@ -80,7 +81,8 @@ impl<'a> TopicFetch<'a> {
         }
     }
 
-    /// Returns the result of each partition. If none has records yet, first waits until one does or the wait expires.
+    /// Returns the result of each partition. If none has records yet, first waits until one does or
+    /// the wait expires.
     pub async fn finish(self) -> Result<Vec<PartitionReadResult>, Error> {
         let Self { replicas, source, fetches, isolation, mut reads } = self;
         let may_wait = fetches.first().is_some_and(|fetch| fetch.wait > Duration::ZERO);
@@ -93,7 +95,8 @@ impl<'a> TopicFetch<'a> {
             .filter_map(|(index, read)| {
                 let from = FetchFrom::Offset(read.result.as_ref().ok()?.from);
                 let fetch = fetches.iter().find(|fetch| fetch.partition == read.partition)?;
-                // Use the resolved offset, so that `latest` means the end at the time of the request.
+                // Use the resolved offset, so that `latest` means the end at the time of the
+                // request.
                 let fetch = Fetch { from, ..fetch.clone() };
                 Some(async move { (index, long_poll(replicas, source, fetch, isolation).await) })
             })

@@ -1,4 +1,5 @@
-//! Limits on a broker's concurrent work. A request over the limit gets a retriable error before it allocates memory.
+//! Limits on a broker's concurrent work. A request over the limit gets a retriable error before it
+//! allocates memory.
 
 use server_core::error::{Error, ErrorKind};
 use std::sync::Arc;
@@ -36,7 +37,8 @@ impl Admission {
         self.fetches.try_acquire(1)
     }
 
-    /// Acquires a permit for a batch of `bytes`. A batch that is larger than the limit acquires all of it.
+    /// Acquires a permit for a batch of `bytes`. A batch that is larger than the limit acquires all
+    /// of it.
     pub(crate) fn produce(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
         self.produce_bytes.try_acquire(bytes)
     }

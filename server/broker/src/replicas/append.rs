@@ -8,15 +8,16 @@
 //!   AppendResult: the outcome of each batch and, through `locations`, of each record in request order
 //! ```
 //!
-//! As in Kafka's sticky partitioner (KIP-480), all records of a request that have no key go to the same partition,
-//! which is chosen round-robin. A request therefore causes few proposals rather than one per partition.
+//! As in Kafka's sticky partitioner (KIP-480), all records of a request that have no key go to the
+//! same partition, which is chosen round-robin. A request therefore causes few proposals rather
+//! than one per partition.
 //!
-//! A partition gets one batch unless the topic's size limit requires more, and always exactly one for an idempotent
-//! producer. After a batch fails, the later batches for that partition are not sent, which preserves the request's
-//! order.
+//! A partition gets one batch unless the topic's size limit requires more, and always exactly one
+//! for an idempotent producer. After a batch fails, the later batches for that partition are not
+//! sent, which preserves the request's order.
 //!
-//! The topic's size limit applies to the batch after compression. Records may shrink many times over, so with
-//! compression a record of any size is tried, in a batch of its own.
+//! The topic's size limit applies to the batch after compression. Records may shrink many times
+//! over, so with compression a record of any size is tried, in a batch of its own.
 
 use super::normalize::missing_key;
 use super::sticky_partitioner::RoundRobinSlot;
@@ -35,8 +36,8 @@ use std::sync::Arc;
 use storage::planted;
 use tokio::time::Instant;
 
-/// The maximum number of records in a request. Each needs bookkeeping memory, in addition to its bytes, until the
-/// response is sent.
+/// The maximum number of records in a request. Each needs bookkeeping memory, in addition to its
+/// bytes, until the response is sent.
 const RECORDS_MAX: usize = 1_000_000;
 
 /// The acknowledgement level, precondition and deadline of an append.
@@ -78,8 +79,8 @@ pub struct Append<'a> {
     slot: Option<RoundRobinSlot>,
     /// The request's trace context, which is added to its records as a header for consumers.
     trace: Option<Arc<str>>,
-    /// The batches of the partitions that have records, in ascending order. It is sparse, so that the cost of a request
-    /// does not depend on the partition count.
+    /// The batches of the partitions that have records, in ascending order. It is sparse, so that
+    /// the cost of a request does not depend on the partition count.
     partitions: Vec<(u32, PartitionAppend)>,
     locations: Vec<RecordLocation>,
 }
@@ -101,8 +102,8 @@ struct PartitionAppend {
     own_traces: BTreeSet<u32>,
 }
 
-/// The partition for all keyless records of a request. It is chosen lazily, so that a request in which every record has
-/// a key does not advance the round-robin.
+/// The partition for all keyless records of a request. It is chosen lazily, so that a request in
+/// which every record has a key does not advance the round-robin.
 #[derive(Debug, Default)]
 struct KeylessPartition(Option<PartitionId>);
 
@@ -119,7 +120,8 @@ struct RecordLocation {
 pub struct RecordResult<'a> {
     /// The partition that the record went to.
     pub partition: u32,
-    /// The record's offset or the error. The offset is `None` if the request did not wait for an acknowledgement.
+    /// The record's offset or the error. The offset is `None` if the request did not wait for an
+    /// acknowledgement.
     pub offset: Result<Option<u64>, &'a Error>,
     /// Whether the record was a duplicate of one already in the log.
     pub duplicate: bool,
@@ -137,8 +139,8 @@ pub struct AppendResult {
 impl<'a> Append<'a> {
     /// Begins an append to a topic, or to one of its partitions.
     ///
-    /// If the request has an `Idempotency-Key`, records without a key go to the partition that this key hashes to, so
-    /// that a retry reaches the same partition and is deduplicated.
+    /// If the request has an `Idempotency-Key`, records without a key go to the partition that this
+    /// key hashes to, so that a retry reaches the same partition and is deduplicated.
     pub(super) fn new(
         replicas: &'a Replicas,
         name: TopicName,
@@ -196,7 +198,8 @@ impl<'a> Append<'a> {
         headers: &(impl Iterator<Item = (&'r str, Option<&'r [u8]>)> + Clone),
     ) -> Result<(), Error> {
         match self.add(record, headers) {
-            // A record must not be rejected because of the trace headers added to it or to earlier records.
+            // A record must not be rejected because of the trace headers added to it or to earlier
+            // records.
             Err(error)
                 if error.kind == ErrorKind::RecordTooLarge && self.trace.take().is_some() =>
             {
@@ -276,7 +279,8 @@ impl<'a> Append<'a> {
         Ok(())
     }
 
-    /// Adds prebuilt batches. Their records are not inspected, and the result has one entry per batch.
+    /// Adds prebuilt batches. Their records are not inspected, and the result has one entry per
+    /// batch.
     ///
     /// # Panics
     /// If the append has no fixed partition.
@@ -356,8 +360,8 @@ impl<'a> Append<'a> {
         Ok(sealed)
     }
 
-    /// Chooses a record's partition. In order of precedence: the request's partition, the record's partition, the hash
-    /// of its key, and the request's sticky partition.
+    /// Chooses a record's partition. In order of precedence: the request's partition, the record's
+    /// partition, the hash of its key, and the request's sticky partition.
     fn choose_partition(&mut self, record: NewRecord<'_>) -> Result<u32, Error> {
         let partitions = self.topic.partition_count();
         if planted!(WrongPartition)
@@ -393,7 +397,8 @@ impl<'a> Append<'a> {
     }
 }
 
-/// Returns the pending batches of a partition, and inserts an entry in sorted order if the partition is new.
+/// Returns the pending batches of a partition, and inserts an entry in sorted order if the
+/// partition is new.
 fn partition_entry(
     partitions: &mut Vec<(u32, PartitionAppend)>,
     partition: u32,
@@ -413,8 +418,8 @@ impl KeylessPartition {
 }
 
 impl PartitionAppend {
-    /// Removes the trace header that was appended to the records of the open batch. Records that had their own trace
-    /// header keep it.
+    /// Removes the trace header that was appended to the records of the open batch. Records that
+    /// had their own trace header keep it.
     fn remove_traces(&mut self) {
         if self.open.is_empty() {
             return;
@@ -445,7 +450,8 @@ impl PartitionAppend {
 }
 
 impl Replicas {
-    /// Appends the batches for one partition in order. After a failure, the remaining batches are not sent.
+    /// Appends the batches for one partition in order. After a failure, the remaining batches are
+    /// not sent.
     async fn append_in_order(
         &self,
         topic: &Topic,
@@ -468,7 +474,8 @@ impl Replicas {
         results
     }
 
-    /// Chooses the partition for a request's keyless records, round-robin over the topic's partitions.
+    /// Chooses the partition for a request's keyless records, round-robin over the topic's
+    /// partitions.
     fn next_partition(&self, topic: &Topic) -> (RoundRobinSlot, PartitionId) {
         let slot = self.round_robin.acquire(topic.id, &self.router.image());
         let partition = PartitionId(slot.number % topic.partition_count().max(1));

@@ -113,8 +113,8 @@ impl Message for Fetched {
     }
 }
 
-/// Reads batches like [`FetchBatches`] with an isolation level, and also returns the last stable offset. Needs feature
-/// level 2.
+/// Reads batches like [`FetchBatches`] with an isolation level, and also returns the last stable
+/// offset. Needs feature level 2.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct ReadBatches {
     pub(super) fetch: FetchBatches,
@@ -142,7 +142,8 @@ impl Call for ReadBatches {
     }
 }
 
-/// Reads batches like [`ReadBatches`] from the called broker's replica, which may be a follower. Needs feature level 2.
+/// Reads batches like [`ReadBatches`] from the called broker's replica, which may be a follower.
+/// Needs feature level 2.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct ReadReplica(pub(super) ReadBatches);
 
@@ -167,7 +168,8 @@ impl Call for ReadReplica {
     }
 }
 
-/// The replica has already skipped the aborted transactions of a read that is sent to another broker.
+/// The replica has already skipped the aborted transactions of a read that is sent to another
+/// broker.
 impl Message for PartitionRead {
     type Control = (<Fetched as Message>::Control, u64);
 

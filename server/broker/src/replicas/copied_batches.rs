@@ -34,8 +34,8 @@ pub(super) fn check_with_transaction(
     }
 }
 
-/// Prepares batches that continue a copy with the unfinished transactions `spans`. A marker that ends none of them becomes
-/// a hole, so that it cannot end the transaction of a producer.
+/// Prepares batches that continue a copy with the unfinished transactions `spans`. A marker that
+/// ends none of them becomes a hole, so that it cannot end the transaction of a producer.
 pub(super) fn match_markers(
     name: &str,
     mut spans: TransactionSpans,

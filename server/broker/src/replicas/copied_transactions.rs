@@ -1,8 +1,8 @@
-//! Reads committed transactions with their markers, appends them to a copy, and ends those that a copy leaves unfinished.
-//! All of this requires feature level 4.
+//! Reads committed transactions with their markers, appends them to a copy, and ends those that a
+//! copy leaves unfinished. All of this requires feature level 4.
 //!
-//! A copy that lacks the rest of a transaction hides its records. They are aborted when the topic stops being a copy: by
-//! the promotion, by the first write of another client, or else by a sweep.
+//! A copy that lacks the rest of a transaction hides its records. They are aborted when the topic
+//! stops being a copy: by the promotion, by the first write of another client, or else by a sweep.
 
 use super::copy::CopyBatches;
 use super::{Fetch, FetchBatches, READ_TIMEOUT, Replicas};
@@ -23,9 +23,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-/// The interval at which a node looks for unfinished transactions in topics that are no longer copies.
+/// The interval at which a node looks for unfinished transactions in topics that are no longer
+/// copies.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
-/// The maximum number of partitions in which one promotion or sweep aborts transactions concurrently.
+/// The maximum number of partitions in which one promotion or sweep aborts transactions
+/// concurrently.
 const ABORTS_IN_FLIGHT_MAX: usize = 16;
 
 /// Reads committed batches together with their commit markers.
@@ -101,7 +103,8 @@ impl Replicas {
         self.router.route(self, &target, ReadWithMarkers(call), deadline).await
     }
 
-    /// Appends batches and commit markers of another log at their original offsets, for the session that claimed the topic.
+    /// Appends batches and commit markers of another log at their original offsets, for the session
+    /// that claimed the topic.
     #[doc(hidden)]
     pub async fn copy_transactions(
         &self,
@@ -131,7 +134,8 @@ impl Replicas {
         self.router.route(self, &target, end, deadline).await
     }
 
-    /// Aborts the unfinished transactions of topics that were just promoted. The sweep covers the partitions that fail.
+    /// Aborts the unfinished transactions of topics that were just promoted. The sweep covers the
+    /// partitions that fail.
     #[doc(hidden)]
     pub async fn abort_promoted(&self, topics: &[TopicName], deadline: Instant) {
         let held = self.held_back(Some(topics)).await;
@@ -141,7 +145,8 @@ impl Replicas {
         self.abort_all(targets.collect(), deadline).await;
     }
 
-    /// Aborts the unfinished transactions of topics that are no longer copies, for the lifetime of the broker.
+    /// Aborts the unfinished transactions of topics that are no longer copies, for the lifetime of
+    /// the broker.
     pub(crate) async fn sweep_copies(self: Arc<Self>) {
         loop {
             sleep(SWEEP_INTERVAL).await;
@@ -189,7 +194,8 @@ impl Replicas {
                 continue;
             }
             match self.router.check_appended(target, outcome) {
-                // A write that waits for the abort has not been appended, whatever became of the markers.
+                // A write that waits for the abort has not been appended, whatever became of the
+                // markers.
                 Err(NotServed::Failed(error)) => {
                     return Err(Error::new(ErrorKind::NotReady, error.message).into());
                 }
@@ -227,7 +233,8 @@ impl Serve<CopyTransactions> for Replicas {
         CopyTransactions(call): CopyTransactions,
         deadline: Instant,
     ) -> Result<LogEnds, NotServed> {
-        // The sweep goes by this node's metadata, and would abort the transactions of a claim that it does not have yet.
+        // The sweep goes by this node's metadata, and would abort the transactions of a claim that
+        // it does not have yet.
         let (_, topic) = self.partition(target)?;
         if !self.router.image().origins().get(topic.id).is_some_and(Origin::is_guarded) {
             let message = format!("the leader of {} does not know of a claim", target.name);

@@ -1,4 +1,5 @@
-//! Appends the batches of another log at their original offsets. Backup restores and mirrors use this.
+//! Appends the batches of another log at their original offsets. Backup restores and mirrors use
+//! this.
 //!
 //! ```text
 //!   local log      │ 0 … 41 │ ends at 42
@@ -8,8 +9,8 @@
 //!                                    [60, 70) appended after an empty filler batch, [50, 60)
 //! ```
 //!
-//! A request can therefore be retried safely. Records from other writers would occupy the offsets, so a mirror or a
-//! restore first claims the topic, and passes its session ID with each request.
+//! A request can therefore be retried safely. Records from other writers would occupy the offsets,
+//! so a mirror or a restore first claims the topic, and passes its session ID with each request.
 
 use super::Replicas;
 use super::copied_batches::{check_with_transaction, match_markers};
@@ -28,12 +29,14 @@ use std::io;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// The maximum total size of the batches in one call to the leader, unless a single batch is larger.
+/// The maximum total size of the batches in one call to the leader, unless a single batch is
+/// larger.
 const CALL_BYTES_MAX: usize = 8 << 20;
-/// The maximum number of offsets that an empty filler batch can span, because a batch counts them in 31 bits.
+/// The maximum number of offsets that an empty filler batch can span, because a batch counts them
+/// in 31 bits.
 const FILLER_SPAN_MAX: u32 = i32::MAX.cast_unsigned();
-/// The maximum number of filler batches for one gap. That allows a gap of 2^42 offsets, which is more than a hundred
-/// years at a thousand records per second.
+/// The maximum number of filler batches for one gap. That allows a gap of 2^42 offsets, which is
+/// more than a hundred years at a thousand records per second.
 const FILLERS_MAX: u64 = 2048;
 
 /// Appends batches of another log at their original offsets.
@@ -73,8 +76,9 @@ impl CopyBatches {
 }
 
 impl Replicas {
-    /// Appends batches of another log to a partition at their original offsets, and returns the new ends of the log.
-    /// Batches that are already present are skipped. A claimed topic treats the caller like any other writer.
+    /// Appends batches of another log to a partition at their original offsets, and returns the new
+    /// ends of the log. Batches that are already present are skipped. A claimed topic treats the
+    /// caller like any other writer.
     pub async fn copy(
         &self,
         topic: &TopicName,
@@ -90,7 +94,8 @@ impl Replicas {
         self.copy_to(&target, batches, identity, deadline).await
     }
 
-    /// Appends batches of another log at their original offsets, on behalf of the session that has claimed the topic.
+    /// Appends batches of another log at their original offsets, on behalf of the session that has
+    /// claimed the topic.
     pub async fn copy_claimed(
         &self,
         session: Uuid,
@@ -166,7 +171,8 @@ impl Serve<CopyBatches> for Replicas {
 }
 
 impl Replicas {
-    /// Appends batches to a partition that this node leads. Without `keeps_transactions`, they become plain batches.
+    /// Appends batches to a partition that this node leads. Without `keeps_transactions`, they
+    /// become plain batches.
     pub(super) async fn append_copy(
         &self,
         target: &Target,

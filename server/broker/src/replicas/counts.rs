@@ -16,7 +16,8 @@ use tokio::time::Instant;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CountRecords {
     starts: Vec<u64>,
-    /// Whether only the leader may respond. Any other replica may be slightly behind, but does not wake an idle group.
+    /// Whether only the leader may respond. Any other replica may be slightly behind, but does not
+    /// wake an idle group.
     needs_leader: bool,
 }
 
@@ -61,7 +62,8 @@ impl Call for SkipRecords {
 plain_messages!(CountRecords, Counted, SkipRecords, Skipped);
 
 impl Replicas {
-    /// Returns the number of records that a committed read from `start` would return, according to the leader.
+    /// Returns the number of records that a committed read from `start` would return, according to
+    /// the leader.
     #[doc(hidden)]
     pub async fn count_from(&self, at: &TopicPartition, start: u64) -> Result<Counted, Error> {
         if !self.router.image().has_level(COUNTS_LEVEL) {
@@ -79,7 +81,8 @@ impl Replicas {
         Box::pin(self.router.route(self, &target, call, Instant::now() + READ_TIMEOUT)).await
     }
 
-    /// Returns the number of records from each of `starts` on, according to the local replica or else any other.
+    /// Returns the number of records from each of `starts` on, according to the local replica or
+    /// else any other.
     pub(crate) async fn sample_counts(
         &self,
         at: &TopicPartition,
@@ -98,8 +101,8 @@ impl Replicas {
         Some(counted.records)
     }
 
-    /// Returns the offset that is `records` records after `from`, or before it if that number is negative. Both `from` and
-    /// the result are moved into the readable log.
+    /// Returns the offset that is `records` records after `from`, or before it if that number is
+    /// negative. Both `from` and the result are moved into the readable log.
     pub(crate) async fn skip_records(
         &self,
         at: &TopicPartition,
@@ -118,7 +121,8 @@ impl Replicas {
         Ok(Box::pin(self.router.route(self, &target, call, deadline)).await?.0)
     }
 
-    /// Returns the offset of the first of a partition's last `count` records, or its log start if it has fewer.
+    /// Returns the offset of the first of a partition's last `count` records, or its log start if
+    /// it has fewer.
     #[doc(hidden)]
     pub async fn offset_of_last(
         &self,

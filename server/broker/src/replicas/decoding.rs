@@ -9,12 +9,13 @@ use tokio::sync::Semaphore;
 /// The size above which a batch is decoded on a blocking thread rather than on the async runtime.
 pub(super) const INLINE_DECODE_BYTES_MAX: usize = 256 << 10;
 
-/// The maximum number of batches that are decompressed for validation concurrently. Each may grow to
-/// [`DECOMPRESSED_BATCH_BYTES_MAX`].
+/// The maximum number of batches that are decompressed for validation concurrently. Each may grow
+/// to [`DECOMPRESSED_BATCH_BYTES_MAX`].
 const DECOMPRESSIONS_MAX: usize = 4;
 pub(super) static DECOMPRESSION_PERMITS: Semaphore = Semaphore::const_new(DECOMPRESSIONS_MAX);
 
-/// Calls `visit` with the index of each record and the record, until it fails. `name` names the partition in errors.
+/// Calls `visit` with the index of each record and the record, until it fails. `name` names the
+/// partition in errors.
 pub(super) async fn visit_records(
     name: &str,
     batch: RecordBatch,

@@ -1,5 +1,5 @@
-//! Disk usage across the cluster. Each broker checks its own disk every second, and notifies the others while it is low
-//! or full. Records are rejected before a full disk can make a log fail:
+//! Disk usage across the cluster. Each broker checks its own disk every second, and notifies the
+//! others while it is low or full. Records are rejected before a full disk can make a log fail:
 //!
 //! | full disk on | a produce request is |
 //! |---|---|
@@ -7,9 +7,9 @@
 //! | enough replicas that the rest are not a quorum | rejected |
 //! | fewer replicas | accepted; the full replicas catch up once they have free space |
 //!
-//! Trims, deletes, votes, metadata changes and offset commits are never rejected for lack of space, because they are
-//! small and some of them free space. A log that stops anyway, or that runs out of file descriptors, is reopened
-//! automatically once the condition clears.
+//! Trims, deletes, votes, metadata changes and offset commits are never rejected for lack of space,
+//! because they are small and some of them free space. A log that stops anyway, or that runs out of
+//! file descriptors, is reopened automatically once the condition clears.
 
 use super::Replicas;
 use super::calls::{DiskUsageReport, ReportDiskUsage};

@@ -1,8 +1,9 @@
 //! Acquires and renews the leases under which this node's followers serve reads.
 //!
-//! A follower cannot tell by itself that it is behind: it still receives heartbeats when its disk is full, or when its
-//! leader has lost the quorum. It therefore asks the leader, which applies the same test as when it redirects a reader.
-//! The first read acquires the lease. It is then renewed in the background, with one call per leading broker.
+//! A follower cannot tell by itself that it is behind: it still receives heartbeats when its disk
+//! is full, or when its leader has lost the quorum. It therefore asks the leader, which applies the
+//! same test as when it redirects a reader. The first read acquires the lease. It is then renewed
+//! in the background, with one call per leading broker.
 
 use super::Replicas;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
@@ -122,7 +123,8 @@ impl FollowerLeases {
 }
 
 impl Replicas {
-    /// Returns, for each group and offset, the local replica if it is a follower that may serve a read from there.
+    /// Returns, for each group and offset, the local replica if it is a follower that may serve a
+    /// read from there.
     pub(super) async fn leased_followers(
         &self,
         reads: &[(GroupId, u64)],
@@ -143,7 +145,8 @@ impl Replicas {
         replica.into_follower(lease, offset).await
     }
 
-    /// Renews the leases that are in use and revokes those that have lapsed, for the lifetime of the broker.
+    /// Renews the leases that are in use and revokes those that have lapsed, for the lifetime of
+    /// the broker.
     pub(crate) async fn renew_follower_leases(self: Arc<Self>) {
         loop {
             sleep(RENEWAL_INTERVAL).await;

@@ -1,5 +1,5 @@
-//! Finds the partitions in which an open transaction hides records from committed reads, so that a partial answer can
-//! name its cause.
+//! Finds the partitions in which an open transaction hides records from committed reads, so that a
+//! partial answer can name its cause.
 
 use super::Replicas;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
@@ -37,8 +37,9 @@ impl Call for GetHeldBack {
 }
 
 impl Replicas {
-    /// Returns the partitions of `topics`, or of all topics, whose last stable offset is below their high watermark. It
-    /// omits those whose leader does not respond. The size of the result is bounded by the number of partitions.
+    /// Returns the partitions of `topics`, or of all topics, whose last stable offset is below
+    /// their high watermark. It omits those whose leader does not respond. The size of the result
+    /// is bounded by the number of partitions.
     #[doc(hidden)]
     pub async fn held_back(&self, topics: Option<&[TopicName]>) -> Vec<HeldPartition> {
         let image = self.router.image();

@@ -1,4 +1,5 @@
-//! Reports the leader epochs and the compaction of a partition, by which a copy recognizes its source, and its transactions.
+//! Reports the leader epochs and the compaction of a partition, by which a copy recognizes its
+//! source, and its transactions.
 
 use super::{READ_TIMEOUT, Replicas};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
@@ -51,7 +52,8 @@ impl Call for GetTransactionHistory {
 plain_messages!(GetHistory, PartitionHistory, GetTransactionHistory, HistoryWithTransactions);
 
 impl Replicas {
-    /// Returns the history of a partition with its transactions. The cluster must be at feature level 4.
+    /// Returns the history of a partition with its transactions. The cluster must be at feature
+    /// level 4.
     #[doc(hidden)]
     pub async fn transaction_history(
         &self,
@@ -64,7 +66,8 @@ impl Replicas {
         self.router.route(self, &target, call, Instant::now() + READ_TIMEOUT).await
     }
 
-    /// Returns the history of a partition, including everything that was acknowledged before the call.
+    /// Returns the history of a partition, including everything that was acknowledged before the
+    /// call.
     pub async fn history(
         &self,
         topic: &TopicName,

@@ -47,7 +47,8 @@ impl Replicas {
         LocalReplicas { held, arrivals: self.hosted.arrivals.lock().clone() }
     }
 
-    /// Persists that a move places a replica on this node. Must be called before the replica has any files.
+    /// Persists that a move places a replica on this node. Must be called before the replica has
+    /// any files.
     pub(crate) fn record_arrival(&self, spec: &GroupSpec, revision: u64) -> io::Result<()> {
         let group = spec.id;
         let incarnation = spec.incarnation;
@@ -80,8 +81,8 @@ impl Replicas {
     /// Opens a partition's replica.
     pub(crate) async fn open(&self, spec: GroupSpec) -> io::Result<()> {
         let group = spec.id;
-        // Reuse the state while the group is open, because a node that already has the group discards the new state
-        // machine.
+        // Reuse the state while the group is open, because a node that already has the group
+        // discards the new state machine.
         let empty = || {
             let transactions = PartitionTransactions::new(self.store.state().clone(), group);
             let state = PartitionState::new(Arc::new(transactions));
@@ -133,8 +134,8 @@ impl Replicas {
         self.hosted.reopening.notified().await;
     }
 
-    /// Describes how many of this node's replicas are open, or returns `None` if reconciliation has caught up with
-    /// `image`.
+    /// Describes how many of this node's replicas are open, or returns `None` if reconciliation has
+    /// caught up with `image`.
     pub(crate) fn reconciliation_backlog(&self, image: &Image) -> Option<String> {
         if *self.hosted.revision.borrow() >= image.revision() {
             return None;
@@ -146,8 +147,8 @@ impl Replicas {
         Some(format!("{} of {total} replicas of this node are open", open.min(total)))
     }
 
-    /// Waits until the local metadata reaches `revision` and each of `groups` matches it: open with a known leader if
-    /// it has a replica on this node, and removed otherwise.
+    /// Waits until the local metadata reaches `revision` and each of `groups` matches it: open with
+    /// a known leader if it has a replica on this node, and removed otherwise.
     pub(crate) async fn await_reconciled(
         &self,
         revision: u64,

@@ -41,8 +41,8 @@ impl Idempotence {
         }
     }
 
-    /// Sets the producer fields of prebuilt batches, with consecutive sequence numbers. Batches that already have a
-    /// producer are never changed.
+    /// Sets the producer fields of prebuilt batches, with consecutive sequence numbers. Batches
+    /// that already have a producer are never changed.
     pub(super) fn stamp_all(&self, batches: Vec<RecordBatch>) -> Result<Vec<RecordBatch>, Error> {
         for (number, batch) in batches.iter().enumerate() {
             let Some(id) = ProducerId::new(batch.producer_id()) else { continue };

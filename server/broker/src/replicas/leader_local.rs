@@ -1,6 +1,6 @@
-//! Requests for partitions that this node leads, for clients that locate leaders themselves. A request for another
-//! node's partition is not forwarded, but fails with an error that names the leader. Followers also serve the
-//! readers in their own rack.
+//! Requests for partitions that this node leads, for clients that locate leaders themselves. A
+//! request for another node's partition is not forwarded, but fails with an error that names the
+//! leader. Followers also serve the readers in their own rack.
 
 use super::normalize::validate_batch;
 use super::request::Writer;
@@ -27,7 +27,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// How long a fetch without records waits for a download from the tier, even if it has asked for less.
+/// How long a fetch without records waits for a download from the tier, even if it has asked for
+/// less.
 const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
 
 /// A partition that was resolved in the metadata.
@@ -56,7 +57,8 @@ pub struct LocalProduce {
 pub struct LocalAppendResult {
     /// The offsets and the durability of the appended batch.
     pub produced: Produced,
-    /// The timestamp that the leader assigned, in milliseconds since the Unix epoch, if the topic uses log append time.
+    /// The timestamp that the leader assigned, in milliseconds since the Unix epoch, if the topic
+    /// uses log append time.
     pub append_time_ms: Option<i64>,
 }
 
@@ -74,9 +76,11 @@ pub struct LocalRead {
 /// The combined limits of a read of several partitions.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadLimits {
-    /// A soft size limit: batches are added until it is reached, and the first batch is always returned.
+    /// A soft size limit: batches are added until it is reached, and the first batch is always
+    /// returned.
     pub bytes_max: usize,
-    /// The read completes once it has this many bytes, `wait` has passed, or a partition has an error.
+    /// The read completes once it has this many bytes, `wait` has passed, or a partition has an
+    /// error.
     pub bytes_min: usize,
     /// How long to wait for `bytes_min`.
     pub wait: Duration,
@@ -122,7 +126,8 @@ impl Replicas {
         self.append_local(target, append, Writer::Client, observer, enlistment, deadline).await
     }
 
-    /// Reads partitions that this node leads up to their high watermarks, with markers and aborted records.
+    /// Reads partitions that this node leads up to their high watermarks, with markers and aborted
+    /// records.
     pub async fn fetch_local(
         &self,
         reads: &[LocalRead],
@@ -132,8 +137,9 @@ impl Replicas {
         Ok(results.into_iter().map(|result| result.map(|read| read.fetched)).collect())
     }
 
-    /// Reads partitions that this node leads, without spawning a task for each. The results are in the order of
-    /// `reads`. They include markers and aborted records, which the reader must skip as a Kafka client does.
+    /// Reads partitions that this node leads, without spawning a task for each. The results are in
+    /// the order of `reads`. They include markers and aborted records, which the reader must skip
+    /// as a Kafka client does.
     pub async fn read_local(
         &self,
         reads: &[LocalRead],
@@ -143,7 +149,8 @@ impl Replicas {
         self.read_local_from(ReadSource::Leader, reads, limits, isolation).await
     }
 
-    /// Reads as [`Replicas::read_local`] does, and also from this node's followers if `source` allows it.
+    /// Reads as [`Replicas::read_local`] does, and also from this node's followers if `source`
+    /// allows it.
     #[doc(hidden)]
     pub async fn read_local_from(
         &self,
@@ -155,7 +162,8 @@ impl Replicas {
         Ok(self.read_local_until(source, reads, limits, isolation, None).await?.unwrap_or_default())
     }
 
-    /// Reads as [`Replicas::read_local_from`] does. Returns `None` if `interrupt` completes while the read waits for records.
+    /// Reads as [`Replicas::read_local_from`] does. Returns `None` if `interrupt` completes while
+    /// the read waits for records.
     #[doc(hidden)]
     pub async fn read_local_until(
         &self,
@@ -181,7 +189,8 @@ impl Replicas {
                 self.read_available(reads, &followers, limits.bytes_max, isolation).await;
             let batches = results.iter().flatten().flat_map(|results| &results.batches);
             let bytes: usize = batches.map(|batch| batch.bytes().len()).sum();
-            // A reader that does not wait would otherwise ask again and again until its first download is complete.
+            // A reader that does not wait would otherwise ask again and again until its first
+            // download is complete.
             let needs_download = bytes == 0 && !downloads.is_empty();
             let wait_min = if needs_download { DOWNLOAD_WAIT_MIN } else { Duration::ZERO };
             let wait_deadline = started_at + limits.wait.max(wait_min);
@@ -211,8 +220,8 @@ impl Replicas {
         }
     }
 
-    /// Returns a future that completes once the offsets or the leader of a partition may differ from those in `read`. Returns
-    /// `None` if they already do, or if this node is not the leader.
+    /// Returns a future that completes once the offsets or the leader of a partition may differ
+    /// from those in `read`. Returns `None` if they already do, or if this node is not the leader.
     #[doc(hidden)]
     pub fn watch_ends(
         &self,
@@ -223,9 +232,11 @@ impl Replicas {
         Some(Box::pin(self.replica(partition)?.watch_ends(known)?))
     }
 
-    /// Reads without waiting. `followers` is empty, or has the follower that serves each read, if any.
+    /// Reads without waiting. `followers` is empty, or has the follower that serves each read, if
+    /// any.
     ///
-    /// A read that needs a download from the tier is empty, so that it does not delay the others. Also returns these downloads.
+    /// A read that needs a download from the tier is empty, so that it does not delay the others.
+    /// Also returns these downloads.
     async fn read_available(
         &self,
         reads: &[LocalRead],
@@ -271,7 +282,8 @@ impl Replicas {
             };
             if let Ok(read) = &mut read {
                 if bytes_left == 0 && has_batch {
-                    // A read returns its first batch regardless of the limit, but the response already has a batch.
+                    // A read returns its first batch regardless of the limit, but the response
+                    // already has a batch.
                     read.fetched.batches.clear();
                     read.aborted.clear();
                 }
@@ -284,7 +296,8 @@ impl Replicas {
         (results, downloads)
     }
 
-    /// Returns the result without reading the log if the leader has no new records or has lost its quorum.
+    /// Returns the result without reading the log if the leader has no new records or has lost its
+    /// quorum.
     async fn try_empty_fetch(
         &self,
         read: &LocalRead,
@@ -315,8 +328,9 @@ impl Replicas {
         self.serve(&partition.target, call, Instant::now() + READ_TIMEOUT).await
     }
 
-    /// Finds the first record at or after `timestamp` (milliseconds since the Unix epoch) in a partition that this node
-    /// leads. Returns its offset and its batch, or no batch if there is no such record.
+    /// Finds the first record at or after `timestamp` (milliseconds since the Unix epoch) in a
+    /// partition that this node leads. Returns its offset and its batch, or no batch if there is no
+    /// such record.
     pub async fn find_by_timestamp(
         &self,
         partition: &LocalPartition,
@@ -344,7 +358,8 @@ impl Replicas {
         Ok(self.read_log(&partition.target, call, view, deadline).await?.fetched)
     }
 
-    /// Returns the largest record timestamp in a partition that this node leads, or `None` if it is empty.
+    /// Returns the largest record timestamp in a partition that this node leads, or `None` if it is
+    /// empty.
     pub async fn local_max_timestamp(
         &self,
         partition: &LocalPartition,
@@ -371,7 +386,8 @@ impl Replicas {
         Some(group.watermark().log_start.get())
     }
 
-    /// Returns the known leaders of partitions and their terms. Waits briefly for elections in progress.
+    /// Returns the known leaders of partitions and their terms. Waits briefly for elections in
+    /// progress.
     pub async fn leaders(
         &self,
         placements: &[&Placement],

@@ -1,4 +1,5 @@
-//! Appends the dead letters of queues. A letter is its record plus some headers, so it is exempt from the topic's size limit.
+//! Appends the dead letters of queues. A letter is its record plus some headers, so it is exempt
+//! from the topic's size limit.
 
 use super::request::Writer;
 use super::{AppendBatch, Produced, Replicas};

@@ -1,4 +1,5 @@
-//! The data path: appends to, reads from and trims any partition of the cluster, and manages this node's replicas.
+//! The data path: appends to, reads from and trims any partition of the cluster, and manages this
+//! node's replicas.
 //!
 //! ```text
 //!   Replicas ── produce, fetch, tail, trim ── for any partition, routed to its leader
@@ -11,11 +12,13 @@
 //!     ├── held_back ── the partitions in which an open transaction hides records
 //!     ├── history ── leader epochs and compaction, by which a copy recognizes its source
 //!     ├── calls, serve ── requests that a leader serves from its own log
-//!     ├── leader_local ── requests that are not forwarded, for clients that locate leaders themselves
+//!     ├── leader_local ── requests that are not forwarded, for clients that locate leaders
+//!     │                   themselves
 //!     ├── nearest, follower_leases ── reads from the replica in the reader's rack
 //!     ├── transactions ── markers, and the open transactions of the local replicas
 //!     ├── traffic ── produced and fetched totals per topic on this node
-//!     ├── schema_log, schema_ids ── this node's copy of the schema registry, and the check of records against it
+//!     ├── schema_log, schema_ids ── this node's copy of the schema registry, and the check of
+//!     │                             records against it
 //!     ├── normalize, decoding ── validates and converts batches according to the topic's settings
 //!     ├── admission, disks ── concurrency limits and disk space checks
 //!     └── hosted ── which local replicas are open, and which metadata revision they reflect
@@ -100,8 +103,8 @@ use uuid::Uuid;
 
 /// How long a read may take to find a leader, in addition to its requested wait.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum size of the batches in a fetch response, which must fit into one inter-broker message together with
-/// their lengths.
+/// The maximum size of the batches in a fetch response, which must fit into one inter-broker
+/// message together with their lengths.
 const FETCH_BYTES_MAX: usize = raft::transport::MESSAGE_BYTES_MAX / 16 * 15;
 
 /// The partitions of the cluster, and the replicas on this node.
@@ -159,8 +162,8 @@ impl Replicas {
         Append::new(self, topic, partition, compression, idempotence)
     }
 
-    /// Appends one batch to a partition through its leader. A batch from an idempotent producer is appended only once
-    /// however often it is sent, so it is retried while its outcome is unknown.
+    /// Appends one batch to a partition through its leader. A batch from an idempotent producer is
+    /// appended only once however often it is sent, so it is retried while its outcome is unknown.
     pub async fn produce(&self, produce: Produce) -> Result<Produced, Error> {
         let Produce { topic, partition, batch, acks, expected_end, deadline } = produce;
         let image = self.router.image();
@@ -190,12 +193,14 @@ impl Replicas {
         &self.remote_tier
     }
 
-    /// Reads one partition from its leader, up to its last stable offset and without aborted records.
+    /// Reads one partition from its leader, up to its last stable offset and without aborted
+    /// records.
     pub async fn fetch(&self, fetch: Fetch) -> Result<Fetched, Error> {
         Ok(self.read(fetch, Isolation::Committed).await?.fetched)
     }
 
-    /// Reads one partition from its leader. Markers, and the batches that `isolation` excludes, are returned as holes.
+    /// Reads one partition from its leader. Markers, and the batches that `isolation` excludes, are
+    /// returned as holes.
     pub async fn read(&self, fetch: Fetch, isolation: Isolation) -> Result<PartitionRead, Error> {
         self.read_from(ReadSource::Leader, fetch, isolation).await
     }

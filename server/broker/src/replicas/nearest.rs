@@ -1,7 +1,7 @@
 //! Chooses the replica in a reader's rack, and reads from it (KIP-392).
 //!
-//! A follower never rejects an offset. Whatever it cannot serve goes to the leader, so a reader never resets its position
-//! because a follower is behind.
+//! A follower never rejects an offset. Whatever it cannot serve goes to the leader, so a reader
+//! never resets its position because a follower is behind.
 
 use super::serve::fetch_params;
 use super::{FetchBatches, LocalRead, ReadBatches, ReadReplica, ReadSource, Replicas};
@@ -16,8 +16,8 @@ use server_core::partition::{
 use tokio::time::Instant;
 
 impl Replicas {
-    /// Returns the replicas from which this node serves a reader in `rack`. A node in another rack uses the leader,
-    /// because the records cross racks anyway.
+    /// Returns the replicas from which this node serves a reader in `rack`. A node in another rack
+    /// uses the leader, because the records cross racks anyway.
     #[doc(hidden)]
     pub fn read_source(&self, rack: Option<&str>) -> ReadSource {
         let is_local = rack.is_some_and(|rack| {
@@ -27,7 +27,8 @@ impl Replicas {
         if is_local { ReadSource::LocalRack } else { ReadSource::Leader }
     }
 
-    /// Returns the broker in `rack` to which an HTTP client should send its reads of a partition, if there is one.
+    /// Returns the broker in `rack` to which an HTTP client should send its reads of a partition,
+    /// if there is one.
     #[doc(hidden)]
     pub fn replica_in_rack(
         &self,
@@ -40,8 +41,8 @@ impl Replicas {
         self.nearest_replica(&image, placement.group, rack)
     }
 
-    /// Returns the follower to which this leader redirects a reader in `rack`, with the leader's offsets. Returns `None`
-    /// if this node handles the read itself.
+    /// Returns the follower to which this leader redirects a reader in `rack`, with the leader's
+    /// offsets. Returns `None` if this node handles the read itself.
     #[doc(hidden)]
     pub fn redirect_to_follower(
         &self,
@@ -68,7 +69,8 @@ impl Replicas {
         self.traffic.follower_bytes()
     }
 
-    /// Reads from the replica in this node's rack. Returns `None` if the leader must serve the read.
+    /// Reads from the replica in this node's rack. Returns `None` if the leader must serve the
+    /// read.
     pub(super) async fn read_in_rack(
         &self,
         target: &Target,
@@ -106,7 +108,8 @@ impl Replicas {
                 | PartitionReadError::Broken(_)
                 | PartitionReadError::Tier(_)),
             ) => {
-                // The leader still counts this replica as in sync, so it would send a Kafka client straight back.
+                // The leader still counts this replica as in sync, so it would send a Kafka client
+                // straight back.
                 tracing::debug!(partition = %target.name, ?reason, "forwarding a failed read to the leader");
                 let call = ReadBatches { fetch, isolation: view.isolation };
                 Ok(Box::pin(self.router.route(self, target, call, deadline)).await?)
@@ -158,8 +161,8 @@ impl Serve<ReadReplica> for Replicas {
     }
 }
 
-/// Returns the offset that a follower must have reached to serve a fetch, or `None` if the result depends on the current
-/// end of the log, which only the leader knows.
+/// Returns the offset that a follower must have reached to serve a fetch, or `None` if the result
+/// depends on the current end of the log, which only the leader knows.
 fn follower_offset(fetch: &FetchBatches) -> Option<u64> {
     let offset = match fetch.from {
         FetchFrom::Offset(offset) => offset,

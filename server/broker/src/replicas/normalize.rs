@@ -1,4 +1,5 @@
-//! Validates a batch before the leader appends it, and converts it according to the topic's settings.
+//! Validates a batch before the leader appends it, and converts it according to the topic's
+//! settings.
 //!
 //! | setting | the batch |
 //! |---|---|
@@ -8,8 +9,9 @@
 //! | `message.timestamp.before.max.ms`, `…after.max.ms` | is rejected if a record's timestamp is out of bounds |
 //! | `retention.ms` | is rejected if a record would be removed before its delivery time |
 //!
-//! These settings cause a batch to be decompressed only if they need its individual records. Usually only the largest
-//! timestamp is checked. It is in the batch header, and retention uses it too.
+//! These settings cause a batch to be decompressed only if they need its individual records.
+//! Usually only the largest timestamp is checked. It is in the batch header, and retention uses it
+//! too.
 
 use super::Replicas;
 use super::decoding::{
@@ -31,7 +33,8 @@ use std::sync::LazyLock;
 
 /// The maximum number of invalid records that a response reports for one batch.
 const INVALID_RECORDS_MAX: usize = 1000;
-/// A compressed batch within these two sizes takes less time to validate than to pass to a blocking thread.
+/// A compressed batch within these two sizes takes less time to validate than to pass to a blocking
+/// thread.
 const INLINE_COMPRESSED_BYTES_MAX: usize = 2 << 10;
 const INLINE_DECOMPRESSED_BYTES_MAX: usize = 16 << 10;
 
@@ -40,7 +43,8 @@ const INLINE_DECOMPRESSED_BYTES_MAX: usize = 16 << 10;
 struct BatchRequirements {
     requires_keys: bool,
     codec: Compression,
-    /// The timestamp bounds and the current time. Every record is checked only if there is a lower bound.
+    /// The timestamp bounds and the current time. Every record is checked only if there is a lower
+    /// bound.
     timestamp_bounds: Option<(TimestampBounds, i64)>,
 }
 
@@ -106,7 +110,8 @@ pub(super) async fn validate_batch(
     validation.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
 }
 
-/// Validates batches of another log, including each of their records, and strips their producer IDs.
+/// Validates batches of another log, including each of their records, and strips their producer
+/// IDs.
 pub(super) async fn validate_copies(
     name: &str,
     batches: Vec<RecordBatch>,
@@ -121,7 +126,8 @@ pub(super) async fn validate_copies(
     validated.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
 }
 
-/// Checks a batch against the topic's settings, and returns it as it will be appended to partition `name`.
+/// Checks a batch against the topic's settings, and returns it as it will be appended to partition
+/// `name`.
 pub(super) async fn normalize_batch(
     name: &str,
     batch: RecordBatch,
@@ -151,8 +157,8 @@ pub(super) async fn normalize_batch(
 }
 
 impl Replicas {
-    /// Returns whether the delivery times in a batch have to be checked. A compressed batch would have to be decompressed
-    /// once more, so it is checked only if a queue reads its topic.
+    /// Returns whether the delivery times in a batch have to be checked. A compressed batch would
+    /// have to be decompressed once more, so it is checked only if a queue reads its topic.
     pub(super) fn may_be_scheduled(&self, topic: &Topic, batch: &RecordBatch) -> bool {
         static HEADER_NAME: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(DELIVER_AT_HEADER));
         if batch.compression() == Compression::None {
@@ -185,10 +191,11 @@ impl Replicas {
         visit_records(name, batch, check).await
     }
 
-    /// Returns the index and the error of each record that made a partition reject `batch` with `error` (KIP-467).
+    /// Returns the index and the error of each record that made a partition reject `batch` with
+    /// `error` (KIP-467).
     ///
-    /// The result is empty if the error is not about individual records. The batch is decoded a second time here, so
-    /// that accepted batches incur no extra cost.
+    /// The result is empty if the error is not about individual records. The batch is decoded a
+    /// second time here, so that accepted batches incur no extra cost.
     #[doc(hidden)]
     pub async fn invalid_records(
         &self,
@@ -249,7 +256,8 @@ fn timestamp_out_of_range(name: &str, timestamp: i64, bounds: TimestampBounds) -
     Error::new(ErrorKind::InvalidTimestamp, message)
 }
 
-/// Returns the error for a record without a key in a compacted topic. Compaction could never remove such a record.
+/// Returns the error for a record without a key in a compacted topic. Compaction could never remove
+/// such a record.
 pub(super) fn missing_key(name: &str, index: usize) -> Error {
     let message = format!("{name} is compacted: record {index} has no key");
     Error::new(ErrorKind::InvalidRecord, message)

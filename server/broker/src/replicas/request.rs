@@ -64,7 +64,8 @@ pub struct Fetch {
     pub partition: PartitionId,
     /// The position at which to start reading.
     pub from: FetchFrom,
-    /// A soft size limit: batches are added until it is reached, and the first batch is always returned.
+    /// A soft size limit: batches are added until it is reached, and the first batch is always
+    /// returned.
     pub bytes_max: usize,
     /// The fetch completes once it has this many bytes or `wait` has passed.
     pub bytes_min: usize,

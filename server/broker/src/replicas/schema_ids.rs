@@ -1,7 +1,8 @@
 //! Checks that the records of a batch name schemas that are registered for their topic.
 //!
-//! Only ids are checked, not payloads. A known id is accepted from this node's catalog without any request. Before an id
-//! is rejected the catalog catches up, so a producer can use a schema as soon as any node has acknowledged it.
+//! Only ids are checked, not payloads. A known id is accepted from this node's catalog without any
+//! request. Before an id is rejected the catalog catches up, so a producer can use a schema as soon
+//! as any node has acknowledged it.
 
 use super::Replicas;
 use super::decoding::visit_records;

@@ -1,8 +1,8 @@
 //! Replays the topic `_schemas` into this node's copy of the registry's catalog.
 //!
-//! One task reads the topic from its leader, so a node needs no replica of it. The task publishes a catalog only at a
-//! high watermark, and therefore never shows part of a change. A request that must not be stale asks the leader for the
-//! end of the log, and waits for the task to get there.
+//! One task reads the topic from its leader, so a node needs no replica of it. The task publishes a
+//! catalog only at a high watermark, and therefore never shows part of a change. A request that
+//! must not be stale asks the leader for the end of the log, and waits for the task to get there.
 
 use super::{Fetch, Fetched, GetTail, Replicas};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
@@ -69,7 +69,8 @@ struct LogIdentity {
     recovered_from: Option<Member>,
 }
 
-/// Asks the controller for a revision that covers every metadata change acknowledged so far. Needs feature level 5.
+/// Asks the controller for a revision that covers every metadata change acknowledged so far. Needs
+/// feature level 5.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetRevision;
 
@@ -102,7 +103,8 @@ impl Serve<GetRevision> for Replicas {
 }
 
 impl Replicas {
-    /// Waits until this node has applied every metadata change that is committed now. Requires feature level 5.
+    /// Waits until this node has applied every metadata change that is committed now. Requires
+    /// feature level 5.
     pub(crate) async fn await_current_metadata(&self, deadline: Instant) -> Result<(), Error> {
         let controller =
             Target::metadata(self.router.image().brokers().map(|broker| broker.id).collect());
@@ -129,7 +131,8 @@ impl Replicas {
         replay.map(|replay| replay.catalog.clone()).unwrap_or_default()
     }
 
-    /// Returns a catalog with every change that was acknowledged before the call, and the offset at which it ends.
+    /// Returns a catalog with every change that was acknowledged before the call, and the offset at
+    /// which it ends.
     pub(crate) async fn current_catalog(&self, deadline: Instant) -> Result<(Catalog, u64), Error> {
         let mut image = self.router.image();
         if LogIdentity::of(&image).is_none() {
@@ -181,7 +184,8 @@ impl Replicas {
     /// Keeps the catalog up to date. Runs for the lifetime of the broker.
     pub(crate) async fn follow_schemas(self: Arc<Self>) {
         let mut images = self.router.images();
-        // A topic of that name may hold anything, so a node reads another writer's topic only once it is asked to.
+        // A topic of that name may hold anything, so a node reads another writer's topic only once
+        // it is asked to.
         let is_owned = |image: &Arc<Image>| {
             image.topic(&topic_name()).is_ok_and(|topic| topic.settings.is_registry())
         };
@@ -241,7 +245,8 @@ impl Replicas {
         }
     }
 
-    /// Reads the page at `offset`. A waiting request ends a long poll, which may be held by a former leader.
+    /// Reads the page at `offset`. A waiting request ends a long poll, which may be held by a
+    /// former leader.
     async fn read_schemas(&self, offset: u64, may_wait: bool) -> Result<Fetched, Error> {
         let fetch = |wait| {
             Box::pin(self.fetch(Fetch {
@@ -266,8 +271,9 @@ impl Replicas {
 }
 
 impl Replay {
-    /// Returns whether records after the end of a loaded catalog are gone. Compaction of another registry's topic may
-    /// have removed a tombstone, whose version the catalog would otherwise keep.
+    /// Returns whether records after the end of a loaded catalog are gone. Compaction of another
+    /// registry's topic may have removed a tombstone, whose version the catalog would otherwise
+    /// keep.
     fn has_missed_records(&self, page: &Fetched) -> bool {
         let records: u64 = page.batches.iter().map(|batch| u64::from(batch.record_count())).sum();
         self.is_loaded && self.end > 0 && self.end + records < end_of(page)
@@ -294,8 +300,9 @@ impl Replay {
         applying.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
     }
 
-    /// Accounts for the recoveries before a leader epoch. Records in other topics may carry the ids of lost schemas, and
-    /// would be decoded with the wrong schema if those ids were assigned again.
+    /// Accounts for the recoveries before a leader epoch. Records in other topics may carry the ids
+    /// of lost schemas, and would be decoded with the wrong schema if those ids were assigned
+    /// again.
     fn enter_epoch(&mut self, epoch: u64) {
         let recoveries = self.recoveries.max(epoch / (2 * RECOVERY_EPOCH_STEP));
         self.catalog.skip_lost_ids(recoveries - self.recoveries);

@@ -24,8 +24,8 @@ use std::time::Duration;
 use storage::planted;
 use tokio::time::{Instant, sleep};
 
-/// How long a write waits for enough in-sync replicas. A new leader needs a moment to receive responses from its
-/// followers.
+/// How long a write waits for enough in-sync replicas. A new leader needs a moment to receive
+/// responses from its followers.
 const IN_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 /// The polling interval while a write waits for in-sync replicas.
 const IN_SYNC_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -42,7 +42,8 @@ impl Serve<AppendBatch> for Replicas {
 }
 
 impl Replicas {
-    /// Appends a batch to a partition that this node leads. `observer` is notified when the batch is in the log.
+    /// Appends a batch to a partition that this node leads. `observer` is notified when the batch
+    /// is in the log.
     pub(super) async fn append_local(
         &self,
         target: &Target,
@@ -142,8 +143,9 @@ impl Replicas {
         self.append_local(target, call, Writer::Registry, None, None, deadline).await.map(drop)
     }
 
-    /// Fails with `rejection`, unless the batch is a retry. Its first attempt may have been appended before the topic's
-    /// setting or its schemas changed, and the producer must not be told otherwise.
+    /// Fails with `rejection`, unless the batch is a retry. Its first attempt may have been
+    /// appended before the topic's setting or its schemas changed, and the producer must not be
+    /// told otherwise.
     async fn reject_unless_appended(
         &self,
         target: &Target,
@@ -171,7 +173,8 @@ impl Replicas {
         }
     }
 
-    /// Appends the batch of an idempotent producer, within its transaction if `enlistment` names one.
+    /// Appends the batch of an idempotent producer, within its transaction if `enlistment` names
+    /// one.
     async fn append_sequenced(
         &self,
         target: &Target,
@@ -201,7 +204,8 @@ impl Replicas {
         Ok(partition.append_sequenced(append, batch, producers, observer, None).await)
     }
 
-    /// Rejects a batch with a retriable error if the first batch of its producer may still be in flight to the previous leader.
+    /// Rejects a batch with a retriable error if the first batch of its producer may still be in
+    /// flight to the previous leader.
     fn check_first_batch(
         &self,
         target: &Target,
@@ -362,7 +366,8 @@ impl Serve<TrimLog> for Replicas {
         let outcome = partition.trim(Offset::new(call.offset), deadline).await.map_err(error)?;
         self.router.check_appended(target, outcome)?;
         let tail = partition.log_ends(Freshness::Leader, deadline).await;
-        // The trim succeeded. If leadership moved in the meantime, only the new leader knows the log's ends.
+        // The trim succeeded. If leadership moved in the meantime, only the new leader knows the
+        // log's ends.
         tail.map_err(|error| match self.router.read_error(target, error) {
             NotServed::NotLeader { .. } => outcome_unknown(target, "leadership was lost").into(),
             failed @ (NotServed::Failed(_) | NotServed::Removed(_)) => failed,
@@ -371,8 +376,8 @@ impl Serve<TrimLog> for Replicas {
 }
 
 impl Replicas {
-    /// Validates a batch from another broker in the same way as one from a client, because its records are not checked
-    /// again before they are read.
+    /// Validates a batch from another broker in the same way as one from a client, because its
+    /// records are not checked again before they are read.
     pub(crate) async fn validate_append(
         &self,
         target: &Target,
@@ -404,7 +409,8 @@ impl Replicas {
         }
     }
 
-    /// Returns the partition interface of a local replica, or `None` if the replica is being reopened.
+    /// Returns the partition interface of a local replica, or `None` if the replica is being
+    /// reopened.
     pub(super) fn partition_of(&self, group: Group) -> Option<Partition> {
         let state = self.replicated(group.id())?;
         Some(Partition::new(group, self.router.id(), state))
@@ -415,8 +421,8 @@ impl Replicas {
         self.partition_of(self.router.node().group(group)?)
     }
 
-    /// Handles a read that failed because the local log is damaged. Another replica takes over if the group can do
-    /// without this one. Otherwise this replica keeps serving the rest of its log.
+    /// Handles a read that failed because the local log is damaged. Another replica takes over if
+    /// the group can do without this one. Otherwise this replica keeps serving the rest of its log.
     async fn handle_damaged_read(&self, target: &Target, reason: &str) -> NotServed {
         if self.router.node().retire(target.group, reason).await {
             return NotServed::no_leader();
@@ -443,7 +449,8 @@ impl Replicas {
     }
 }
 
-/// Waits briefly for `in_sync_min` in-sync replicas, and otherwise rejects the quorum write before it is proposed.
+/// Waits briefly for `in_sync_min` in-sync replicas, and otherwise rejects the quorum write before
+/// it is proposed.
 pub(super) async fn await_in_sync(
     target: &Target,
     partition: &Partition,

@@ -1,8 +1,8 @@
 //! The sticky partitioner: records without a key are assigned to a topic's partitions round-robin.
 //!
-//! A request that arrives alone gets the next round-robin slot. Small requests that arrive while it is in flight share
-//! its slot, and therefore its replication round, like the records of one batch in Kafka's producers (KIP-480,
-//! KIP-794).
+//! A request that arrives alone gets the next round-robin slot. Small requests that arrive while it
+//! is in flight share its slot, and therefore its replication round, like the records of one batch
+//! in Kafka's producers (KIP-480, KIP-794).
 
 use parking_lot::Mutex;
 use server_core::metadata::Image;
@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use uuid::Uuid;
 
-/// The size at which a slot stops accepting requests. It equals the default of Kafka's `batch.size`.
+/// The size at which a slot stops accepting requests. It equals the default of Kafka's
+/// `batch.size`.
 const SLOT_BYTES_MAX: usize = 16 << 10;
 
 /// The latest round-robin slot of each topic, by topic ID.
@@ -36,8 +37,8 @@ pub(super) struct RoundRobinSlot {
 }
 
 impl RoundRobinSlots {
-    /// Returns the slot for a request to `topic`. Entries of deleted topics are dropped once they outnumber the
-    /// existing topics.
+    /// Returns the slot for a request to `topic`. Entries of deleted topics are dropped once they
+    /// outnumber the existing topics.
     pub(super) fn acquire(&self, topic: Uuid, image: &Image) -> RoundRobinSlot {
         let mut slots = self.0.lock();
         if slots.len() > 2 * image.topic_count() {
@@ -50,7 +51,8 @@ impl RoundRobinSlots {
 
 impl LatestRoundRobinSlot {
     fn acquire(&mut self) -> RoundRobinSlot {
-        // A slot with zero bytes is not shared, because its request is still being read and may be large.
+        // A slot with zero bytes is not shared, because its request is still being read and may be
+        // large.
         let bytes = self.bytes.upgrade().map_or(0, |bytes| bytes.load(Ordering::Relaxed));
         let open = (!(1..SLOT_BYTES_MAX).contains(&bytes)).then(Arc::default);
         if let Some(open) = &open {

@@ -1,5 +1,5 @@
-//! Produce and fetch counters per topic. They cover the requests that this node's replicas serve, and the additional readers of
-//! shared fetch results.
+//! Produce and fetch counters per topic. They cover the requests that this node's replicas serve,
+//! and the additional readers of shared fetch results.
 
 use parking_lot::Mutex;
 use protocol::batch::RecordBatch;

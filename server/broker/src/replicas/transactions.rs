@@ -30,8 +30,8 @@ impl Replicas {
         self.partition(target).ok()?.0.ticket(producer_id)
     }
 
-    /// Ends a transaction in a partition that this node leads. A marker is exempt from the checks of disk space, in-sync
-    /// replicas and quotas, because readers are blocked without it.
+    /// Ends a transaction in a partition that this node leads. A marker is exempt from the checks
+    /// of disk space, in-sync replicas and quotas, because readers are blocked without it.
     pub(crate) async fn end_transaction(
         &self,
         target: &Target,

@@ -5,13 +5,14 @@
 //!   reply    len u32 LE │ stages, if any │       len u32 LE │ control or `NotServed` │ record batches, as stored
 //! ```
 //!
-//! The control part is encoded with `storage::codec`, and `len` is its length. The context has the caller's timeout,
-//! and the stages are the serving broker's timing breakdown. Record batches follow exactly as they are stored in the
-//! log.
+//! The control part is encoded with `storage::codec`, and `len` is its length. The context has the
+//! caller's timeout, and the stages are the serving broker's timing breakdown. Record batches
+//! follow exactly as they are stored in the log.
 //!
-//! Kinds below 16 belong to partitions, those from 16 to the cluster, from 32 to consumer groups, from 64 to
-//! backups and mirrors, from 80 to transactions, from 96 to queues, and from 140 to the schema registry. A call whose
-//! messages change gets a new kind, so that two versions of Ottla never misinterpret each other.
+//! Kinds below 16 belong to partitions, those from 16 to the cluster, from 32 to consumer groups,
+//! from 64 to backups and mirrors, from 80 to transactions, from 96 to queues, and from 140 to the
+//! schema registry. A call whose messages change gets a new kind, so that two versions of Ottla
+//! never misinterpret each other.
 
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
@@ -40,7 +41,8 @@ pub(crate) trait Call: Message + Clone + Sync + 'static {
         Duration::ZERO
     }
 
-    /// Returns a variant of the call that does not wait, if a node limits how many such calls wait on other brokers.
+    /// Returns a variant of the call that does not wait, if a node limits how many such calls wait
+    /// on other brokers.
     fn without_wait(&self) -> Option<Self> {
         None
     }
@@ -50,13 +52,14 @@ pub(crate) trait Call: Message + Clone + Sync + 'static {
         !self.wait().is_zero()
     }
 
-    /// Returns whether a third broker may pass the call on, in which case the leader does not see who sent it.
+    /// Returns whether a third broker may pass the call on, in which case the leader does not see
+    /// who sent it.
     fn is_relayable(&self) -> bool {
         true
     }
 
-    /// Returns a successful reply if the error only shows that an earlier attempt, whose response was lost, had
-    /// succeeded.
+    /// Returns a successful reply if the error only shows that an earlier attempt, whose response
+    /// was lost, had succeeded.
     fn already_applied(&self, _error: &Error) -> Option<Self::Reply> {
         None
     }
@@ -65,7 +68,8 @@ pub(crate) trait Call: Message + Clone + Sync + 'static {
     /// effect, or may still be on its way.
     fn qualify_reply(&self, _reply: &mut Self::Reply) {}
 
-    /// Returns whether an error also proves that earlier attempts, whose responses were lost, had no effect.
+    /// Returns whether an error also proves that earlier attempts, whose responses were lost, had
+    /// no effect.
     fn rules_out_earlier_attempts(&self, _error: &Error) -> bool {
         true
     }
@@ -76,7 +80,8 @@ pub(crate) trait Call: Message + Clone + Sync + 'static {
 pub(crate) enum RetrySafety {
     /// A retry would apply the call twice. It is never retried, and its outcome is unknown.
     NonIdempotent,
-    /// The call is idempotent, so it is retried. If no attempt gets a response, its outcome is unknown.
+    /// The call is idempotent, so it is retried. If no attempt gets a response, its outcome is
+    /// unknown.
     Idempotent,
     /// The call has no lasting effect, so it is retried freely.
     Safe,

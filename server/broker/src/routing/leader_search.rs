@@ -1,4 +1,5 @@
-//! The state of a leader search: which broker to try next, and which error the failed attempts add up to.
+//! The state of a leader search: which broker to try next, and which error the failed attempts add
+//! up to.
 
 use super::Target;
 use super::call::RetrySafety;
@@ -33,7 +34,8 @@ pub(super) struct LeaderSearch {
     hint: Option<NodeId>,
     /// The brokers that did not respond in this round.
     unreachable: Vec<NodeId>,
-    /// The brokers that have named a leader in this round and have not relayed the call yet, each after that leader.
+    /// The brokers that have named a leader in this round and have not relayed the call yet, each
+    /// after that leader.
     referrals: Vec<(NodeId, NodeId)>,
     /// The number of completed rounds.
     rounds: u32,
@@ -44,8 +46,8 @@ pub(super) struct LeaderSearch {
 }
 
 impl LeaderSearch {
-    /// Returns the next broker to try in this round: first the leader that was named, then the likely leaders, then the
-    /// candidates.
+    /// Returns the next broker to try in this round: first the leader that was named, then the
+    /// likely leaders, then the candidates.
     pub(super) fn next(
         &mut self,
         likely: &[Option<NodeId>],
@@ -75,7 +77,8 @@ impl LeaderSearch {
         }
     }
 
-    /// Records that `via` may relay the call if `leader` is unreachable, although it has not named that leader.
+    /// Records that `via` may relay the call if `leader` is unreachable, although it has not named
+    /// that leader.
     pub(super) fn add_relay(&mut self, leader: NodeId, via: NodeId) {
         self.referrals.push((leader, via));
     }
@@ -87,8 +90,8 @@ impl LeaderSearch {
         Some(self.referrals.remove(position))
     }
 
-    /// Records why an attempt failed. A not-leader response is more informative than an unreachable broker, so it takes
-    /// precedence.
+    /// Records why an attempt failed. A not-leader response is more informative than an unreachable
+    /// broker, so it takes precedence.
     pub(super) fn record_failure(
         &mut self,
         failure: AttemptFailure,
@@ -121,8 +124,8 @@ impl LeaderSearch {
         self.unknown_outcome.is_some()
     }
 
-    /// Returns the final error of the call given a leader's `error`, or `None` to retry. `is_settled` is whether the
-    /// error also applies to earlier attempts.
+    /// Returns the final error of the call given a leader's `error`, or `None` to retry.
+    /// `is_settled` is whether the error also applies to earlier attempts.
     pub(super) fn final_error(&self, name: &str, error: Error, is_settled: bool) -> Option<Error> {
         match &self.unknown_outcome {
             Some(_) if !is_settled && error.row().retriable => None,
@@ -134,8 +137,8 @@ impl LeaderSearch {
         }
     }
 
-    /// Returns the error for a call whose deadline has passed. Nothing was appended, unless the error is an unknown
-    /// outcome.
+    /// Returns the error for a call whose deadline has passed. Nothing was appended, unless the
+    /// error is an unknown outcome.
     pub(super) fn into_error(self, target: &Target) -> Error {
         let name = &target.name;
         if let Some(reason) = self.unknown_outcome {

@@ -1,9 +1,9 @@
-//! Leader lookup for clients that connect to leaders directly. A broker uses its own replica of a group if it has one,
-//! and otherwise queries the brokers that do.
+//! Leader lookup for clients that connect to leaders directly. A broker uses its own replica of a
+//! group if it has one, and otherwise queries the brokers that do.
 //!
-//! A client that is given a dead leader does not refresh its metadata for seconds. A lookup therefore waits for an
-//! election, which takes a few hundred milliseconds. It stops waiting for an election that does not succeed, which
-//! would otherwise delay every lookup.
+//! A client that is given a dead leader does not refresh its metadata for seconds. A lookup
+//! therefore waits for an election, which takes a few hundred milliseconds. It stops waiting for an
+//! election that does not succeed, which would otherwise delay every lookup.
 
 use super::{Call, NotServed, RetrySafety, Router, Serve, Target, plain_messages};
 use futures::StreamExt;
@@ -20,11 +20,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long lookups wait for a leader, counted from the first lookup that found none.
 const ELECTION_WAIT: Duration = Duration::from_secs(1);
-/// The time without lookups after which a missing leader counts as a new election that is worth waiting for.
+/// The time without lookups after which a missing leader counts as a new election that is worth
+/// waiting for.
 const FAILED_LOOKUP_TTL: Duration = Duration::from_secs(10);
-/// The timeout for confirming that a leader is up. A leader that takes longer counts as slow or hung, not as down.
+/// The timeout for confirming that a leader is up. A leader that takes longer counts as slow or
+/// hung, not as down.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(100);
-/// The interval between checks whether a broker with an outstanding call has stopped sending heartbeats.
+/// The interval between checks whether a broker with an outstanding call has stopped sending
+/// heartbeats.
 const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The delay before a lookup is repeated after it found a dead leader.
 const LOOKUP_BACKOFF: Duration = Duration::from_millis(5);
@@ -58,8 +61,8 @@ plain_messages!(GetLeaders, Leaders);
 pub enum LeaderRequirement {
     /// Any current leader is acceptable.
     Any,
-    /// Any leader except this node, which has just rejected a request. During a leadership transfer it still counts as
-    /// the leader.
+    /// Any leader except this node, which has just rejected a request. During a leadership transfer
+    /// it still counts as the leader.
     Elsewhere,
 }
 
@@ -96,7 +99,8 @@ fn has_expired(last_lookup: Instant, now: Instant) -> bool {
 }
 
 impl Router {
-    /// Returns the known leaders of groups and their terms. Waits briefly for elections in progress.
+    /// Returns the known leaders of groups and their terms. Waits briefly for elections in
+    /// progress.
     pub(crate) async fn leaders(
         &self,
         placements: &[&Placement],
@@ -112,8 +116,9 @@ impl Router {
         }
     }
 
-    /// Completes when `broker` has stopped sending heartbeats and another broker leads `group`, even if this node has
-    /// no replica. Boxed, because it makes calls recursively from within a call.
+    /// Completes when `broker` has stopped sending heartbeats and another broker leads `group`,
+    /// even if this node has no replica. Boxed, because it makes calls recursively from within a
+    /// call.
     pub(super) fn await_replacement(&self, broker: NodeId, group: GroupId) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             loop {
@@ -132,8 +137,8 @@ impl Router {
         })
     }
 
-    /// Returns `false` if one of the leaders is down. A client may notice a failure before this node does, and look up
-    /// leaders because of it.
+    /// Returns `false` if one of the leaders is down. A client may notice a failure before this
+    /// node does, and look up leaders because of it.
     async fn confirm_alive(&self, leaders: &Leaders) -> bool {
         let others = leaders.values().map(|(leader, _)| *leader).filter(|it| *it != self.id());
         let deadline = Instant::now() + CONFIRM_TIMEOUT;
@@ -174,8 +179,8 @@ impl Router {
         leaders
     }
 
-    /// Returns the leader of a group that has a local replica. If the leader is unreachable, waits briefly for the
-    /// failover.
+    /// Returns the leader of a group that has a local replica. If the leader is unreachable, waits
+    /// briefly for the failover.
     async fn await_local_leader(
         &self,
         id: GroupId,
@@ -204,7 +209,8 @@ impl Router {
         }
     }
 
-    /// Queries the brokers that have replicas, until each group has a leader or all brokers have responded.
+    /// Queries the brokers that have replicas, until each group has a leader or all brokers have
+    /// responded.
     async fn remote_leaders(&self, placed: &[&Placement]) -> Leaders {
         let mut groups_by_broker: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
         for placed in placed {

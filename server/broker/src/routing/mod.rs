@@ -1,6 +1,6 @@
-//! Routes a call to the leader of a Raft group: it is served locally if this node leads, and otherwise forwarded in one
-//! hop. If the leader is unreachable, a broker that names it as the leader [relays](relay) the call. For a group with one
-//! replica, any other broker does.
+//! Routes a call to the leader of a Raft group: it is served locally if this node leads, and
+//! otherwise forwarded in one hop. If the leader is unreachable, a broker that names it as the
+//! leader [relays](relay) the call. For a group with one replica, any other broker does.
 //!
 //! | result of an attempt | non-idempotent write | idempotent write | read |
 //! |---|---|---|---|
@@ -8,19 +8,19 @@
 //! | not the leader, or never sent | retried elsewhere | retried elsewhere | retried elsewhere |
 //! | sent, but no response | never retried; outcome unknown | retried; unknown if no attempt gets a response | retried elsewhere |
 //!
-//! An idempotent producer's batch can be retried, because a leader that already has it returns its offset. Two
-//! responses settle the outcome: a reply, and a sequence gap before the batch, which could not exist if it had been
-//! appended. Any other error concerns only the latest attempt. If it is retriable the call is retried, and otherwise
-//! the outcome stays unknown.
+//! An idempotent producer's batch can be retried, because a leader that already has it returns its
+//! offset. Two responses settle the outcome: a reply, and a sequence gap before the batch, which
+//! could not exist if it had been appended. Any other error concerns only the latest attempt. If it
+//! is retriable the call is retried, and otherwise the outcome stays unknown.
 //!
-//! A hung broker delays a call only until failover. Once another broker leads, the old leader's response is awaited
-//! only briefly, and a broker that sends no heartbeats is not called at all.
+//! A hung broker delays a call only until failover. Once another broker leads, the old leader's
+//! response is awaited only briefly, and a broker that sends no heartbeats is not called at all.
 //!
-//! Every candidate is tried once per round. The pause between rounds ends early when the local replica learns of a
-//! leader. The deadline bounds the whole process.
+//! Every candidate is tried once per round. The pause between rounds ends early when the local
+//! replica learns of a leader. The deadline bounds the whole process.
 //!
-//! The router is independent of specific calls: the component that makes a call also serves it on the leader
-//! ([`Serve`]).
+//! The router is independent of specific calls: the component that makes a call also serves it on
+//! the leader ([`Serve`]).
 
 mod call;
 mod hints;
@@ -61,18 +61,21 @@ use storage::planted;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-/// The timeout of one attempt of a retriable call, in addition to the call's own wait. Another broker is tried
-/// afterwards.
+/// The timeout of one attempt of a retriable call, in addition to the call's own wait. Another
+/// broker is tried afterwards.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a replaced leader may still take to respond to a retriable call. After a clean transfer it responds
-/// immediately.
+/// How long a replaced leader may still take to respond to a retriable call. After a clean transfer
+/// it responds immediately.
 const FAILOVER_GRACE: Duration = Duration::from_millis(20);
-/// How long a replaced leader may still take to respond to a non-retriable call. The outcome is unknown afterwards.
+/// How long a replaced leader may still take to respond to a non-retriable call. The outcome is
+/// unknown afterwards.
 const FAILOVER_GRACE_NO_RETRY: Duration = Duration::from_millis(500);
-/// The maximum number of this node's calls that long-poll other brokers for records. Each occupies one of the 1,024
-/// call slots between two nodes, which produce requests also need. A cancelled call frees its slot.
+/// The maximum number of this node's calls that long-poll other brokers for records. Each occupies
+/// one of the 1,024 call slots between two nodes, which produce requests also need. A cancelled
+/// call frees its slot.
 const LONG_POLLS_MAX: usize = 512;
-/// The longest that a call waits locally when too many are long-polling. It then returns whatever is available.
+/// The longest that a call waits locally when too many are long-polling. It then returns whatever
+/// is available.
 const LOCAL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A component that serves calls from this node's local state.
@@ -168,8 +171,8 @@ impl Router {
         Ok(Target::from_placement(format!("{topic}-{partition}"), placement))
     }
 
-    /// Sends a call to the leader of the group, and retries where that is safe. `local` serves the call if this node is
-    /// the leader.
+    /// Sends a call to the leader of the group, and retries where that is safe. `local` serves the
+    /// call if this node is the leader.
     pub(crate) async fn route<C: Call>(
         &self,
         local: &impl Serve<C>,
@@ -232,8 +235,8 @@ impl Router {
         via != self.id() && call.is_relayable() && self.image().has_level(RELAY_LEVEL)
     }
 
-    /// Returns a broker that may relay calls to a group with one replica. Such a group has no follower that could name its
-    /// leader.
+    /// Returns a broker that may relay calls to a group with one replica. Such a group has no
+    /// follower that could name its leader.
     fn relay_to_sole_replica(&self, target: &Target) -> Option<NodeId> {
         let [replica] = *target.candidates else { return None };
         if target.group == METADATA_GROUP {
@@ -244,8 +247,8 @@ impl Router {
         brokers.find(|id| ![replica, self.id()].contains(id) && !self.node.is_silent(*id))
     }
 
-    /// Sends the call to one broker, through `via` if that is set. An outer error means that the call may be retried, and includes the leader if the
-    /// broker named one.
+    /// Sends the call to one broker, through `via` if that is set. An outer error means that the
+    /// call may be retried, and includes the leader if the broker named one.
     async fn attempt<C: Call>(
         &self,
         local: &impl Serve<C>,
@@ -265,7 +268,8 @@ impl Router {
             // Boxed, because every caller's future would otherwise embed the handler's future.
             Ok(Box::pin(local.serve(target, call.clone(), deadline)).await)
         } else if via.is_none() && target.group != METADATA_GROUP && self.node.is_silent(broker) {
-            // The metadata group is exempt: a new or removed node receives no heartbeats, but must still call it.
+            // The metadata group is exempt: a new or removed node receives no heartbeats, but must
+            // still call it.
             Err(CallError::NotSent { to: broker, why: "it sends no heartbeats".to_owned() })
         } else {
             self.call_via(broker, via, target.group, call.clone(), deadline).await
@@ -348,7 +352,8 @@ impl Router {
             Envelope { to, kind: C::KIND, is_cancellable: call.is_cancellable(), budget };
         let context = CallContext { budget, trace: stages::sampled_trace_id() };
         let body = call::encode_request(call, context);
-        // If the caller cancels a long poll, its time counts as waiting for records rather than as forwarding.
+        // If the caller cancels a long poll, its time counts as waiting for records rather than as
+        // forwarding.
         let stage = if is_long_poll { Stage::Wait } else { Stage::Forward };
         let timer = stages::begin(stage, Some(group)).for_node(to);
         let reply = tokio::select! {
@@ -367,7 +372,8 @@ impl Router {
         Ok(reply)
     }
 
-    /// Completes once `grace` has passed since another broker replaced `leader` as the leader of `group`.
+    /// Completes once `grace` has passed since another broker replaced `leader` as the leader of
+    /// `group`.
     async fn await_failover(&self, leader: NodeId, group: GroupId, grace: Duration) {
         let leader_in = |role: &Role| match role {
             Role::Following { leader, .. } => *leader,
@@ -387,7 +393,8 @@ impl Router {
         sleep(grace).await;
     }
 
-    /// Returns the not-leader error that names `leader`, with its address for callers that do not know it.
+    /// Returns the not-leader error that names `leader`, with its address for callers that do not
+    /// know it.
     pub(crate) fn not_leader(&self, leader: Option<NodeId>) -> NotServed {
         let leader = leader.filter(|leader| *leader != self.id());
         let image = self.image();

@@ -10,8 +10,8 @@ use std::time::Duration;
 const BUSY_RETRY_AFTER: Duration = Duration::from_millis(100);
 
 impl Router {
-    /// Converts the outcome of a proposal to the group of `target`. A definite rejection becomes a redirect if another
-    /// replica could accept the proposal.
+    /// Converts the outcome of a proposal to the group of `target`. A definite rejection becomes a
+    /// redirect if another replica could accept the proposal.
     pub(crate) fn check_appended(
         &self,
         target: &Target,
@@ -65,12 +65,14 @@ impl Router {
         }
     }
 
-    /// Converts a failed leadership confirmation for the group of `target` to an error or a redirect.
+    /// Converts a failed leadership confirmation for the group of `target` to an error or a
+    /// redirect.
     pub(crate) fn confirmation_error(&self, target: &Target, error: ReadRefused) -> NotServed {
         self.read_error(target, error.into())
     }
 
-    /// Handles a broken local replica: returns a redirect if the group has other replicas, and an error otherwise.
+    /// Handles a broken local replica: returns a redirect if the group has other replicas, and an
+    /// error otherwise.
     fn broken_replica_error(&self, target: &Target, reason: &str) -> NotServed {
         let image = self.image();
         match image.placement(target.group) {

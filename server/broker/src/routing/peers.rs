@@ -1,4 +1,5 @@
-//! Peer admission. The nodes that may connect are the cluster's members, each with the disk ID that it registered.
+//! Peer admission. The nodes that may connect are the cluster's members, each with the disk ID that
+//! it registered.
 //!
 //! | connecting node | result |
 //! |---|---|
@@ -10,10 +11,12 @@
 //!
 //! The connecting node does not learn the reason, which is written to this node's log.
 //!
-//! In the other direction, this node sends the registered disk ID when it dials a peer, and a peer with another disk
-//! rejects the connection. Otherwise a leader would keep replicating to a follower that has lost what it acknowledged.
+//! In the other direction, this node sends the registered disk ID when it dials a peer, and a peer
+//! with another disk rejects the connection. Otherwise a leader would keep replicating to a
+//! follower that has lost what it acknowledged.
 //!
-//! The disk IDs are persisted, so that these rules apply after a restart before the metadata is loaded.
+//! The disk IDs are persisted, so that these rules apply after a restart before the metadata is
+//! loaded.
 
 use parking_lot::{Mutex, MutexGuard};
 use raft::NodeId;

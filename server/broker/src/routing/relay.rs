@@ -1,15 +1,16 @@
 //! Passes a call through a third broker, when the link to a group's leader is cut.
 //!
-//! Such a cut causes no election, because every leader keeps its majority. Without a relay, a coordinator could neither
-//! admit nor end transactions in the partitions behind the link until it healed.
+//! Such a cut causes no election, because every leader keeps its majority. Without a relay, a
+//! coordinator could neither admit nor end transactions in the partitions behind the link until it
+//! healed.
 //!
 //! ```text
 //!   request  len u32 LE │ `Envelope` │ the call's request
 //!   reply    a reply whose control part is the result of sending │ the call's reply
 //! ```
 //!
-//! The relaying broker does not decode the call and never relays it further. It reports whether the call was sent, so the
-//! caller knows the outcome of a write as exactly as with one hop.
+//! The relaying broker does not decode the call and never relays it further. It reports whether the
+//! call was sent, so the caller knows the outcome of a write as exactly as with one hop.
 
 use super::Router;
 use super::call::{NotServed, decode_control, encode_parts, split_field, undecodable};

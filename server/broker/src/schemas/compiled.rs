@@ -1,4 +1,5 @@
-//! The cache of compiled schemas. When it is full, the schemas that were compiled first leave first.
+//! The cache of compiled schemas. When it is full, the schemas that were compiled first leave
+//! first.
 
 use parking_lot::Mutex;
 use schema::{Lookup, Schema};
@@ -11,7 +12,8 @@ use std::sync::Arc;
 const SCHEMAS_MAX: usize = 4096;
 /// The maximum total size of their texts, including those of their references.
 const TEXT_BYTES_MAX: usize = 8 << 20;
-/// The size that a JSON Schema with patterns counts as at least. Short patterns can compile to many megabytes.
+/// The size that a JSON Schema with patterns counts as at least. Short patterns can compile to many
+/// megabytes.
 const PATTERN_SCHEMA_BYTES: usize = TEXT_BYTES_MAX / 16;
 
 #[derive(Default)]
@@ -19,7 +21,8 @@ pub(super) struct CompiledSchemas(Mutex<Cache>);
 
 #[derive(Default)]
 struct Cache {
-    /// By id. An entry is valid only for its own source, because an id changes its meaning if the topic is replaced.
+    /// By id. An entry is valid only for its own source, because an id changes its meaning if the
+    /// topic is replaced.
     entries: BTreeMap<i32, (Arc<StoredSchema>, Lookup)>,
     /// The id and the text size of each insertion.
     order: VecDeque<(i32, usize)>,

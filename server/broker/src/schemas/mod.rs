@@ -5,8 +5,9 @@
 //!   compiled  the cache of schemas that are ready to decode and encode records
 //! ```
 //!
-//! The topic setting `schema.registry.builtin` says who writes `_schemas`. Without it the topic belongs to another
-//! registry, such as Karapace, and this one only reads. Backups and mirrors copy the setting with the topic.
+//! The topic setting `schema.registry.builtin` says who writes `_schemas`. Without it the topic
+//! belongs to another registry, such as Karapace, and this one only reads. Backups and mirrors copy
+//! the setting with the topic.
 
 mod compiled;
 mod write;
@@ -69,8 +70,8 @@ impl Schemas {
         Some(if is_built_in { SchemaTopicOwner::BuiltIn } else { SchemaTopicOwner::Other })
     }
 
-    /// Returns this node's catalog without contacting another node. It may lack any change, so it must never be used to
-    /// report that something does not exist.
+    /// Returns this node's catalog without contacting another node. It may lack any change, so it
+    /// must never be used to report that something does not exist.
     pub fn cached(&self) -> Catalog {
         self.replicas.cached_catalog()
     }
@@ -108,7 +109,8 @@ impl Schemas {
         running.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
     }
 
-    /// Returns a schema of `catalog` in the form that decodes and encodes records. This call blocks.
+    /// Returns a schema of `catalog` in the form that decodes and encodes records. This call
+    /// blocks.
     pub fn compile(&self, catalog: &Catalog, schema: &Arc<StoredSchema>) -> Lookup {
         self.compiled.get(catalog, schema)
     }

@@ -1,9 +1,10 @@
 //! Changes of the registry.
 //!
-//! The node that receives a request decides it first, which settles refusals and the many registrations of known
-//! schemas. A real change goes to the leader of `_schemas`, which decides it again and appends its records on the
-//! condition that the log still ends where its catalog does. That condition alone keeps ids unique, also across leader
-//! changes. The single queue on the leader adds fairness: nodes that raced for the end would starve each other.
+//! The node that receives a request decides it first, which settles refusals and the many
+//! registrations of known schemas. A real change goes to the leader of `_schemas`, which decides it
+//! again and appends its records on the condition that the log still ends where its catalog does.
+//! That condition alone keeps ids unique, also across leader changes. The single queue on the
+//! leader adds fairness: nodes that raced for the end would starve each other.
 
 use super::{SchemaTopicOwner, Schemas};
 use crate::cluster::NewTopic;
@@ -61,7 +62,8 @@ impl Schemas {
         }
         let outcome = Box::pin(self.send_to_leader(&change, deadline)).await?.0?;
         if matches!(change, Change::DeleteSubject { .. } | Change::DeleteVersion { .. }) {
-            // Lookups by id use the cached catalog. The deletion has succeeded even if this read fails.
+            // Lookups by id use the cached catalog. The deletion has succeeded even if this read
+            // fails.
             drop(self.current(deadline).await);
         }
         Ok(outcome)
@@ -96,7 +98,8 @@ impl Schemas {
         Err(Error::new(ErrorKind::PolicyViolation, message))
     }
 
-    /// Returns whether the registry is a copy that waits for its promotion. Its mirror need not be running.
+    /// Returns whether the registry is a copy that waits for its promotion. Its mirror need not be
+    /// running.
     fn is_mirrored(&self) -> bool {
         let image = self.router.image();
         let origin = image.topic(&topic_name()).ok().and_then(|it| image.origins().get(it.id));
@@ -132,8 +135,8 @@ impl Schemas {
         }
     }
 
-    /// Sends a change to the leader. A registration is repeated if its outcome is unknown, because the repetition finds
-    /// the version that it added, and not every serializer retries.
+    /// Sends a change to the leader. A registration is repeated if its outcome is unknown, because
+    /// the repetition finds the version that it added, and not every serializer retries.
     async fn send_to_leader(&self, change: &Change, deadline: Instant) -> Result<Verdict, Error> {
         let target = self.router.partition(&topic_name(), PartitionId(0))?;
         loop {

@@ -1,4 +1,5 @@
-//! Gives up offsets whose only copy is lost, so that readers can pass them. Only an operator decides this.
+//! Gives up offsets whose only copy is lost, so that readers can pass them. Only an operator
+//! decides this.
 
 use super::Tiering;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
@@ -29,8 +30,8 @@ impl Call for DiscardOffsets {
 plain_messages!(DiscardOffsets, Discarded);
 
 impl Tiering {
-    /// Gives up the damaged block, the missing object or the gap that contains an offset, and returns its offsets. Fails
-    /// unless the leader confirms that they are lost.
+    /// Gives up the damaged block, the missing object or the gap that contains an offset, and
+    /// returns its offsets. Fails unless the leader confirms that they are lost.
     pub async fn discard(
         &self,
         at: &TopicPartition,

@@ -1,7 +1,9 @@
-//! Begins and ends the tiering of the partitions that this node leads, uploads their sealed segments, and evicts them.
+//! Begins and ends the tiering of the partitions that this node leads, uploads their sealed
+//! segments, and evicts them.
 //!
-//! Each step decides on one revision of the tier, and its command applies to no other. A step may therefore be abandoned at
-//! any point, and a deposed leader does no harm. No step deletes an object; the sweep does that.
+//! Each step decides on one revision of the tier, and its command applies to no other. A step may
+//! therefore be abandoned at any point, and a deposed leader does no harm. No step deletes an
+//! object; the sweep does that.
 
 use super::error::TieringError;
 use super::{Tiering, check_interval};
@@ -55,8 +57,8 @@ impl Tiering {
         );
     }
 
-    /// Starts the maintenance of every partition at each check, unless it is still running. So a slow upload delays no other
-    /// partition.
+    /// Starts the maintenance of every partition at each check, unless it is still running. So a
+    /// slow upload delays no other partition.
     async fn maintain_all(&self) {
         let turns = Semaphore::new(CONCURRENT_PARTITIONS_MAX);
         let mut running = FuturesUnordered::new();
@@ -81,7 +83,8 @@ impl Tiering {
         }
     }
 
-    /// Takes steps until nothing is due. Each uploads at most one object, so partitions with a backlog take turns.
+    /// Takes steps until nothing is due. Each uploads at most one object, so partitions with a
+    /// backlog take turns.
     async fn catch_up(&self, partition: Partition, turns: &Semaphore) -> GroupId {
         loop {
             let _turn = turns.acquire().await;
@@ -116,8 +119,8 @@ impl Tiering {
         topic.settings.tier_policy()
     }
 
-    /// Confirms a policy with the controller. With older metadata, a leader could end a tier that is wanted, or evict records
-    /// that the end of the tier then deletes.
+    /// Confirms a policy with the controller. With older metadata, a leader could end a tier that
+    /// is wanted, or evict records that the end of the tier then deletes.
     async fn is_current(&self, partition: &Partition, policy: Option<TierPolicy>) -> bool {
         let has_caught_up =
             Box::pin(self.replicas.await_current_metadata(deadline())).await.is_ok();
@@ -136,7 +139,8 @@ impl Tiering {
         };
         let tier = partition.tier().snapshot();
         let start = group.watermark().log_start.get();
-        // Only on a leader is a missing start of the log final. An earlier recovery has then lost its trim.
+        // Only on a leader is a missing start of the log final. An earlier recovery has then lost
+        // its trim.
         if !partition.is_leader() || (!group.has_log_start() && !trim(partition, start).await) {
             return Step::Abandoned(Unconfirmed::NotCommitted);
         }
@@ -163,7 +167,8 @@ impl Tiering {
         if !is_trimmed && !trim(partition, below).await {
             return Step::Abandoned(Unconfirmed::NotCommitted);
         }
-        // Ending the tier is the only way to abandon a lost location, so it does not wait for queues in that case.
+        // Ending the tier is the only way to abandon a lost location, so it does not wait for
+        // queues in that case.
         let can_forget =
             self.first_needed(partition) >= below || self.location_error.lock().is_some();
         if !can_forget {
@@ -172,7 +177,8 @@ impl Tiering {
         propose(partition, &tier, TierChange::Forget { below }).await
     }
 
-    /// Returns the log start offset, or the first trimmed offset that a queue has yet to count as expired.
+    /// Returns the log start offset, or the first trimmed offset that a queue has yet to count as
+    /// expired.
     fn first_needed(&self, partition: &Partition) -> u64 {
         let group = partition.raft_group();
         let log_start = group.watermark().log_start.get();

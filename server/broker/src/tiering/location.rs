@@ -1,7 +1,7 @@
 //! Checks that this node reaches the cluster's location.
 //!
-//! A broker that cannot read the cluster's marker, because it has another location or its directory is not mounted, neither
-//! uploads, evicts nor deletes anything.
+//! A broker that cannot read the cluster's marker, because it has another location or its directory
+//! is not mounted, neither uploads, evicts nor deletes anything.
 
 use super::Tiering;
 use super::error::TieringError;

@@ -1,4 +1,5 @@
-//! Keeps the [tiers](server_core::tier) of the partitions that this node leads. A produce never waits for any of it.
+//! Keeps the [tiers](server_core::tier) of the partitions that this node leads. A produce never
+//! waits for any of it.
 //!
 //! ```text
 //!   location  checks that this node reaches the cluster's bucket
@@ -32,7 +33,8 @@ use std::time::Duration;
 use storage::MemoryPart;
 use tokio::sync::Semaphore;
 
-/// The maximum number of objects that are built and uploaded at a time. Each is in memory as a whole.
+/// The maximum number of objects that are built and uploaded at a time. Each is in memory as a
+/// whole.
 const UPLOADS_MAX: usize = 2;
 
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);

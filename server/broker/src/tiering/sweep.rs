@@ -1,7 +1,8 @@
 //! Deletes the objects that will never be read, and finds listed objects that the location lacks.
 //!
-//! Leaders sweep their partitions, and the controller the deleted topics. Garbage is deleted only if the previous sweep has
-//! found it too, so a survivor of a recovery that is a little behind still finds the objects that it lists.
+//! Leaders sweep their partitions, and the controller the deleted topics. Garbage is deleted only
+//! if the previous sweep has found it too, so a survivor of a recovery that is a little behind
+//! still finds the objects that it lists.
 
 use super::Tiering;
 use super::leader::deadline;
@@ -16,7 +17,8 @@ use uuid::Uuid;
 const CHECKS_PER_SWEEP: u32 = 12;
 /// The maximum number of objects in one listing.
 const LISTED_MAX: usize = 4 * OBJECTS_MAX;
-/// The maximum number of objects and topics that a sweep remembers for the next one. Others wait for later sweeps.
+/// The maximum number of objects and topics that a sweep remembers for the next one. Others wait
+/// for later sweeps.
 const MARKED_MAX: usize = 100_000;
 /// The maximum number of objects of a partition whose absence one sweep confirms.
 const CONFIRMED_MAX: usize = 20;
@@ -109,7 +111,8 @@ impl Tiering {
         }
         let root = self.router.image().cluster().to_string();
         let directories = self.remote().directories(&root).await?;
-        // In this order, the metadata has every topic that had an object during the listing, unless it was deleted.
+        // In this order, the metadata has every topic that had an object during the listing, unless
+        // it was deleted.
         if self.replicas.await_current_metadata(deadline()).await.is_err() {
             return Ok(());
         }

@@ -27,8 +27,8 @@ macro_rules! calls {
     )* };
 }
 
-// A lost write of an open transaction is `Safe`: it has no effect unless the transaction commits, and the transaction
-// commits only after an attempt has succeeded.
+// A lost write of an open transaction is `Safe`: it has no effect unless the transaction commits,
+// and the transaction commits only after an attempt has succeeded.
 calls! {
     80 Enlist => Reply, Safe;
     81 EndParticipant => (), Safe;
@@ -70,8 +70,8 @@ plain_messages!(
     Vec<TransactionSummary>,
 );
 
-/// Asks for the serial of a producer's open transaction. Version 2 of the protocol adds the participants to it, and
-/// version 1 checks that the producer has added them.
+/// Asks for the serial of a producer's open transaction. Version 2 of the protocol adds the
+/// participants to it, and version 1 checks that the producer has added them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Enlist {
     pub(super) id: TransactionalId,
@@ -87,7 +87,8 @@ pub(crate) struct EndParticipant {
     pub(super) decision: Decision,
 }
 
-/// Asks how to end a transaction that has been open in a participant for long. The reply is `None` if it is active.
+/// Asks how to end a transaction that has been open in a participant for long. The reply is `None`
+/// if it is active.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetOrphanDecision {
     pub(super) id: TransactionalId,

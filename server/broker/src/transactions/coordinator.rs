@@ -18,7 +18,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// How long a request waits for the markers of its id's previous transaction. It is below the timeout of a call.
+/// How long a request waits for the markers of its id's previous transaction. It is below the
+/// timeout of a call.
 const MARKER_WAIT_MAX: Duration = Duration::from_millis(1500);
 /// The maximum number of completed transactions in one command.
 const COMPLETED_MAX: usize = 1024;
@@ -50,7 +51,8 @@ pub(super) struct Coordinator {
 #[derive(Default)]
 pub(super) struct Leadership {
     term: u64,
-    /// The serial of each decided transaction whose markers are all committed, until the state records that.
+    /// The serial of each decided transaction whose markers are all committed, until the state
+    /// records that.
     pub(super) finished: BTreeMap<TransactionalId, u64>,
     /// The open transactions, by serial.
     pub(super) open: BTreeMap<u64, Observed>,
@@ -79,9 +81,10 @@ impl Leadership {
 impl Observed {
     /// Returns whether a request to end a transaction is meant for this one.
     ///
-    /// With one epoch for many transactions, a delayed request for the previous transaction looks like a current one. It
-    /// can only arrive on a connection that is older than this transaction and that the client has given up. A client
-    /// that still uses such a connection shows that by repeating the request.
+    /// With one epoch for many transactions, a delayed request for the previous transaction looks
+    /// like a current one. It can only arrive on a connection that is older than this transaction
+    /// and that the client has given up. A client that still uses such a connection shows that by
+    /// repeating the request.
     pub(super) fn accepts_end(&mut self, connection: Connection) -> bool {
         self.adder == Some(connection)
             || connection.accepted_at > self.seen_at
@@ -142,7 +145,8 @@ impl Leader<'_> {
         self.coordinator.leadership(self.term)
     }
 
-    /// Confirms that this node still leads the coordinator and has applied everything that was committed before the call.
+    /// Confirms that this node still leads the coordinator and has applied everything that was
+    /// committed before the call.
     pub(super) async fn confirm(&self) -> Result<(), NotServed> {
         let _stage = stages::begin(Stage::Confirm, Some(self.target.group));
         let confirmed = self.coordinator.group.linearize(self.deadline).await;
@@ -151,8 +155,8 @@ impl Leader<'_> {
             .map_err(|error| self.transactions.router.confirmation_error(&self.target, error))
     }
 
-    /// Proposes an action and returns its result. The command also records the transactions that have completed, which
-    /// saves a round of replication between two transactions.
+    /// Proposes an action and returns its result. The command also records the transactions that
+    /// have completed, which saves a round of replication between two transactions.
     pub(super) async fn execute(&self, action: Action) -> Result<Reply, NotServed> {
         let command = Command::Transaction(TransactionCommand {
             completed: self.completed_for(&action),
@@ -191,7 +195,8 @@ impl Leader<'_> {
         }
     }
 
-    /// Waits briefly until the markers of the id's decided transaction, if it has one, are all committed.
+    /// Waits briefly until the markers of the id's decided transaction, if it has one, are all
+    /// committed.
     pub(super) async fn await_markers(&self, id: &TransactionalId) -> Result<(), NotServed> {
         let coordinator = &self.coordinator;
         let decided = || {

@@ -59,7 +59,8 @@ pub struct BlockedPartition {
     pub offsets: u64,
 }
 
-/// Counts the transactions whose markers this node has sent. One that spans a failover counts on both leaders.
+/// Counts the transactions whose markers this node has sent. One that spans a failover counts on
+/// both leaders.
 #[derive(Default)]
 pub(super) struct EndCounters {
     committed: AtomicU64,

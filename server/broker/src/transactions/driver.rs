@@ -1,9 +1,11 @@
-//! The background work of a coordinator's leader: writes markers, aborts transactions that have timed out, and expires
-//! unused ids. An idle coordinator proposes nothing, so that its group can become quiescent.
+//! The background work of a coordinator's leader: writes markers, aborts transactions that have
+//! timed out, and expires unused ids. An idle coordinator proposes nothing, so that its group can
+//! become quiescent.
 //!
-//! A transaction ends in three steps: its decision is replicated, every participant commits a marker, and `Complete`
-//! is replicated. Only the leader's memory records the second step, so a new leader sends the markers again. A
-//! participant ignores the marker of a transaction that it has already ended.
+//! A transaction ends in three steps: its decision is replicated, every participant commits a
+//! marker, and `Complete` is replicated. Only the leader's memory records the second step, so a new
+//! leader sends the markers again. A participant ignores the marker of a transaction that it has
+//! already ended.
 
 use super::Transactions;
 use super::calls::EndParticipant;
@@ -33,12 +35,13 @@ const EXPIRY_INTERVAL_MAX: Duration = Duration::from_mins(10);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay before the markers that failed are sent again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// The minimum time that a transaction gets from a new leader, in which its producer can reconnect and commit.
+/// The minimum time that a transaction gets from a new leader, in which its producer can reconnect
+/// and commit.
 const TAKEOVER_GRACE: Duration = Duration::from_secs(10);
 /// The maximum number of first attempts to write a marker that a node has in flight.
 const FIRST_MARKERS_MAX: usize = 256;
-/// The maximum number of repeated attempts. They have their own limit, so that an unavailable partition does not delay
-/// the transactions of others.
+/// The maximum number of repeated attempts. They have their own limit, so that an unavailable
+/// partition does not delay the transactions of others.
 const RETRIED_MARKERS_MAX: usize = 32;
 /// The maximum number of markers in flight for one transaction.
 const MARKERS_PER_TRANSACTION_MAX: usize = 64;
@@ -68,7 +71,8 @@ struct Decided {
 }
 
 impl Transactions {
-    /// Drives a coordinator's transactions whenever this node leads it. Runs for the lifetime of the replica.
+    /// Drives a coordinator's transactions whenever this node leads it. Runs for the lifetime of
+    /// the replica.
     pub(super) async fn drive(self: Arc<Self>, coordinator: Arc<Coordinator>) {
         let mut roles = coordinator.group.watch_role();
         loop {
@@ -81,7 +85,8 @@ impl Transactions {
         }
     }
 
-    /// Does the work of the replica's current role, which is none for a follower. Returns when the replica is closed.
+    /// Does the work of the replica's current role, which is none for a follower. Returns when the
+    /// replica is closed.
     async fn run_role(&self, coordinator: &Coordinator) {
         if let Some(term) = coordinator.term() {
             tokio::join!(
@@ -97,7 +102,8 @@ impl Transactions {
     async fn finish_decided(&self, coordinator: &Coordinator, term: u64) {
         let mut changes = coordinator.state.changes();
         let mut started = BTreeSet::new();
-        // Transactions end concurrently, so that one with an unavailable participant delays no other.
+        // Transactions end concurrently, so that one with an unavailable participant delays no
+        // other.
         let mut writing = FuturesUnordered::new();
         loop {
             changes.borrow_and_update();
@@ -113,8 +119,8 @@ impl Transactions {
         }
     }
 
-    /// Returns the decided transactions whose serials are not in `started`, and counts them in the metrics. Afterwards
-    /// `started` holds exactly the serials of the decided transactions.
+    /// Returns the decided transactions whose serials are not in `started`, and counts them in the
+    /// metrics. Afterwards `started` holds exactly the serials of the decided transactions.
     fn newly_decided(&self, state: &CoordinatorState, started: &mut BTreeSet<u64>) -> Vec<Decided> {
         let started_before = std::mem::take(started);
         let mut decided = Vec::new();
@@ -143,7 +149,8 @@ impl Transactions {
         coordinator.finished.send_replace(());
     }
 
-    /// Ends a transaction in all its participants. A decision cannot be taken back, so this never gives up.
+    /// Ends a transaction in all its participants. A decision cannot be taken back, so this never
+    /// gives up.
     pub(super) async fn end_everywhere(&self, call: EndParticipant, participants: Vec<GroupId>) {
         let mut failed = self.send_markers(call, participants, &self.marker_permits.first).await;
         if planted!(CompleteBeforeMarkers) {
@@ -172,7 +179,8 @@ impl Transactions {
         failed.into_iter().flatten().collect()
     }
 
-    /// Makes one attempt to end a transaction in a participant. A deleted partition needs no marker.
+    /// Makes one attempt to end a transaction in a participant. A deleted partition needs no
+    /// marker.
     pub(super) async fn end_participant(
         &self,
         group: GroupId,
@@ -204,7 +212,8 @@ impl Transactions {
             let (_, active) = coordinator.state.with(CoordinatorState::counts);
             let next_tick = Instant::now() + TICK_INTERVAL;
             if active == 0 {
-                // Nothing can time out, so the timers sleep until a transaction begins or an id may have expired.
+                // Nothing can time out, so the timers sleep until a transaction begins or an id may
+                // have expired.
                 tokio::select! {
                     event = changes.changed() => if event.is_err() { return },
                     event = settings.changed() => if event.is_err() { return },
@@ -226,7 +235,8 @@ impl Transactions {
         }
     }
 
-    /// Returns the commands that abort, complete and expire whatever is due. Ids expire after `expiration` without use.
+    /// Returns the commands that abort, complete and expire whatever is due. Ids expire after
+    /// `expiration` without use.
     fn due_actions(
         &self,
         coordinator: &Coordinator,
@@ -250,8 +260,8 @@ impl Transactions {
     }
 }
 
-/// Returns an abort for each open transaction that is past its deadline. A transaction gets its deadline when this
-/// function first sees it, and loses it when it is no longer open.
+/// Returns an abort for each open transaction that is past its deadline. A transaction gets its
+/// deadline when this function first sees it, and loses it when it is no longer open.
 fn abort_timed_out(
     state: &CoordinatorState,
     leadership: &mut Leadership,
@@ -279,8 +289,8 @@ fn abort_timed_out(
 
 /// Returns how long a transaction that this leader sees for the first time may stay open.
 ///
-/// The wall clock only shortens the wait, so that frequent elections cannot keep a transaction open forever. The
-/// monotonic clock measures the rest.
+/// The wall clock only shortens the wait, so that frequent elections cannot keep a transaction open
+/// forever. The monotonic clock measures the rest.
 fn time_left(producer: &Producer, now_ms: i64) -> Duration {
     let timeout = Duration::from_millis(producer.timeout_ms.into());
     let age_ms = producer.open().map_or(0, |open| now_ms.saturating_sub(open.started_at_ms));

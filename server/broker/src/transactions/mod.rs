@@ -1,5 +1,5 @@
-//! Transactions, accessible through any node. Each transactional id belongs to one coordinator, whose state machine is
-//! [`server_core::coordinator::transactions`].
+//! Transactions, accessible through any node. Each transactional id belongs to one coordinator,
+//! whose state machine is [`server_core::coordinator::transactions`].
 //!
 //! ```text
 //!   producer    ── the requests of Kafka producers to their coordinator: init, add, end
@@ -12,8 +12,9 @@
 //!   calls       ── the calls between brokers
 //! ```
 //!
-//! A participant is registered at the coordinator before it accepts a write, and the decision is replicated before any
-//! marker is written. Every leader of the coordinator sends the markers until all are committed.
+//! A participant is registered at the coordinator before it accepts a write, and the decision is
+//! replicated before any marker is written. Every leader of the coordinator sends the markers until
+//! all are committed.
 
 mod calls;
 mod coordinator;
@@ -166,7 +167,8 @@ impl Transactions {
         Box::pin(self.router.route(self, &target, call, deadline)).await
     }
 
-    /// Returns the target of a Raft group, which has no candidates if this node does not know the group.
+    /// Returns the target of a Raft group, which has no candidates if this node does not know the
+    /// group.
     fn target(&self, group: GroupId) -> Target {
         let image = self.router.image();
         let candidates = image.placement(group).map(server_core::metadata::Placement::candidates);

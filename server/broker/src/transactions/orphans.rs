@@ -1,7 +1,8 @@
-//! Ends transactions that are open in a participant although their coordinator no longer drives them.
+//! Ends transactions that are open in a participant although their coordinator no longer drives
+//! them.
 //!
-//! The protocol never leaves such a transaction. It takes a loss of committed entries: a forced recovery, or a power
-//! loss under a relaxed flush policy.
+//! The protocol never leaves such a transaction. It takes a loss of committed entries: a forced
+//! recovery, or a power loss under a relaxed flush policy.
 
 use super::Transactions;
 use super::calls::{EndParticipant, GetOrphanDecision};
@@ -17,7 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The interval between sweeps. A sweep asks about the transactions that the previous one also found open.
+/// The interval between sweeps. A sweep asks about the transactions that the previous one also
+/// found open.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of transactions that are checked concurrently.
 const CHECKS_IN_FLIGHT_MAX: usize = 16;
@@ -28,7 +30,8 @@ const SWEEPS_PER_PRUNING: u64 = 12;
 type Open = BTreeMap<(TransactionalId, TransactionKey), Vec<GroupId>>;
 
 impl Transactions {
-    /// Looks for orphaned transactions, and prunes the indexes of aborts, for the lifetime of the broker.
+    /// Looks for orphaned transactions, and prunes the indexes of aborts, for the lifetime of the
+    /// broker.
     pub(crate) async fn sweep(self: Arc<Self>) {
         let mut previous = Open::new();
         for sweep in 1_u64.. {
@@ -79,7 +82,8 @@ impl Transactions {
     ) -> Result<(), Error> {
         let call = GetOrphanDecision { id: id.clone(), key };
         let decision = self.call_coordinator(&id, call, Instant::now() + SWEEP_INTERVAL).await?;
-        // If the transaction has just completed normally, the participants no longer have it open and do nothing.
+        // If the transaction has just completed normally, the participants no longer have it open
+        // and do nothing.
         let Some(decision) = decision else { return Ok(()) };
         tracing::debug!(transactional_id = %id, ?decision, "ending a transaction that its coordinator no longer drives");
         for group in groups {

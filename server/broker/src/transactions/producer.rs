@@ -1,5 +1,5 @@
-//! The requests of transactional producers to their coordinator. Kafka clients locate the coordinator themselves, so
-//! any other broker responds that it is not the leader.
+//! The requests of transactional producers to their coordinator. Kafka clients locate the
+//! coordinator themselves, so any other broker responds that it is not the leader.
 
 use super::calls::{EndParticipant, Enlist};
 use super::coordinator::{Connection, Leader};
@@ -32,8 +32,8 @@ pub struct ProducerRequest<'a> {
 }
 
 impl Transactions {
-    /// Returns the broker that currently coordinates a transactional id, if known. Creates the coordinators if there are
-    /// none, and waits briefly for an election in progress.
+    /// Returns the broker that currently coordinates a transactional id, if known. Creates the
+    /// coordinators if there are none, and waits briefly for an election in progress.
     pub async fn find_coordinator(&self, id: &TransactionalId) -> Result<Option<NodeId>, Error> {
         let target = self.coordinator_of(id, Instant::now() + REQUEST_TIMEOUT).await?;
         let placement = Placement::new(target.group, target.candidates);
@@ -41,8 +41,8 @@ impl Transactions {
         Ok(leaders.get(&placement.group).map(|(leader, _)| *leader))
     }
 
-    /// Gives a transactional id to a producer, which fences the previous one. Returns once the id's earlier
-    /// transactions have ended in all their participants.
+    /// Gives a transactional id to a producer, which fences the previous one. Returns once the id's
+    /// earlier transactions have ended in all their participants.
     pub async fn init_producer(
         &self,
         id: &TransactionalId,
@@ -103,8 +103,8 @@ impl Transactions {
         self.add(request, vec![target.group]).await
     }
 
-    /// Commits or aborts the producer's transaction, and returns its next epoch. The decision is durable on return, and
-    /// the markers follow in the background.
+    /// Commits or aborts the producer's transaction, and returns its next epoch. The decision is
+    /// durable on return, and the markers follow in the background.
     pub async fn end(
         &self,
         request: ProducerRequest<'_>,
@@ -139,8 +139,9 @@ impl Transactions {
         }
         let action = Action::End { id: id.clone(), producer, decision, protocol, serial };
         let next = producer_of(&leader.execute(action).await?)?;
-        // A timeout or an operator has aborted the transaction. This protocol cannot return the raised epoch, so the producer
-        // must learn now that its own is fenced, and not in its next transaction.
+        // A timeout or an operator has aborted the transaction. This protocol cannot return the
+        // raised epoch, so the producer must learn now that its own is fenced, and not in its next
+        // transaction.
         if protocol == Protocol::V1 && decision == Decision::Abort && next != producer {
             return Err(fenced(id, producer).into());
         }
@@ -167,7 +168,8 @@ impl Transactions {
 }
 
 impl Leader<'_> {
-    /// Adds participants once the previous transaction has ended, and returns the serial of the open one.
+    /// Adds participants once the previous transaction has ended, and returns the serial of the
+    /// open one.
     async fn add(
         &self,
         id: &TransactionalId,

@@ -1,11 +1,12 @@
-//! A whole transaction in one request. The receiving node is the producer, under an id that a coordinator leases to it.
+//! A whole transaction in one request. The receiving node is the producer, under an id that a
+//! coordinator leases to it.
 //!
 //! ```text
 //!   begin with all participants ──► batches and offsets, concurrently ──► commit ──► markers ──► response
 //! ```
 //!
-//! The request's key chooses the coordinator. A retry therefore finds the receipt of an attempt that committed, or
-//! aborts an attempt that is still open.
+//! The request's key chooses the coordinator. A retry therefore finds the receipt of an attempt
+//! that committed, or aborts an attempt that is still open.
 
 use super::calls::{AbortTransaction, AppendInTransaction, CommitInTransaction};
 use super::producer::REQUEST_TIMEOUT;
@@ -27,7 +28,8 @@ use tokio::time::{Instant, sleep};
 const BATCHES_MAX: usize = 1000;
 /// The maximum number of partitions that one request writes concurrently.
 const PARTITIONS_IN_FLIGHT_MAX: usize = 64;
-/// The timeout of the transaction, which bounds how long consumers wait if this node dies during the request.
+/// The timeout of the transaction, which bounds how long consumers wait if this node dies during
+/// the request.
 const TRANSACTION_TIMEOUT_MS: u32 = 15_000;
 /// The delay before a write is repeated after the coordinator could not be asked.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -42,7 +44,8 @@ pub struct AtomicWrite<'a> {
     pub key: Option<RequestKey>,
 }
 
-/// Aborts a request's transaction if the request fails or is cancelled, so that consumers need not wait for its timeout.
+/// Aborts a request's transaction if the request fails or is cancelled, so that consumers need not
+/// wait for its timeout.
 struct AbortOnDrop<'a> {
     transactions: &'a Arc<Transactions>,
     lease: Option<Lease>,
@@ -64,8 +67,9 @@ impl Drop for AbortOnDrop<'_> {
 }
 
 impl Transactions {
-    /// Appends records to several topics and commits offsets, all or nothing. On success the transaction is committed. Its
-    /// records are also readable, unless a partition is unavailable or an earlier transaction is still open in it.
+    /// Appends records to several topics and commits offsets, all or nothing. On success the
+    /// transaction is committed. Its records are also readable, unless a partition is unavailable
+    /// or an earlier transaction is still open in it.
     pub async fn write(
         self: &Arc<Self>,
         write: AtomicWrite<'_>,
@@ -109,10 +113,12 @@ impl Transactions {
         let batches = written.await.map_err(not_committed)?;
         let remembered = if key.is_some() { batches.clone() } else { Vec::new() };
         let commit = CommitRequest { lease, key, batches: remembered };
-        // One routed call remembers that an attempt was unanswered, so it never reports a commit as not appended.
+        // One routed call remembers that an attempt was unanswered, so it never reports a commit as
+        // not appended.
         let reply = Box::pin(self.router.route(&**self, &target, commit, deadline)).await?;
         guard.lease = None;
-        // If the first response was lost and the id has been leased again, the retry finds this attempt's own receipt.
+        // If the first response was lost and the id has been leased again, the retry finds this
+        // attempt's own receipt.
         let is_own_receipt =
             matches!(&reply, Reply::Duplicate { batches: Some(found), .. } if *found == batches);
         if reply == Reply::Done || is_own_receipt {
@@ -172,7 +178,8 @@ impl Transactions {
         Ok(appended)
     }
 
-    /// Sends a call that precedes the commit, and repeats it while an election leaves its result open.
+    /// Sends a call that precedes the commit, and repeats it while an election leaves its result
+    /// open.
     async fn call<C: Call>(
         &self,
         target: &Target,
@@ -255,7 +262,8 @@ fn duplicate_receipt(reply: Reply) -> Result<TransactionReceipt, Error> {
     Ok(TransactionReceipt::new(true, batches))
 }
 
-/// Converts an error from before the commit. The commit is never sent afterwards, so the outcome is certain.
+/// Converts an error from before the commit. The commit is never sent afterwards, so the outcome is
+/// certain.
 fn not_committed(error: Error) -> Error {
     use ErrorKind::{
         ConcurrentTransactions, InvalidTransactionState, OutOfOrderSequence, ProducerFenced,

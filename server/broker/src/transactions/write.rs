@@ -1,4 +1,5 @@
-//! Records and offsets in a transaction, on the leader of the partition or of the group's coordinator.
+//! Records and offsets in a transaction, on the leader of the partition or of the group's
+//! coordinator.
 
 use super::calls::{AppendInTransaction, CommitInTransaction, Enlist};
 use super::producer::{REQUEST_TIMEOUT, check_not_reserved};
@@ -53,8 +54,8 @@ impl Transactions {
         self.append(write, partition.target(), produce).await
     }
 
-    /// Stores offsets that take effect if the producer's transaction commits. This node must coordinate the group. If the
-    /// session names a member, it must be current.
+    /// Stores offsets that take effect if the producer's transaction commits. This node must
+    /// coordinate the group. If the session names a member, it must be current.
     pub async fn commit_offsets(
         &self,
         id: &TransactionalId,
@@ -129,7 +130,8 @@ impl Transactions {
         self.groups.commit_pending(target, id, producer.id, offsets, serial, deadline).await
     }
 
-    /// Asks the coordinator whether the producer may write to `participants`, and returns the transaction's serial.
+    /// Asks the coordinator whether the producer may write to `participants`, and returns the
+    /// transaction's serial.
     async fn enlist(
         &self,
         id: &TransactionalId,
@@ -143,7 +145,8 @@ impl Transactions {
         match self.call_coordinator(id, call, deadline).await {
             Ok(Reply::Serial(serial)) => Ok(serial),
             Ok(reply) => Err(unexpected(&reply)),
-            // Whatever the coordinator did, the write itself has not happened, and its leader has not changed.
+            // Whatever the coordinator did, the write itself has not happened, and its leader has
+            // not changed.
             Err(error) if error.row().retriable => {
                 Err(Error::new(ErrorKind::ConcurrentTransactions, error.message))
             }

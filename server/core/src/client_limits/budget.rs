@@ -1,7 +1,7 @@
 //! Memory accounting for requests and responses: per node, per client address and per connection.
 //!
-//! Memory is reserved before it is allocated, and released when the reservation is dropped. Bytes that are announced but
-//! have not arrived are not counted.
+//! Memory is reserved before it is allocated, and released when the reservation is dropped. Bytes
+//! that are announced but have not arrived are not counted.
 
 use super::decompression::DecompressionLimiter;
 use crate::error::{Error, ErrorKind};
@@ -180,7 +180,8 @@ impl ResponseBuffer {
         Self { bytes: BytesMut::new(), reservation: budget.reservation() }
     }
 
-    /// Returns the reservation, which the caller must grow before it appends a large amount of data.
+    /// Returns the reservation, which the caller must grow before it appends a large amount of
+    /// data.
     pub fn reservation(&mut self) -> &mut MemoryReservation {
         &mut self.reservation
     }

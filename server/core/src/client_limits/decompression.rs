@@ -1,4 +1,5 @@
-//! Permits for large decompressions. Only a few run at once, so that threads remain available for other requests.
+//! Permits for large decompressions. Only a few run at once, so that threads remain available for
+//! other requests.
 
 use crate::error::{Error, ErrorKind};
 use crate::stages::{self, Stage};
@@ -72,7 +73,8 @@ impl Drop for DecompressionPermit<'_> {
     }
 }
 
-/// Runs `work`, which processes `bytes` bytes. Large inputs use `block_in_place`, so that other requests continue.
+/// Runs `work`, which processes `bytes` bytes. Large inputs use `block_in_place`, so that other
+/// requests continue.
 pub fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|handle| handle.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) if bytes > INLINE_BYTES_MAX => {

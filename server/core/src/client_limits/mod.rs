@@ -1,5 +1,6 @@
-//! Per-client resource limits. A client is an IP address (for IPv6, its /64 network) with its connections. Requests and
-//! responses are charged to the budgets of both the address and the connection.
+//! Per-client resource limits. A client is an IP address (for IPv6, its /64 network) with its
+//! connections. Requests and responses are charged to the budgets of both the address and the
+//! connection.
 //!
 //! ```text
 //!   Callers ── Caller ── a connection and its limits
@@ -115,8 +116,8 @@ impl Callers {
         }
     }
 
-    /// Returns whether a client error may be logged now. These messages are rate-limited because any client can cause
-    /// them.
+    /// Returns whether a client error may be logged now. These messages are rate-limited because
+    /// any client can cause them.
     pub fn should_log(&self) -> bool {
         let mut logged_at = self.logged_at.lock();
         let is_due = logged_at.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL);
@@ -126,7 +127,8 @@ impl Callers {
         is_due
     }
 
-    /// Waits for a permit for the next connection, evicting overdue unauthenticated connections while none is free.
+    /// Waits for a permit for the next connection, evicting overdue unauthenticated connections
+    /// while none is free.
     pub async fn acquire_connection(&self, permits: &Arc<Semaphore>) -> OwnedSemaphorePermit {
         self.unauthenticated.acquire_or_evict(permits).await
     }
@@ -193,7 +195,8 @@ impl AddressState {
 }
 
 impl Caller {
-    /// Marks the connection as authenticated, or as not requiring authentication, so that it can no longer be evicted.
+    /// Marks the connection as authenticated, or as not requiring authentication, so that it can no
+    /// longer be evicted.
     pub fn admit(&self) {
         self.0.admitted.call_once(|| self.0.callers.unauthenticated.remove(self.0.id));
     }
@@ -203,17 +206,20 @@ impl Caller {
         self.0.evicted.clone()
     }
 
-    /// Returns the address's limit on read requests if `reads` is true, and otherwise its limit on other requests.
+    /// Returns the address's limit on read requests if `reads` is true, and otherwise its limit on
+    /// other requests.
     pub fn request_limit(&self, reads: bool) -> &ConcurrencyLimit {
         if reads { &self.0.concurrency.reads } else { &self.0.concurrency.requests }
     }
 
-    /// Returns the budget for request bodies: the node-wide budget `node` plus the pools of the address and connection.
+    /// Returns the budget for request bodies: the node-wide budget `node` plus the pools of the
+    /// address and connection.
     pub fn body_budget(&self, node: &Budget) -> Budget {
         node.with_pools([&self.0.address_pools.bodies, &self.0.pools.bodies])
     }
 
-    /// Returns the budget for responses: the node-wide budget `node` plus the limits of the address and connection.
+    /// Returns the budget for responses: the node-wide budget `node` plus the limits of the address
+    /// and connection.
     pub fn response_budget(&self, node: &Budget) -> Budget {
         let budget = node.with_pools([&self.0.address_pools.responses, &self.0.pools.responses]);
         budget.with_stream_limit(&self.0.concurrency.streams)
@@ -233,7 +239,8 @@ impl Drop for Connection {
     }
 }
 
-/// Returns the address that limits are keyed by. For IPv6 this is the /64 network, since one host can use all of it.
+/// Returns the address that limits are keyed by. For IPv6 this is the /64 network, since one host
+/// can use all of it.
 pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64)),

@@ -4,7 +4,8 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-/// Runs a future and returns its output with the total time spent polling it. Time spent waiting is not counted.
+/// Runs a future and returns its output with the total time spent polling it. Time spent waiting is
+/// not counted.
 pub async fn timed<T>(work: impl Future<Output = T>) -> (T, Duration) {
     let mut work = pin!(work);
     let mut busy = Duration::ZERO;

@@ -1,5 +1,6 @@
-//! Tracks connections that have not authenticated yet. They are evicted when a listener reaches its connection limit,
-//! so that unauthenticated clients with many addresses cannot lock users out by holding connections open.
+//! Tracks connections that have not authenticated yet. They are evicted when a listener reaches its
+//! connection limit, so that unauthenticated clients with many addresses cannot lock users out by
+//! holding connections open.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -35,8 +36,8 @@ impl UnauthenticatedConnections {
         self.connected.lock().remove(&id);
     }
 
-    /// Waits for one of a listener's connection permits. While none is free, evicts connections that have not
-    /// authenticated within `LOGIN_TIMEOUT`.
+    /// Waits for one of a listener's connection permits. While none is free, evicts connections
+    /// that have not authenticated within `LOGIN_TIMEOUT`.
     pub(super) async fn acquire_or_evict(&self, permits: &Arc<Semaphore>) -> OwnedSemaphorePermit {
         loop {
             if let Ok(permit) =

@@ -1,12 +1,14 @@
 //! A bounded map from the 128-bit hash of a key to the key's latest offset.
 //!
-//! The hash combines two keyed hashers of the standard library. Their keys are random and never leave the process, so
-//! collisions cannot be crafted. Among a million keys, the probability of a collision is 1 in 10^26.
+//! The hash combines two keyed hashers of the standard library. Their keys are random and never
+//! leave the process, so collisions cannot be crafted. Among a million keys, the probability of a
+//! collision is 1 in 10^26.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-/// The maximum number of keys in the map, which fills a table of 2^20 slots. More keys require more rounds.
+/// The maximum number of keys in the map, which fills a table of 2^20 slots. More keys require more
+/// rounds.
 pub const KEYS_MAX: usize = 7 << 17;
 /// The size of one table slot: the hash, the offset and one control byte.
 const SLOT_BYTES: usize = 25;
@@ -35,7 +37,8 @@ impl LatestKeys {
         *latest = (*latest).max(offset);
     }
 
-    /// Returns the memory that the table uses, in bytes. The table doubles when it is seven eighths full.
+    /// Returns the memory that the table uses, in bytes. The table doubles when it is seven eighths
+    /// full.
     pub fn memory_bytes(&self) -> usize {
         self.latest.capacity() / 7 * 8 * SLOT_BYTES
     }

@@ -1,14 +1,15 @@
-//! The age at which records are compacted: `min.compaction.lag.ms` and `max.compaction.lag.ms` (KIP-58, KIP-354).
+//! The age at which records are compacted: `min.compaction.lag.ms` and `max.compaction.lag.ms`
+//! (KIP-58, KIP-354).
 //!
-//! As in retention, a record's age is measured from its append time. The log stores one append time per segment, which
-//! is too coarse for the maximum lag, so every replica also samples its high watermark in memory. A new leader
-//! therefore already has the samples.
+//! As in retention, a record's age is measured from its append time. The log stores one append time
+//! per segment, which is too coarse for the maximum lag, so every replica also samples its high
+//! watermark in memory. A new leader therefore already has the samples.
 
 use raft::Offset;
 use std::collections::VecDeque;
 
-/// The number of intervals into which the maximum lag is divided, which is also the maximum number of spans per
-/// partition.
+/// The number of intervals into which the maximum lag is divided, which is also the maximum number
+/// of spans per partition.
 const SPANS_MAX: u16 = 64;
 
 /// The bounds on the age at which a topic's records are compacted.
@@ -38,7 +39,8 @@ pub struct AppendTimes {
     sampled_ms: i64,
 }
 
-/// The records between the previous span and `end`, which were appended from `earliest_ms` to `latest_ms`.
+/// The records between the previous span and `end`, which were appended from `earliest_ms` to
+/// `latest_ms`.
 #[derive(Debug, Clone, Copy)]
 struct AppendTimeRange {
     end: Offset,
@@ -47,12 +49,14 @@ struct AppendTimeRange {
 }
 
 impl AppendTimes {
-    /// Creates a tracker for a log whose records from offset `start` were appended at `since_ms` or later.
+    /// Creates a tracker for a log whose records from offset `start` were appended at `since_ms` or
+    /// later.
     pub fn new(start: Offset, since_ms: i64) -> Self {
         Self { spans: VecDeque::new(), end: start, sampled_ms: since_ms }
     }
 
-    /// Records that the log ends at `end` now, and that its last record was appended at `appended_ms`.
+    /// Records that the log ends at `end` now, and that its last record was appended at
+    /// `appended_ms`.
     pub fn sample(&mut self, end: Offset, appended_ms: i64, lag: CompactionLag, now_ms: i64) {
         let earliest_ms = std::mem::replace(&mut self.sampled_ms, now_ms).min(appended_ms);
         if end <= self.end {
@@ -76,8 +80,9 @@ impl AppendTimes {
         self.spans.retain(|span| span.end > offset);
     }
 
-    /// Returns how far the log must be compacted now, if its oldest uncompacted record reaches the maximum lag within
-    /// `margin_ms`. The offset covers all records that the minimum lag no longer protects.
+    /// Returns how far the log must be compacted now, if its oldest uncompacted record reaches the
+    /// maximum lag within `margin_ms`. The offset covers all records that the minimum lag no longer
+    /// protects.
     pub fn overdue(&self, lag: CompactionLag, margin_ms: u64, now_ms: i64) -> Option<Offset> {
         let oldest = self.spans.front()?;
         if age(oldest.earliest_ms, now_ms).saturating_add(margin_ms) < lag.max_ms? {

@@ -1,18 +1,21 @@
-//! Compacts one replica's log up to a goal. The work is divided into steps, so that the caller can pause between them.
+//! Compacts one replica's log up to a goal. The work is divided into steps, so that the caller can
+//! pause between them.
 //!
 //! ```text
 //!   round: gather ── collect the keys of uncompacted records, until the goal is reached or the key map is full
-//!          sweep  ── rewrite each sealed segment below that offset, oldest first, without superseded records
+//!          sweep  ── rewrite each sealed segment below that offset, oldest first, without
+//!                    superseded records
 //!   rounds repeat until the goal is reached
 //! ```
 //!
-//! After a round, each key has one record below the round's end offset, so the next round gathers keys only from that
-//! offset. A crash between two steps loses progress but never a record. Packs are swept first, and then segments
-//! oldest first, so the older records of a key are removed before its tombstone.
+//! After a round, each key has one record below the round's end offset, so the next round gathers
+//! keys only from that offset. A crash between two steps loses progress but never a record. Packs
+//! are swept first, and then segments oldest first, so the older records of a key are removed
+//! before its tombstone.
 //!
-//! The goal never passes the last stable offset. Aborted records supersede nothing and are removed. Commit markers are
-//! emptied, so that reads skip them. Abort markers stay, because a replica that is catching up may have received the
-//! aborted records before they were removed.
+//! The goal never passes the last stable offset. Aborted records supersede nothing and are removed.
+//! Commit markers are emptied, so that reads skip them. Abort markers stay, because a replica that
+//! is catching up may have received the aborted records before they were removed.
 
 use super::Goal;
 use super::keys::{KEYS_MAX, LatestKeys};
@@ -49,7 +52,8 @@ pub struct Pass {
 pub struct CompactionResult {
     /// The number of bytes removed.
     pub bytes_removed: u64,
-    /// The first offset below the goal that still has a record, or the goal's `upto` if there is none.
+    /// The first offset below the goal that still has a record, or the goal's `upto` if there is
+    /// none.
     pub first_kept: Offset,
 }
 
@@ -90,10 +94,12 @@ impl Pass {
         Self { aborts, ..self }
     }
 
-    /// Performs the next step. Returns the approximate number of bytes read, or `None` once the pass is complete.
+    /// Performs the next step. Returns the approximate number of bytes read, or `None` once the
+    /// pass is complete.
     ///
     /// # Errors
-    /// Fails on an I/O error. Completed steps remain in effect, and the caller may start a new pass.
+    /// Fails on an I/O error. Completed steps remain in effect, and the caller may start a new
+    /// pass.
     pub fn step(&mut self) -> io::Result<Option<u64>> {
         match mem::replace(&mut self.phase, Phase::Done) {
             Phase::Gather { next, keys } => self.gather(next, keys).map(Some),
@@ -107,7 +113,8 @@ impl Pass {
         self.swept
     }
 
-    /// Returns the size of the batches below the goal that still have records, once the pass is complete.
+    /// Returns the size of the batches below the goal that still have records, once the pass is
+    /// complete.
     #[doc(hidden)]
     pub fn live_bytes(&self) -> u64 {
         self.live_bytes
@@ -130,7 +137,8 @@ impl Pass {
         let mut bytes = 0;
         let payloads = self.log.read(next, self.goal.upto, READ_BYTES)?;
         if payloads.is_empty() {
-            // Only a purge removes batches below the high watermark. The next step then starts after the purged range.
+            // Only a purge removes batches below the high watermark. The next step then starts
+            // after the purged range.
             let message = format!("no batch from offset {next} to {}", self.goal.upto);
             if self.log.first_offset() <= next {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
@@ -168,7 +176,8 @@ impl Pass {
             // Segments of replicas may end at different entries.
             self.log.seal()?;
         }
-        // A replica may have applied entries that it has not flushed yet, and unflushed segments are never rewritten.
+        // A replica may have applied entries that it has not flushed yet, and unflushed segments
+        // are never rewritten.
         self.log.sync()?;
         let ends = self.log.sealed_ends();
         let mut segments = VecDeque::new();
@@ -248,7 +257,8 @@ struct CompactionFilter<'a> {
 }
 
 impl CompactionFilter<'_> {
-    /// Returns the batch without its superseded records and expired tombstones, or `None` if it is unchanged.
+    /// Returns the batch without its superseded records and expired tombstones, or `None` if it is
+    /// unchanged.
     fn edit(&mut self, entry: &StoredEntry) -> io::Result<Option<bytes::Bytes>> {
         let base = entry.header.base_offset;
         if batch::is_empty(&entry.payload) {
@@ -332,7 +342,8 @@ mod tests {
 
     const SEGMENT_BYTES: u64 = 8 << 10;
 
-    /// For each batch, its records as a key number (0 for no key) and whether the record has a value.
+    /// For each batch, its records as a key number (0 for no key) and whether the record has a
+    /// value.
     type Batches = Vec<Vec<(u8, bool)>>;
 
     fn batches() -> impl Strategy<Value = Batches> {
@@ -421,7 +432,8 @@ mod tests {
         all.into_iter().filter(is_kept).collect()
     }
 
-    /// Returns the goal that compacts the first `upto` batches and removes the tombstones of the first `tombstones`.
+    /// Returns the goal that compacts the first `upto` batches and removes the tombstones of the
+    /// first `tombstones`.
     fn goal(batches: &Batches, upto: usize, tombstones: usize) -> Goal {
         let end = |count: usize| {
             let count = count.min(batches.len());
@@ -491,7 +503,8 @@ mod tests {
             for _ in 0..steps {
                 pass.step().unwrap();
             }
-            // A consumer that reads from the start builds the same table before, during and after the pass.
+            // A consumer that reads from the start builds the same table before, during and after
+            // the pass.
             let table = |records: &[(u64, u8, bool)]| -> BTreeMap<u8, u64> {
                 let mut table = BTreeMap::new();
                 for (at, key, has_value) in records.iter().filter(|(_, key, _)| *key > 0) {

@@ -1,9 +1,11 @@
-//! Repacking: the leader copies the remaining batches of a compacted prefix into [packs](storage::pack), so that every
-//! replica can purge the prefix with its emptied batches, markers and commands. A log that is not compacted is repacked in
-//! the same way if a queue reads it, because the updates of a queue are commands.
+//! Repacking: the leader copies the remaining batches of a compacted prefix into
+//! [packs](storage::pack), so that every replica can purge the prefix with its emptied batches,
+//! markers and commands. A log that is not compacted is repacked in the same way if a queue reads
+//! it, because the updates of a queue are commands.
 //!
-//! A prefix is repacked when that frees at least twice what it writes. The size of a log therefore stays within about twice
-//! its live records, and the copies never add more traffic than the producers caused.
+//! A prefix is repacked when that frees at least twice what it writes. The size of a log therefore
+//! stays within about twice its live records, and the copies never add more traffic than the
+//! producers caused.
 
 use super::pass::AbortLookup;
 use protocol::batch::{Decision, RecordBatch};
@@ -16,12 +18,15 @@ use storage::{Log, SealedEnd};
 
 /// The size at which a pack takes no more batches. Live records wait behind at most one pack.
 const PACK_BYTES: usize = 512 << 10;
-/// The maximum number of packs, which keeps their index within one entry. It allows about 50 GiB of live records.
+/// The maximum number of packs, which keeps their index within one entry. It allows about 50 GiB of
+/// live records.
 pub const PACKS_MAX: usize = 200_000;
-/// The number of parts into which `retention.ms` is divided. A pack expires as a whole, so it has the records of one part.
+/// The number of parts into which `retention.ms` is divided. A pack expires as a whole, so it has
+/// the records of one part.
 const AGE_CLASSES: u64 = 16;
 
-/// Returns the offsets to repack in a log whose compacted part ends at `compacted.end` and has `live_bytes` of batches.
+/// Returns the offsets to repack in a log whose compacted part ends at `compacted.end` and has
+/// `live_bytes` of batches.
 pub fn repack_range(
     sealed: &[SealedEnd],
     packs: Option<&PackIndex>,
@@ -60,7 +65,8 @@ pub struct Packer {
     sources: Vec<SealedEnd>,
     retention_ms: Option<u64>,
     aborts: AbortLookup,
-    /// Whether committed transactions keep their producers and markers, by which copies find their ends.
+    /// Whether committed transactions keep their producers and markers, by which copies find their
+    /// ends.
     keeps_transactions: bool,
 }
 
@@ -114,7 +120,8 @@ impl Packer {
         self.sources.get(index).copied()
     }
 
-    /// Returns what a committed read sees of a batch. A replica that starts from the packs does not know their aborts.
+    /// Returns what a committed read sees of a batch. A replica that starts from the packs does not
+    /// know their aborts.
     fn committed(&mut self, batch: RecordBatch) -> io::Result<RecordBatch> {
         if !batch.is_transactional() {
             return Ok(batch);
@@ -134,8 +141,8 @@ impl Packer {
         })
     }
 
-    /// Returns the part of the retention time that a moment falls into. The parts are fixed, so that repeated repacking
-    /// cannot make old records young step by step.
+    /// Returns the part of the retention time that a moment falls into. The parts are fixed, so
+    /// that repeated repacking cannot make old records young step by step.
     fn age_class(&self, appended_ms: Option<i64>) -> Option<u64> {
         let width_ms = (self.retention_ms? / AGE_CLASSES).max(1);
         Some(u64::try_from(appended_ms?).ok()? / width_ms)
@@ -153,7 +160,8 @@ mod tests {
     use storage::Marker;
     use storage::pack::PackSummary;
 
-    /// Builds segments of 100,000 bytes that end at the indexes 9, 19 and so on, and at the given offsets.
+    /// Builds segments of 100,000 bytes that end at the indexes 9, 19 and so on, and at the given
+    /// offsets.
     fn segments(ends: &[u64]) -> Vec<SealedEnd> {
         let segment = |(end, number): (&u64, u64)| SealedEnd {
             marker: Marker {

@@ -149,7 +149,8 @@ impl Partition {
         self.inner.append(append, observer).await
     }
 
-    /// Appends a batch of an idempotent producer at most once and in sequence order. `producers` must be those of this partition's state machine.
+    /// Appends a batch of an idempotent producer at most once and in sequence order. `producers`
+    /// must be those of this partition's state machine.
     pub async fn append_once(
         &self,
         append: BatchAppend,
@@ -196,7 +197,8 @@ impl Partition {
         Ok(self.inner.stable_ends(freshness, deadline).await?)
     }
 
-    /// Reads committed batches up to the last stable offset. Markers and aborted batches are returned as holes.
+    /// Reads committed batches up to the last stable offset. Markers and aborted batches are
+    /// returned as holes.
     pub async fn fetch(
         &self,
         params: PartitionFetchParams,
@@ -204,7 +206,8 @@ impl Partition {
         Ok(self.inner.fetch(params).await?)
     }
 
-    /// Returns the offset range if `offset` equals the high watermark. Fails unless a quorum still follows this replica.
+    /// Returns the offset range if `offset` equals the high watermark. Fails unless a quorum still
+    /// follows this replica.
     pub async fn ends_if_caught_up(
         &self,
         offset: u64,
@@ -223,7 +226,8 @@ impl Partition {
         Ok(self.inner.latest_time().await?)
     }
 
-    /// Returns the end offset of a leader epoch (KIP-320), or `None` if the epoch is newer than the current one.
+    /// Returns the end offset of a leader epoch (KIP-320), or `None` if the epoch is newer than the
+    /// current one.
     pub async fn end_of_epoch(
         &self,
         epoch: u64,

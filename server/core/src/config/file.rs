@@ -7,12 +7,14 @@ use std::path::Path;
 use textfile::Syntax;
 use toml::{Spanned, Value};
 
-/// The settings in a configuration file. They replace the defaults, so flags and environment variables override them.
+/// The settings in a configuration file. They replace the defaults, so flags and environment
+/// variables override them.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SettingsFile(BTreeMap<String, Vec<String>>);
 
 impl SettingsFile {
-    /// Parses a configuration file. Errors for unknown keys and invalid values include the line number.
+    /// Parses a configuration file. Errors for unknown keys and invalid values include the line
+    /// number.
     pub fn read(path: &Path, text: &str) -> Result<Self, ConfigError> {
         let error_at = |byte: usize, reason: &str| {
             let place = format!("{}:{}", path.display(), line_of(text, byte));

@@ -1,5 +1,5 @@
-//! Kafka listeners. Kafka clients reconnect to the advertised addresses, so clients that reach the brokers over
-//! different networks need separate listeners.
+//! Kafka listeners. Kafka clients reconnect to the advertised addresses, so clients that reach the
+//! brokers over different networks need separate listeners.
 
 use super::ConfigError;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! Dynamic node settings, which can be changed for all nodes of a cluster without a restart.
 //!
-//! Each node has a local value for each setting, from its flags, environment or configuration file. A cluster-wide
-//! value overrides the local one.
+//! Each node has a local value for each setting, from its flags, environment or configuration file.
+//! A cluster-wide value overrides the local one.
 
 use super::{Config, ConfigError, NAME, NodeConfig, flags, nearest, share_defaults};
 use clap::FromArgMatches as _;
@@ -130,7 +130,8 @@ impl LiveConfig {
         }
     }
 
-    /// Sleeps for the duration that `select` takes from the configuration, adjusting if the setting changes meanwhile.
+    /// Sleeps for the duration that `select` takes from the configuration, adjusting if the setting
+    /// changes meanwhile.
     pub async fn pause(&self, select: impl Fn(&Config) -> Duration) {
         let mut changes = self.subscribe();
         let started_at = Instant::now();
@@ -144,8 +145,8 @@ impl LiveConfig {
         }
     }
 
-    /// Returns each dynamic setting with its effective value and help text. The node's local value is shown as the
-    /// default.
+    /// Returns each dynamic setting with its effective value and help text. The node's local value
+    /// is shown as the default.
     pub fn views(&self) -> Vec<SettingView> {
         let command = flags();
         let effective = self.current();
@@ -169,7 +170,8 @@ impl LiveConfig {
     }
 }
 
-/// Validates a change to a cluster-wide setting, and returns the default configuration with that value applied.
+/// Validates a change to a cluster-wide setting, and returns the default configuration with that
+/// value applied.
 pub fn check_live(name: &str, value: Option<&str>) -> Result<Config, ConfigError> {
     if name == share_defaults::NAME {
         let parsed = share_defaults::parse(value.unwrap_or_default());

@@ -11,7 +11,8 @@ use std::ops::{Deref, DerefMut};
 pub struct NodeConfig {
     #[command(flatten)]
     pub released: Config,
-    /// Location for the old records of tiered topics: `s3://BUCKET/PREFIX`, or a directory that all nodes share
+    /// Location for the old records of tiered topics: `s3://BUCKET/PREFIX`, or a directory that all
+    /// nodes share
     #[arg(long, env = "OTTLA_TIER_LOCATION", value_name = "LOCATION")]
     pub tier_location: Option<String>,
 }

@@ -3,7 +3,8 @@
 use super::flags;
 use std::fmt::Write as _;
 
-/// Returns a configuration file that lists every setting with its help and default. All lines are commented out.
+/// Returns a configuration file that lists every setting with its help and default. All lines are
+/// commented out.
 pub fn sample() -> String {
     let mut text = "# Node settings for `ottla server --config FILE`. Flags and OTTLA_* variables override them.\n\
                     # Durations and sizes also accept units, in quotes: \"30s\", \"7d\", \"10MB\", \"4GiB\".\n"

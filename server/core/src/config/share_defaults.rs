@@ -1,4 +1,5 @@
-//! The cluster-wide defaults of share groups. They have no flag, because all nodes must create a group alike.
+//! The cluster-wide defaults of share groups. They have no flag, because all nodes must create a
+//! group alike.
 
 use super::topic_settings::TopicSettings;
 use protocol::api::SettingView;
@@ -9,7 +10,8 @@ pub const NAME: &str = "new-share-group-settings";
 /// The description of the setting.
 pub(super) const ABOUT: &str = "Settings for the queues that Kafka clients create, as NAME=VALUE,… (for example share.record.lock.duration.ms=1m)";
 
-/// Parses a value of the setting. A name can have the prefix `group.`, as in the configuration of a Kafka broker.
+/// Parses a value of the setting. A name can have the prefix `group.`, as in the configuration of a
+/// Kafka broker.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
     let TopicSettings(settings) = text.parse()?;
     let unprefixed = |(name, value): (String, String)| {

@@ -1,4 +1,5 @@
-//! A list of topic settings in a single value, such as `retention.ms=86400000,cleanup.policy=compact,delete`.
+//! A list of topic settings in a single value, such as
+//! `retention.ms=86400000,cleanup.policy=compact,delete`.
 
 use super::units;
 use std::collections::BTreeMap;

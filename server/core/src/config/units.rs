@@ -1,7 +1,8 @@
 //! Durations and sizes with units, for flags, node settings and topic settings.
 //!
-//! `kB`, `MB` and `GB` are powers of 1000, and `KiB`, `MiB` and `GiB` are powers of 1024. Units are only an input
-//! format: settings are stored and returned as plain numbers, which older brokers and Kafka clients can read.
+//! `kB`, `MB` and `GB` are powers of 1000, and `KiB`, `MiB` and `GiB` are powers of 1024. Units are
+//! only an input format: settings are stored and returned as plain numbers, which older brokers and
+//! Kafka clients can read.
 
 use bytesize::ByteSize;
 use humantime::DurationError;
@@ -26,7 +27,8 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         let term = match humantime::parse_duration(&format!("{number}{unit}")) {
             Ok(term) => Some(term),
             Err(DurationError::NumberOverflow) if number.contains('.') => return Err(invalid()),
-            // `humantime` converts milliseconds to nanoseconds in a `u64`, which overflows long before a `Duration` does.
+            // `humantime` converts milliseconds to nanoseconds in a `u64`, which overflows long
+            // before a `Duration` does.
             Err(DurationError::NumberOverflow) if unit == "ms" => {
                 number.parse().ok().map(Duration::from_millis)
             }
@@ -57,7 +59,8 @@ pub fn milliseconds(text: &str) -> Result<u64, String> {
 
 /// Parses a size with a unit, such as `7B`, `10MB` or `1.5GiB`. The case of the unit is ignored.
 ///
-/// A prefix alone, as in `10M`, is rejected: it is decimal in Kubernetes and binary in Java and most Unix tools.
+/// A prefix alone, as in `10M`, is rejected: it is decimal in Kubernetes and binary in Java and
+/// most Unix tools.
 pub fn size(text: &str) -> Result<u64, String> {
     let invalid = || format!("{text:?} is not a size, such as 10MB or 4GiB");
     let Some((number, unit, "")) = split_term(text) else { return Err(invalid()) };
@@ -111,7 +114,8 @@ pub(crate) enum Quantity {
 }
 
 impl Quantity {
-    /// Returns the quantity of a topic or node setting, which its name states: `retention.ms`, `segment-bytes`.
+    /// Returns the quantity of a topic or node setting, which its name states: `retention.ms`,
+    /// `segment-bytes`.
     pub(crate) fn of_setting(name: &str) -> Option<Self> {
         name.split(['.', '-']).find_map(|word| match word {
             "ms" => Some(Self::Milliseconds),

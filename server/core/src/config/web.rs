@@ -1,14 +1,16 @@
-//! Web settings: the host names that a node serves, the allowed CORS origins and the console options.
+//! Web settings: the host names that a node serves, the allowed CORS origins and the console
+//! options.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A host name by which HTTP clients reach a node: `ottla.example`, `*.ottla.example` for all its subdomains, or `*`
-/// for any name. It is lower case and has no port.
+/// A host name by which HTTP clients reach a node: `ottla.example`, `*.ottla.example` for all its
+/// subdomains, or `*` for any name. It is lower case and has no port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostName(String);
 
-/// A web origin in the form that browsers send, such as `https://console.example` or `http://localhost:3000`.
+/// A web origin in the form that browsers send, such as `https://console.example` or
+/// `http://localhost:3000`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WebOrigin(String);
 

@@ -1,8 +1,9 @@
 //! The constants that decide whether the state machine of the groups accepts a command.
 //!
-//! They are part of the replication protocol: replicas with different values would apply the same entry differently.
-//! **A change needs a new feature level** and a new command, because stored entries must still be applied with the old
-//! value. The same holds for the `encoded_bytes_max` methods that add up these sizes.
+//! They are part of the replication protocol: replicas with different values would apply the same
+//! entry differently. **A change needs a new feature level** and a new command, because stored
+//! entries must still be applied with the old value. The same holds for the `encoded_bytes_max`
+//! methods that add up these sizes.
 
 /// The maximum number of groups per coordinator.
 pub const GROUPS_MAX: usize = 1000;
@@ -10,14 +11,15 @@ pub const GROUPS_MAX: usize = 1000;
 pub const MEMBERS_MAX: usize = 1000;
 /// The maximum number of committed offsets per coordinator, across all its groups.
 pub const OFFSETS_MAX: usize = 50_000;
-/// The maximum encoded size in bytes of a coordinator's state. The checkpoint and its framing must fit into one codec
-/// value.
+/// The maximum encoded size in bytes of a coordinator's state. The checkpoint and its framing must
+/// fit into one codec value.
 pub const STATE_BYTES_MAX: usize = 12 << 20;
 /// The maximum length in bytes of a group name, member id, instance id or client id.
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// An upper bound on the size of a length prefix. The codec's size limit counts an integer at the full width of its
-/// type, even if it encodes to fewer bytes. All bounds in the coordinator hold for both measures.
+/// An upper bound on the size of a length prefix. The codec's size limit counts an integer at the
+/// full width of its type, even if it encodes to fewer bytes. All bounds in the coordinator hold
+/// for both measures.
 pub(super) const LENGTH_BYTES_MAX: usize = 9;
 /// An upper bound on the encoded size of a partition number.
 pub(super) const PARTITION_BYTES_MAX: usize = 5;
@@ -27,8 +29,8 @@ pub(super) const SHAPE_BYTES_MAX: usize = 48;
 pub(super) const GROUP_BYTES_MAX: usize = 96;
 /// An upper bound on the encoded size of a member's integers, UUIDs and length prefixes.
 pub(super) const MEMBER_BYTES_MAX: usize = 192;
-/// The encoded size of a new member in addition to its `MemberSpec`: its id as a map key, and the member that it
-/// fenced.
+/// The encoded size of a new member in addition to its `MemberSpec`: its id as a map key, and the
+/// member that it fenced.
 pub(super) const JOIN_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 4 * LENGTH_BYTES_MAX;
 /// An upper bound on the encoded size of a classic group's integers and length prefixes.
 pub(super) const CLASSIC_GROUP_BYTES_MAX: usize = 64;
@@ -38,8 +40,8 @@ pub(super) const CLASSIC_MEMBER_BYTES_MAX: usize = 96;
 pub(super) const OFFSETS_BYTES_MAX: usize = 32;
 /// An upper bound on the encoded size of a committed offset's ids, integers and length prefixes.
 pub(super) const ROW_BYTES_MAX: usize = 96;
-/// An upper bound on the encoded size of a pending offset or its transaction, excluding names and metadata. It is also
-/// enough for the committed offset that a pending one becomes.
+/// An upper bound on the encoded size of a pending offset or its transaction, excluding names and
+/// metadata. It is also enough for the committed offset that a pending one becomes.
 pub(super) const PENDING_BYTES_MAX: usize = 128;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Pins the limits with the literal values of released versions. A failure means that a change needs a feature level.
+//! Pins the limits with the literal values of released versions. A failure means that a change
+//! needs a feature level.
 
 use crate::coordinator::fixtures::{
     commit_offsets, commit_pending, group, join, member, spec, store_classic, subscribe_to, topics,
@@ -19,7 +20,8 @@ fn with_room(groups: &Groups, room: usize) -> Groups {
     padded
 }
 
-/// Applies a command, and asserts the exact room that it needs to be accepted and that it takes afterwards.
+/// Applies a command, and asserts the exact room that it needs to be accepted and that it takes
+/// afterwards.
 #[track_caller]
 fn assert_cost(groups: &mut Groups, needs: usize, takes: usize, command: Command) {
     with_room(groups, needs).apply(command.clone()).unwrap();

@@ -1,8 +1,10 @@
-//! The clock on which sessions and rebalance timeouts run. It stops while the coordinator cannot serve its members.
+//! The clock on which sessions and rebalance timeouts run. It stops while the coordinator cannot
+//! serve its members.
 //!
-//! A member must not be removed for missed heartbeats that the coordinator caused by being paused or losing its quorum.
-//! The leader therefore confirms its quorum every [`CONFIRM_INTERVAL`], and the clock runs for at most `UNCONFIRMED_MAX`
-//! after the last confirmation. An outage of any length thus uses up at most that much of a session timeout.
+//! A member must not be removed for missed heartbeats that the coordinator caused by being paused
+//! or losing its quorum. The leader therefore confirms its quorum every [`CONFIRM_INTERVAL`], and
+//! the clock runs for at most `UNCONFIRMED_MAX` after the last confirmation. An outage of any
+//! length thus uses up at most that much of a session timeout.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,6 @@
-//! The commands replicated in a coordinator's Raft log. The proposer chooses all timestamps, ids and target assignments
-//! and includes them in the command, so every replica applies it deterministically.
+//! The commands replicated in a coordinator's Raft log. The proposer chooses all timestamps, ids
+//! and target assignments and includes them in the command, so every replica applies it
+//! deterministically.
 
 use super::classic::ClassicGroup;
 use super::member::MemberSpec;
@@ -16,7 +17,8 @@ use protocol::batch::Decision;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A change to a coordinator's state. Commands are persisted in logs, so new variants must be added at the end.
+/// A change to a coordinator's state. Commands are persisted in logs, so new variants must be added
+/// at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Adds a member, creating the group if it does not exist.
@@ -46,7 +48,8 @@ pub enum Command {
         /// The member's new subscription.
         subscription: Subscription,
     },
-    /// Records that a member has seen `generation` and stopped consuming the partitions revoked in it.
+    /// Records that a member has seen `generation` and stopped consuming the partitions revoked in
+    /// it.
     Acknowledge {
         /// The group that the member belongs to.
         group: GroupName,
@@ -72,7 +75,8 @@ pub enum Command {
         /// The generation that the member failed to acknowledge.
         generation: u32,
     },
-    /// Expels a member whose session expired or that did not release its partitions within the rebalance timeout.
+    /// Expels a member whose session expired or that did not release its partitions within the
+    /// rebalance timeout.
     Expire {
         /// The group that the member belongs to.
         group: GroupName,
@@ -80,7 +84,8 @@ pub enum Command {
         member: MemberId,
         /// The join attempt that identifies this incarnation of the member.
         attempt: Uuid,
-        /// The member's last acknowledged generation. The member stays if it has acknowledged another one since.
+        /// The member's last acknowledged generation. The member stays if it has acknowledged
+        /// another one since.
         epoch: u32,
         /// The leader's wall-clock time in milliseconds.
         at_ms: i64,
@@ -125,8 +130,8 @@ pub enum Command {
         /// The time since which the group has been idle. The group stays if it has been used since.
         idle_since_ms: i64,
     },
-    /// Stores the start offsets that the leader resolved for a group that consumes only new records. Existing offsets
-    /// are kept.
+    /// Stores the start offsets that the leader resolved for a group that consumes only new
+    /// records. Existing offsets are kept.
     Begin {
         /// The group whose start offsets are stored.
         group: GroupName,
@@ -144,15 +149,16 @@ pub enum Command {
         /// The state of the group to replicate.
         classic: ClassicGroup,
     },
-    /// Stores a classic group as `StoreClassic` does, but counts only its growth against the coordinator's size limit.
-    /// Requires feature level 2.
+    /// Stores a classic group as `StoreClassic` does, but counts only its growth against the
+    /// coordinator's size limit. Requires feature level 2.
     ReplaceClassic {
         /// The group whose state is stored.
         group: GroupName,
         /// The state that replaces the stored one.
         classic: ClassicGroup,
     },
-    /// Removes the offsets of topics that a group no longer subscribes to. Requires feature level 2.
+    /// Removes the offsets of topics that a group no longer subscribes to. Requires feature
+    /// level 2.
     ExpireOffsets {
         /// The group whose offsets expire.
         group: GroupName,
@@ -219,7 +225,8 @@ impl Command {
         }
     }
 
-    /// Returns whether the command affects membership or partition ownership rather than only offsets.
+    /// Returns whether the command affects membership or partition ownership rather than only
+    /// offsets.
     pub(super) fn is_membership(&self) -> bool {
         match self {
             Self::Join { .. }
@@ -255,7 +262,8 @@ mod tests {
     use std::collections::BTreeMap;
     use storage::{Offset, Term};
 
-    /// Compares a command's encoding with golden bytes. Commands are persisted in logs that later versions must read.
+    /// Compares a command's encoding with golden bytes. Commands are persisted in logs that later
+    /// versions must read.
     #[track_caller]
     fn check(command: &Command, golden: &[u8]) {
         let bytes = storage::codec::encode(command);

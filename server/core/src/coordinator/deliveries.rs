@@ -1,6 +1,6 @@
-//! Tracks the records delivered to a member with `delivery=server`, for which the server fetches. This state exists
-//! only in the memory of the coordinator's leader. After a failover, consumption resumes at the committed offsets, so
-//! delivery is at least once.
+//! Tracks the records delivered to a member with `delivery=server`, for which the server fetches.
+//! This state exists only in the memory of the coordinator's leader. After a failover, consumption
+//! resumes at the committed offsets, so delivery is at least once.
 //!
 //! ```text
 //!   received ≤ unconfirmed (start of last delivery) ≤ position     per partition
@@ -19,10 +19,12 @@
 //! | a client joins again with the member's id | the process restarted: the records are redelivered |
 //! | no report, or a report about another delivery | the responding node must be queried first |
 //!
-//! Sending a delivery therefore never marks it as received, and only received records are committed.
+//! Sending a delivery therefore never marks it as received, and only received records are
+//! committed.
 //!
-//! Only a member's latest poll can deliver records. Each poll has a ticket, and a delivery for an older ticket is
-//! rejected. Tickets and delivery numbers include the leader's term, so those of different leaders never collide.
+//! Only a member's latest poll can deliver records. Each poll has a ticket, and a delivery for an
+//! older ticket is rejected. Tickets and delivery numbers include the leader's term, so those of
+//! different leaders never collide.
 
 use super::partitions::Partitions;
 use protocol::{PartitionId, TopicName, TopicPartition};
@@ -31,8 +33,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// The number of delivery numbers reserved for each term: enough for one per microsecond for an hour. JavaScript
-/// numbers are exact up to 2^53, which allows two million terms.
+/// The number of delivery numbers reserved for each term: enough for one per microsecond for an
+/// hour. JavaScript numbers are exact up to 2^53, which allows two million terms.
 const NUMBERS_PER_TERM: u64 = 1 << 32;
 
 /// The delivery state of one member.
@@ -42,9 +44,11 @@ pub struct Deliveries {
     positions: BTreeMap<TopicPartition, u64>,
     /// The number of the last delivery.
     number: u64,
-    /// The first offset of the last delivery in each partition that it advanced. Empty once the delivery is settled.
+    /// The first offset of the last delivery in each partition that it advanced. Empty once the
+    /// delivery is settled.
     unconfirmed: BTreeMap<TopicPartition, u64>,
-    /// The offsets up to which the member has received records, which may be committed on its behalf.
+    /// The offsets up to which the member has received records, which may be committed on its
+    /// behalf.
     received: BTreeMap<TopicPartition, u64>,
     /// The ticket of the latest poll.
     ticket: u64,
@@ -101,7 +105,8 @@ pub struct Advance {
     pub at: TopicPartition,
     /// The partition's position at the start of the poll.
     pub before: Option<u64>,
-    /// The offset at which reading began: `before`, or the reset offset if `before` was unknown or not readable.
+    /// The offset at which reading began: `before`, or the reset offset if `before` was unknown or
+    /// not readable.
     pub from: u64,
     /// The offset after the last delivered record.
     pub next: u64,
@@ -134,8 +139,8 @@ impl Deliveries {
         Self::after(term, 0)
     }
 
-    /// Creates the state of a member whose tickets and delivery numbers differ from all up to `used`. An earlier process
-    /// with the member's id may still send those.
+    /// Creates the state of a member whose tickets and delivery numbers differ from all up to
+    /// `used`. An earlier process with the member's id may still send those.
     pub(super) fn after(term: u64, used: u64) -> Self {
         let first = term.saturating_mul(NUMBERS_PER_TERM).max(used + 1);
         Self {
@@ -151,7 +156,8 @@ impl Deliveries {
         }
     }
 
-    /// Marks the last delivery as received or lost according to the report. Returns whether a delivery was outstanding.
+    /// Marks the last delivery as received or lost according to the report. Returns whether a
+    /// delivery was outstanding.
     pub fn settle(&mut self, received: Received) -> Result<bool, Unsettled> {
         self.acks_explicitly = matches!(received, Received::Named(_));
         if self.unconfirmed.is_empty() {
@@ -175,9 +181,11 @@ impl Deliveries {
         Ok(true)
     }
 
-    /// Settles the last delivery at the start of a poll, and returns whether there was one to settle.
+    /// Settles the last delivery at the start of a poll, and returns whether there was one to
+    /// settle.
     ///
-    /// A client that used to confirm deliveries by number and now omits it has lost its state, including the records.
+    /// A client that used to confirm deliveries by number and now omits it has lost its state,
+    /// including the records.
     pub fn settle_for_poll(&mut self, received: Received) -> Result<bool, Unsettled> {
         if self.acks_explicitly && !matches!(received, Received::Named(_)) {
             self.roll_back();
@@ -185,13 +193,15 @@ impl Deliveries {
         self.settle(received)
     }
 
-    /// Handles a restart of the member's process: the last delivery is redelivered, and open polls deliver nothing.
+    /// Handles a restart of the member's process: the last delivery is redelivered, and open polls
+    /// deliver nothing.
     pub fn restart(&mut self) {
         self.ticket += 1;
         self.roll_back();
     }
 
-    /// Handles a restart of a member that commits manually: reading continues at the committed offsets.
+    /// Handles a restart of a member that commits manually: reading continues at the committed
+    /// offsets.
     pub fn restart_at_committed(&mut self) {
         self.restart();
         self.positions.clear();
@@ -203,8 +213,8 @@ impl Deliveries {
         self.positions.append(&mut self.unconfirmed);
     }
 
-    /// Settles the last delivery when the member leaves. It counts as received if the response arrived, unless the
-    /// member confirms deliveries by number.
+    /// Settles the last delivery when the member leaves. It counts as received if the response
+    /// arrived, unless the member confirms deliveries by number.
     pub fn settle_on_leave(&mut self, received: Received) -> Result<(), Unsettled> {
         if self.acks_explicitly {
             return Ok(());
@@ -212,7 +222,8 @@ impl Deliveries {
         self.settle(received).map(drop)
     }
 
-    /// Returns the offsets that may be committed for the member, which has received all records before them.
+    /// Returns the offsets that may be committed for the member, which has received all records
+    /// before them.
     pub fn received(&self) -> &BTreeMap<TopicPartition, u64> {
         &self.received
     }
@@ -222,7 +233,8 @@ impl Deliveries {
         self.ticket
     }
 
-    /// Records that the member has itself committed `offset`, which proves that it has the records before it.
+    /// Records that the member has itself committed `offset`, which proves that it has the records
+    /// before it.
     #[doc(hidden)]
     pub fn confirm(&mut self, tp: &TopicPartition, offset: u64) {
         if let Some(start) = self.unconfirmed.get_mut(tp)
@@ -248,7 +260,8 @@ impl Deliveries {
         });
     }
 
-    /// Drops the state of topics that were recreated, because their offsets now refer to different records.
+    /// Drops the state of topics that were recreated, because their offsets now refer to different
+    /// records.
     pub fn update_topic_ids(&mut self, topics: BTreeMap<TopicName, Uuid>) {
         for (name, id) in topics {
             if self.topics.insert(name.clone(), id).is_some_and(|known| known != id) {
@@ -282,8 +295,8 @@ impl Deliveries {
         self.positions.get(tp).copied()
     }
 
-    /// Moves the positions of the given partitions, invalidating open polls and unconfirmed deliveries from those
-    /// partitions.
+    /// Moves the positions of the given partitions, invalidating open polls and unconfirmed
+    /// deliveries from those partitions.
     pub fn seek(&mut self, to: impl IntoIterator<Item = (TopicPartition, u64)>) {
         self.ticket += 1;
         for (tp, offset) in to {
@@ -292,8 +305,9 @@ impl Deliveries {
         }
     }
 
-    /// Atomically records what a poll has read as a delivery that node `sender` will send, and returns the delivery's
-    /// number. A retry after a lost coordinator response returns the same number.
+    /// Atomically records what a poll has read as a delivery that node `sender` will send, and
+    /// returns the delivery's number. A retry after a lost coordinator response returns the same
+    /// number.
     pub fn deliver(
         &mut self,
         ticket: u64,

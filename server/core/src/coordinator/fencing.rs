@@ -1,7 +1,9 @@
-//! The commands that tell the processes of a member apart when they are applied. They require feature level 4.
+//! The commands that tell the processes of a member apart when they are applied. They require
+//! feature level 4.
 //!
-//! A leader checks a request before it proposes a command, but the proposal may wait while another process replaces the
-//! member. Only a check in the state machine is ordered against that replacement.
+//! A leader checks a request before it proposes a command, but the proposal may wait while another
+//! process replaces the member. Only a check in the state machine is ordered against that
+//! replacement.
 
 use super::classic::ClassicGroup;
 use super::name::{GroupName, MemberId};
@@ -10,13 +12,15 @@ use super::pending::PendingCommit;
 use crate::error::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 
-/// The version that distinguishes them in the log from a [`Command`](super::Command), whose variants are public.
+/// The version that distinguishes them in the log from a [`Command`](super::Command), whose
+/// variants are public.
 pub(super) const COMMAND_VERSION: u8 = 2;
 
 /// A change to a group. Logs store the variant index, so new variants must be added at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FencingCommand {
-    /// Starts a new generation that only a member's newest process knows, after that process has taken over its id.
+    /// Starts a new generation that only a member's newest process knows, after that process has
+    /// taken over its id.
     Fence { group: GroupName, member: MemberId },
     /// Stores the offsets of a Kafka consumer.
     Commit {
@@ -35,7 +39,8 @@ pub enum FencingCommand {
 pub enum KafkaMember {
     /// A member of a classic group. A restarted static member has a new id in the same generation.
     Classic { id: String, instance: Option<String>, generation: i32 },
-    /// A member whose assignment the coordinator computes (KIP-848). As in Kafka, it may commit a partition without an owner.
+    /// A member whose assignment the coordinator computes (KIP-848). As in Kafka, it may commit a
+    /// partition without an owner.
     Consumer { id: MemberId, generation: Option<u32> },
 }
 

@@ -57,7 +57,8 @@ pub(super) fn join(name: &str, spec: MemberSpec) -> Command {
     Command::Join { group: group(name), spec, at_ms: 1000 }
 }
 
-/// Returns topics with these partition counts at a metadata revision. Topic ids are derived from the names.
+/// Returns topics with these partition counts at a metadata revision. Topic ids are derived from
+/// the names.
 pub(super) fn topics(revision: u64, counts: &[(&str, u32)]) -> Topics {
     let shape = |(name, partitions): &(&str, u32)| {
         let id = name.bytes().fold(1, |id, byte| id << 8 | u128::from(byte));

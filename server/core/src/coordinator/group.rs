@@ -11,16 +11,18 @@
 //! Invariants:
 //!
 //! - `revision` increases whenever the members or their subscriptions change.
-//! - `generation` increases with each target assignment that differs from the previous one, and when a process takes
-//!   over the id of a member.
-//! - A partition has at most one owner: only `Group::acquire` grants ownership, and it skips owned partitions.
+//! - `generation` increases with each target assignment that differs from the previous one, and
+//!   when a process takes over the id of a member.
+//! - A partition has at most one owner: only `Group::acquire` grants ownership, and it skips owned
+//!   partitions.
 //! - The group has at most `MEMBERS_MAX` members, and no two of them have the same instance id.
 //! - A target assigns each partition to at most one member.
-//! - `epoch <= generation` for each member. A member that has acknowledged the latest generation owns only partitions
-//!   in its target.
+//! - `epoch <= generation` for each member. A member that has acknowledged the latest generation
+//!   owns only partitions in its target.
 //!
-//! A partition is therefore released before its next owner acquires it, and only partitions that move are paused
-//! (cooperative rebalancing, KIP-429). The server computes the assignment and reconciles it member by member (KIP-848).
+//! A partition is therefore released before its next owner acquires it, and only partitions that
+//! move are paused (cooperative rebalancing, KIP-429). The server computes the assignment and
+//! reconciles it member by member (KIP-848).
 
 mod invariants;
 
@@ -60,7 +62,8 @@ pub enum GroupState {
 pub enum HeartbeatOutcome {
     /// The state does not change, and this assignment is the response.
     Steady(MemberAssignment),
-    /// The heartbeat changes the member's state, so [`super::Command::Acknowledge`] must be proposed.
+    /// The heartbeat changes the member's state, so [`super::Command::Acknowledge`] must be
+    /// proposed.
     Acknowledge,
 }
 
@@ -100,12 +103,14 @@ impl Group {
         self.generation
     }
 
-    /// Returns whether a member has ever joined. Otherwise the group only holds offsets, or has classic members.
+    /// Returns whether a member has ever joined. Otherwise the group only holds offsets, or has
+    /// classic members.
     pub fn was_joined(&self) -> bool {
         self.revision > 0
     }
 
-    /// Returns the inputs of the current target assignment, or `None` if no target has been computed yet.
+    /// Returns the inputs of the current target assignment, or `None` if no target has been
+    /// computed yet.
     pub fn basis(&self) -> Option<&AssignmentBasis> {
         self.basis.as_ref()
     }
@@ -169,8 +174,9 @@ impl Group {
         Ok(self.member(id)?.assignment(self.generation))
     }
 
-    /// Determines the outcome of a heartbeat. For a member with server-side delivery, the broker passes the latest
-    /// generation, because the broker itself stops delivering the revoked partitions.
+    /// Determines the outcome of a heartbeat. For a member with server-side delivery, the broker
+    /// passes the latest generation, because the broker itself stops delivering the revoked
+    /// partitions.
     ///
     /// | generation in the heartbeat | outcome |
     /// |---|---|
@@ -197,7 +203,8 @@ impl Group {
         Ok(steady())
     }
 
-    /// Checks that `generation` lies between the member's acknowledged generation and the latest one, inclusive.
+    /// Checks that `generation` lies between the member's acknowledged generation and the latest
+    /// one, inclusive.
     fn check_generation(&self, member: &Member, generation: u32) -> Result<(), Error> {
         if (member.epoch..=self.generation).contains(&generation) {
             return Ok(());
@@ -311,12 +318,12 @@ impl Group {
         members.find(|(_, member)| member.spec.instance.as_ref() == Some(instance)).map(|it| it.0)
     }
 
-    /// Replaces a static member with its restarted process. The new process is not consuming yet, so the partitions
-    /// that its predecessor had to release are released immediately.
+    /// Replaces a static member with its restarted process. The new process is not consuming yet,
+    /// so the partitions that its predecessor had to release are released immediately.
     fn replace_static_member(&mut self, predecessor: &MemberId, spec: MemberSpec, at_ms: i64) {
         let Some(mut member) = self.members.remove(predecessor) else { return };
-        // A proposed target still refers to the predecessor, so it becomes stale. The current target stays valid if the
-        // successor has the same subscription and assignor.
+        // A proposed target still refers to the predecessor, so it becomes stale. The current
+        // target stays valid if the successor has the same subscription and assignor.
         let is_same_subscription =
             member.spec.subscription == spec.subscription && member.spec.assignor == spec.assignor;
         let revision = self.revision;
@@ -338,8 +345,9 @@ impl Group {
         self.reconcile(&id);
     }
 
-    /// Starts a new generation and moves a member into it, so that its earlier processes can commit with none that they
-    /// know. No partition moves. The member's new process is not consuming yet, so it has nothing to release first.
+    /// Starts a new generation and moves a member into it, so that its earlier processes can commit
+    /// with none that they know. No partition moves. The member's new process is not consuming yet,
+    /// so it has nothing to release first.
     pub(super) fn fence(&mut self, id: &MemberId) -> Result<MemberAssignment, Error> {
         self.member(id)?;
         self.generation += 1;
@@ -353,7 +361,8 @@ impl Group {
         Ok(Applied::Done)
     }
 
-    /// Expels a member, unless it has rejoined or acknowledged another generation since the leader decided.
+    /// Expels a member, unless it has rejoined or acknowledged another generation since the leader
+    /// decided.
     pub(super) fn expire(
         &mut self,
         id: &MemberId,
@@ -399,7 +408,8 @@ impl Group {
         Ok(Applied::Done)
     }
 
-    /// Installs a target assignment, unless it was computed from an outdated group revision or outdated metadata.
+    /// Installs a target assignment, unless it was computed from an outdated group revision or
+    /// outdated metadata.
     pub(super) fn assign(&mut self, target: Target) -> Result<Applied, Error> {
         let current_revision = self.basis.as_ref().map_or(0, |basis| basis.topics.revision);
         if target.based_on != self.revision || target.topics.revision < current_revision {
@@ -408,7 +418,8 @@ impl Group {
         self.check_target(&target)?;
         let Target { based_on, assignor, topics, members: mut shares } = target;
         let mut has_changed = self.basis.as_ref().is_some_and(|basis| {
-            // A recreated topic has different records, so it needs a new generation even if no partition moves.
+            // A recreated topic has different records, so it needs a new generation even if no
+            // partition moves.
             let id = |topics: &Topics, name| topics.shapes.get(name).map(|shape| shape.id);
             let id_pairs = basis
                 .topics
@@ -438,8 +449,8 @@ impl Group {
         Ok(Applied::Done)
     }
 
-    /// Checks the invariants that a target must satisfy, regardless of the software version of the leader that computed
-    /// it.
+    /// Checks the invariants that a target must satisfy, regardless of the software version of the
+    /// leader that computed it.
     fn check_target(&self, target: &Target) -> Result<(), Error> {
         let mut assigned = BTreeSet::new();
         for (id, share) in &target.members {
@@ -475,7 +486,8 @@ impl Group {
         self.assignment(id)
     }
 
-    /// Forcibly releases a member's revoked partitions. It can still commit the others with its old generation.
+    /// Forcibly releases a member's revoked partitions. It can still commit the others with its old
+    /// generation.
     pub(super) fn revoke(&mut self, id: &MemberId, generation: u32) -> Applied {
         if generation != self.generation || !self.members.contains_key(id) {
             return Applied::Stale;
@@ -484,8 +496,8 @@ impl Group {
         Applied::Done
     }
 
-    /// Releases the member's revoked partitions, acquires its unowned target partitions, and advances its epoch to the
-    /// current generation.
+    /// Releases the member's revoked partitions, acquires its unowned target partitions, and
+    /// advances its epoch to the current generation.
     fn reconcile(&mut self, id: &MemberId) {
         self.release(id);
         self.acquire(id);
@@ -518,7 +530,8 @@ impl Group {
         member.update_size();
     }
 
-    /// Returns an upper bound on the encoded size. Acknowledgements and revocations never increase it.
+    /// Returns an upper bound on the encoded size. Acknowledgements and revocations never increase
+    /// it.
     pub(super) fn encoded_bytes_max(&self) -> usize {
         let members: usize = self.members.values().map(|member| member.bytes).sum();
         let basis = self.basis.as_ref().map_or(0, |basis| basis.topics.encoded_bytes_max());

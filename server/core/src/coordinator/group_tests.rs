@@ -40,7 +40,8 @@ fn single_member() -> Group {
     group
 }
 
-/// Returns a group in which `a` owns all four partitions and generation 2 assigns two of them to `b`.
+/// Returns a group in which `a` owns all four partitions and generation 2 assigns two of them to
+/// `b`.
 fn rebalancing() -> Group {
     let mut group = single_member();
     group.join(spec("b", &["t"]), AT_MS).unwrap();

@@ -3,16 +3,18 @@
 //! Invariants, besides those of each [group](super::group):
 //!
 //! - A rejected command changes nothing.
-//! - There are at most `GROUPS_MAX` groups, and at most `OFFSETS_MAX` committed and pending offsets.
+//! - There are at most `GROUPS_MAX` groups, and at most `OFFSETS_MAX` committed and pending
+//!   offsets.
 //! - A group never has members of both the classic and the server-side protocol.
-//! - A pending offset belongs to an existing group and to a transaction that has not ended, so committing it needs no
-//!   room. A transaction has at most one pending offset per group and partition.
-//! - The cached counts and sizes equal those that a replica computes from a checkpoint. Otherwise, a replica that has
-//!   restarted would reach `STATE_BYTES_MAX` at another entry than the others.
+//! - A pending offset belongs to an existing group and to a transaction that has not ended, so
+//!   committing it needs no room. A transaction has at most one pending offset per group and
+//!   partition.
+//! - The cached counts and sizes equal those that a replica computes from a checkpoint. Otherwise,
+//!   a replica that has restarted would reach `STATE_BYTES_MAX` at another entry than the others.
 //!
-//! Each group tracks an upper bound on its encoded size that acknowledgements and revocations never increase (see
-//! `Group::encoded_bytes_max`). The size limit can therefore reject only joins, subscriptions, targets and commits, and
-//! never a command that frees space.
+//! Each group tracks an upper bound on its encoded size that acknowledgements and revocations never
+//! increase (see `Group::encoded_bytes_max`). The size limit can therefore reject only joins,
+//! subscriptions, targets and commits, and never a command that frees space.
 
 mod invariants;
 
@@ -110,8 +112,8 @@ impl Groups {
         self.entries.get(name).map(|entry| &entry.offsets).ok_or_else(|| unknown_group(name))
     }
 
-    /// Returns the time since which a group has had no members and no commits, or `None` if it has members or
-    /// pending offsets.
+    /// Returns the time since which a group has had no members and no commits, or `None` if it has
+    /// members or pending offsets.
     pub fn idle_since_ms(&self, name: &GroupName) -> Option<i64> {
         self.entries.get(name).filter(|_| !self.has_pending(name)).and_then(Entry::idle_since_ms)
     }
@@ -132,7 +134,8 @@ impl Groups {
         self.pending.transactions()
     }
 
-    /// Returns a [`Command::Abandon`] for each group that has been idle for at least `retention_ms`.
+    /// Returns a [`Command::Abandon`] for each group that has been idle for at least
+    /// `retention_ms`.
     pub fn abandoned(&self, now_ms: i64, retention_ms: i64) -> Vec<Command> {
         let is_old = |since: &i64| now_ms.saturating_sub(*since) >= retention_ms;
         let idle = self.entries.keys().filter_map(|name| {
@@ -141,8 +144,9 @@ impl Groups {
         idle.map(|(group, idle_since_ms)| Command::Abandon { group, idle_since_ms }).collect()
     }
 
-    /// Returns the committed offsets whose topic was deleted or recreated. Offsets committed at a newer metadata
-    /// revision than `topics` are skipped, because this node may not know their topic yet.
+    /// Returns the committed offsets whose topic was deleted or recreated. Offsets committed at a
+    /// newer metadata revision than `topics` are skipped, because this node may not know their
+    /// topic yet.
     pub fn orphans(&self, topics: &Topics) -> Vec<Orphan> {
         let mut orphans = Vec::new();
         for (group, _, offsets) in self.iter() {
@@ -171,10 +175,11 @@ impl Groups {
         self.bytes + self.pending.size().1 + 2 * LENGTH_BYTES_MAX
     }
 
-    /// Returns the error with which [`Groups::apply`] would refuse to store a classic group; other commands pass.
+    /// Returns the error with which [`Groups::apply`] would refuse to store a classic group; other
+    /// commands pass.
     ///
-    /// The leader calls this before it proposes. The state of a classic group has no bound of its own, and one that
-    /// exceeds the codec's limit must never enter the log.
+    /// The leader calls this before it proposes. The state of a classic group has no bound of its
+    /// own, and one that exceeds the codec's limit must never enter the log.
     pub fn check_proposal(&self, command: &Command) -> Result<(), Error> {
         if let Command::StoreClassic { group, classic } = command {
             self.check_classic(group, classic, 0)
@@ -185,8 +190,8 @@ impl Groups {
         }
     }
 
-    /// Returns the groups that have neither members nor offsets, each with the time at which it became idle, oldest
-    /// first.
+    /// Returns the groups that have neither members nor offsets, each with the time at which it
+    /// became idle, oldest first.
     pub fn vacant(&self) -> Vec<(i64, &GroupName)> {
         let entries = self.entries.iter().filter(|(_, entry)| entry.offsets.is_empty());
         let vacant = entries.filter_map(|(name, _)| Some((self.idle_since_ms(name)?, name)));
@@ -386,7 +391,8 @@ impl Groups {
         metadata_revision: u64,
         at_ms: i64,
     ) {
-        // An automatic commit may be behind the pending offset, so only an explicit one replaces it.
+        // An automatic commit may be behind the pending offset, so only an explicit one replaces
+        // it.
         if rule == CommitRule::Explicit {
             for row in &offsets {
                 self.pending.supersede(name, &row.partition);
@@ -405,7 +411,8 @@ impl Groups {
         self.check_commit(&commit.group, by, &commit.offsets)?;
         self.check_offset_count(commit.offsets.len())?;
         self.check_bytes(commit.bytes_max() + Entry::default().encoded_bytes_max(&commit.group))?;
-        // This creates the group with a time of last use, so that it expires even if the transaction aborts.
+        // This creates the group with a time of last use, so that it expires even if the
+        // transaction aborts.
         self.store_offsets(&commit.group, Vec::new(), CommitRule::Forward, 0, at_ms);
         self.pending.insert(commit);
         Ok(Applied::Done)
@@ -436,7 +443,8 @@ impl Groups {
         self.update_group(name, |group| group.join(spec, at_ms).map(Applied::Joined))
     }
 
-    /// Checks that every offset of a commit can be stored. Without a committer, the group's members do not matter.
+    /// Checks that every offset of a commit can be stored. Without a committer, the group's members
+    /// do not matter.
     fn check_commit(
         &self,
         name: &GroupName,
@@ -527,7 +535,8 @@ impl Groups {
         self.delete_offsets(name, &partitions)
     }
 
-    /// Returns the start offsets to store: those of partitions without a committed offset for the current topic id.
+    /// Returns the start offsets to store: those of partitions without a committed offset for the
+    /// current topic id.
     fn check_starts(
         &self,
         name: &GroupName,

@@ -235,7 +235,8 @@ impl GroupSimulation {
         }
     }
 
-    /// Checks that a commit is accepted exactly when the rules allow it, and updates the expected offsets.
+    /// Checks that a commit is accepted exactly when the rules allow it, and updates the expected
+    /// offsets.
     fn commit(&mut self, step: &Step) {
         let Step::Commit { member, lag, topic, partition_index, offset, is_forward } = *step else {
             return;
@@ -288,8 +289,8 @@ impl GroupSimulation {
         assert_eq!(offsets, self.expected_offsets, "only commits change offsets");
     }
 
-    /// Checks that the group converges: after all members send heartbeats, every subscribed partition has its target
-    /// owner.
+    /// Checks that the group converges: after all members send heartbeats, every subscribed
+    /// partition has its target owner.
     fn check_convergence(&mut self) {
         for step in [Step::Compute, Step::Assign] {
             self.run_step(&step);

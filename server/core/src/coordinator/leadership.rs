@@ -1,14 +1,14 @@
-//! The unreplicated state of a coordinator's leader: the members' last heartbeats, their deliveries, and the rebalance
-//! timers. It is valid for one term. A new leader starts empty, so every member gets a full session timeout and
-//! consumption resumes at the committed offsets.
+//! The unreplicated state of a coordinator's leader: the members' last heartbeats, their
+//! deliveries, and the rebalance timers. It is valid for one term. A new leader starts empty, so
+//! every member gets a full session timeout and consumption resumes at the committed offsets.
 //!
 //! | condition of a group | command |
 //! |---|---|
 //! | its target has been out of date for `rebalance_delay` | `Assign` |
 //! | it has offsets of deleted topics | `DropOffsets` |
 //!
-//! [`Sessions`] handles the timeouts of individual members, and [`retention`](super::retention) expires offsets and
-//! groups.
+//! [`Sessions`] handles the timeouts of individual members, and [`retention`](super::retention)
+//! expires offsets and groups.
 
 pub use super::clock::Moment;
 use super::clock::SessionClock;
@@ -60,7 +60,8 @@ pub struct MemberReader {
 /// Tracks whether a group needs a new target assignment.
 #[derive(Debug, Default)]
 struct TargetAssignmentTracker {
-    /// The group revision and metadata revision at which the target was last found to be up to date.
+    /// The group revision and metadata revision at which the target was last found to be up to
+    /// date.
     up_to_date_at: Option<(u64, u64)>,
     /// The time since which the target has been out of date.
     outdated_since: Option<Instant>,
@@ -87,7 +88,8 @@ impl Leadership {
         self.sessions.renew(group, member, self.clock.read(now));
     }
 
-    /// Returns the `Expire` command that must be applied before a request of this member can succeed.
+    /// Returns the `Expire` command that must be applied before a request of this member can
+    /// succeed.
     pub fn pending_expulsion(&self, group: &GroupName, member: &MemberId) -> Option<Command> {
         self.sessions.pending_expulsion(group, member).cloned()
     }
@@ -127,8 +129,8 @@ impl Leadership {
         self.due_within(groups, Catalog::unrestricted(topics), at, rebalance_delay)
     }
 
-    /// Returns the commands to propose and the time of the next check. Patterns match only topics that their members
-    /// may describe.
+    /// Returns the commands to propose and the time of the next check. Patterns match only topics
+    /// that their members may describe.
     pub fn due_within(
         &mut self,
         groups: &Groups,

@@ -1,7 +1,9 @@
-//! The state machine of a coordinator's Raft group, and the handle through which other tasks read its state.
+//! The state machine of a coordinator's Raft group, and the handle through which other tasks read
+//! its state.
 //!
-//! Offset commits are frequent and small, so the state is not published as a copy. Readers instead hold a lock while
-//! they copy what they need. A watch channel publishes a counter of membership changes, which commits do not increment.
+//! Offset commits are frequent and small, so the state is not published as a copy. Readers instead
+//! hold a lock while they copy what they need. A watch channel publishes a counter of membership
+//! changes, which commits do not increment.
 
 use super::applied::{Applied, ApplyResult};
 use super::classic::ClassicGroup;
@@ -22,8 +24,9 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The version of a checkpoint that has the groups, their pending offsets and the transactions. A coordinator without
-/// transactions stores only the groups, which nodes below feature level 2 can read.
+/// The version of a checkpoint that has the groups, their pending offsets and the transactions. A
+/// coordinator without transactions stores only the groups, which nodes below feature level 2 can
+/// read.
 const VERSION_WITH_TRANSACTIONS: u8 = 3;
 
 /// A checkpoint of [`VERSION_WITH_TRANSACTIONS`]. It borrows the state while it is encoded.
@@ -34,7 +37,8 @@ struct CheckpointV3<'a> {
     transactions: Cow<'a, Transactions>,
 }
 
-/// The state machine that applies commands. It is the only writer of the groups and the transactions.
+/// The state machine that applies commands. It is the only writer of the groups and the
+/// transactions.
 #[derive(Debug)]
 pub struct CoordinatorMachine {
     groups: Arc<RwLock<Groups>>,
@@ -51,7 +55,8 @@ pub struct TransactionsReader {
 }
 
 impl TransactionsReader {
-    /// Calls `f` under the read lock. This blocks the state machine, so `f` should only copy what it needs.
+    /// Calls `f` under the read lock. This blocks the state machine, so `f` should only copy what
+    /// it needs.
     pub fn with<T>(&self, f: impl FnOnce(&Transactions) -> T) -> T {
         f(&self.transactions.read())
     }
@@ -164,7 +169,8 @@ impl Machine for CoordinatorMachine {
 }
 
 impl GroupsReader {
-    /// Calls `f` under the read lock. This blocks the state machine, so `f` should only copy what it needs.
+    /// Calls `f` under the read lock. This blocks the state machine, so `f` should only copy what
+    /// it needs.
     pub fn with_groups<T>(&self, f: impl FnOnce(&Groups) -> T) -> T {
         f(&self.groups.read())
     }

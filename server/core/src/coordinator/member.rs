@@ -22,11 +22,12 @@ use uuid::Uuid;
 /// Whether the client or the server fetches a member's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Delivery {
-    /// The member fetches from the partition leaders. Only the member can stop consuming a partition, so it is expelled
-    /// if it does not release a revoked partition within its rebalance timeout.
+    /// The member fetches from the partition leaders. Only the member can stop consuming a
+    /// partition, so it is expelled if it does not release a revoked partition within its rebalance
+    /// timeout.
     Client,
-    /// The server returns records in poll responses. It can stop delivering them, so it forcibly revokes a partition
-    /// that is not released in time, and the member stays in the group.
+    /// The server returns records in poll responses. It can stop delivering them, so it forcibly
+    /// revokes a partition that is not released in time, and the member stays in the group.
     Server,
 }
 
@@ -51,8 +52,8 @@ pub struct MemberSpec {
     pub session_timeout_ms: u32,
     /// The time allowed for releasing revoked partitions, in milliseconds.
     pub rebalance_timeout_ms: u32,
-    /// Settings that the HTTP API stores with the member, such as the start position for partitions without a committed
-    /// offset.
+    /// Settings that the HTTP API stores with the member, such as the start position for partitions
+    /// without a committed offset.
     pub settings: BTreeMap<String, String>,
 }
 
@@ -113,7 +114,8 @@ pub struct Member {
     pub(super) fenced: Option<(MemberId, Uuid)>,
     /// The join time on the coordinator's wall clock, in milliseconds since the Unix epoch.
     pub(super) joined_at_ms: i64,
-    /// An upper bound on the encoded size, both now and after reaching the target. Derived from the other fields.
+    /// An upper bound on the encoded size, both now and after reaching the target. Derived from the
+    /// other fields.
     #[serde(skip)]
     pub(super) bytes: usize,
 }
@@ -144,7 +146,8 @@ impl Member {
         self.joined_at_ms
     }
 
-    /// Returns whether the member has replaced a static member with the same id, whose process may still be running.
+    /// Returns whether the member has replaced a static member with the same id, whose process may
+    /// still be running.
     #[doc(hidden)]
     pub fn has_taken_over_id(&self) -> bool {
         self.fenced.as_ref().is_some_and(|(id, _)| *id == self.spec.id)
@@ -155,8 +158,8 @@ impl Member {
         !self.owned.is_subset(&self.target)
     }
 
-    /// Returns an upper bound on the encoded size with `target`, both before and after the member reaches it. No
-    /// acknowledgement or revocation can therefore exceed the bound.
+    /// Returns an upper bound on the encoded size with `target`, both before and after the member
+    /// reaches it. No acknowledgement or revocation can therefore exceed the bound.
     pub(super) fn bytes_with(&self, target: &Partitions) -> usize {
         let fenced = self.fenced.as_ref().map_or(0, |(id, _)| id.as_str().len());
         let owned = encoded_bytes_max(&self.owned);
@@ -182,10 +185,12 @@ pub struct MemberAssignment {
     /// The partitions that the member may start or continue to consume.
     #[serde(with = "by_topic")]
     pub assigned: Partitions,
-    /// The partitions that the member must stop consuming. It can commit them until it acknowledges `generation`.
+    /// The partitions that the member must stop consuming. It can commit them until it acknowledges
+    /// `generation`.
     #[serde(with = "by_topic")]
     pub revoke: Partitions,
-    /// The target partitions that the member does not own yet. It acquires them as other members release them.
+    /// The target partitions that the member does not own yet. It acquires them as other members
+    /// release them.
     #[serde(with = "by_topic")]
     pub awaited: Partitions,
 }

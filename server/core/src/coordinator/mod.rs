@@ -1,5 +1,5 @@
-//! Consumer groups: membership, partition assignment and committed offsets. This module contains the state machine of a
-//! coordinator's Raft group and the decision logic of its leader.
+//! Consumer groups: membership, partition assignment and committed offsets. This module contains
+//! the state machine of a coordinator's Raft group and the decision logic of its leader.
 //!
 //! ```text
 //!   member request ───► Group::beat ───┐
@@ -9,13 +9,15 @@
 //!     └────────────────────────── the leader checks again ◄─────────────────────────────────┘
 //! ```
 //!
-//! The server computes the assignment, as in KIP-848, so a client needs only HTTP. A member learns of a new generation
-//! from its next heartbeat, stops consuming the revoked partitions, commits their offsets, and acknowledges by sending
-//! that generation. It keeps consuming the partitions that do not move.
+//! The server computes the assignment, as in KIP-848, so a client needs only HTTP. A member learns
+//! of a new generation from its next heartbeat, stops consuming the revoked partitions, commits
+//! their offsets, and acknowledges by sending that generation. It keeps consuming the partitions
+//! that do not move.
 //!
 //! Older Kafka clients compute the assignment themselves; see [`classic`].
 //!
-//! A coordinator also holds a share of the [`transactions`], and the [`pending`] offsets that they commit.
+//! A coordinator also holds a share of the [`transactions`], and the [`pending`] offsets that they
+//! commit.
 //!
 //! The module is pure: it reads no clock and performs no disk or network I/O.
 

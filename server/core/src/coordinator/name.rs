@@ -10,8 +10,8 @@ use std::sync::Arc;
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $what:literal) => {
         $(#[$doc])*
-        /// It has 1 to 255 bytes and no control characters. `.` and `..` are invalid because they cannot be URL path
-        /// segments.
+        /// It has 1 to 255 bytes and no control characters. `.` and `..` are invalid because they
+        /// cannot be URL path segments.
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
         pub struct $name(Arc<str>);
@@ -55,7 +55,8 @@ name! {
     GroupName, "group name"
 }
 name! {
-    /// A member's id, unique within its group. The server generates it unless the client supplies one.
+    /// A member's id, unique within its group. The server generates it unless the client supplies
+    /// one.
     MemberId, "member id"
 }
 name! {

@@ -41,8 +41,8 @@ pub enum Committer {
     Member {
         /// The id of the member.
         id: MemberId,
-        /// A generation between the member's acknowledged one and the latest. `None` skips the check; it is used with
-        /// server-side delivery, where the server knows what it delivered.
+        /// A generation between the member's acknowledged one and the latest. `None` skips the
+        /// check; it is used with server-side delivery, where the server knows what it delivered.
         generation: Option<u32>,
     },
     /// A non-member, such as a standalone consumer or one that assigns partitions itself.
@@ -89,7 +89,8 @@ pub struct Committed {
     pub leader_epoch: Option<Term>,
     /// The client metadata stored with the offset.
     pub metadata: String,
-    /// The topic id at the time of the commit. The offset is invalid if the topic has been recreated since.
+    /// The topic id at the time of the commit. The offset is invalid if the topic has been
+    /// recreated since.
     pub topic_id: Uuid,
     /// The revision of the metadata in which the topic was looked up.
     pub metadata_revision: u64,

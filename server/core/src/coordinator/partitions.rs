@@ -1,4 +1,5 @@
-//! Sets of partitions and their encoding, which groups them by topic so that each name appears once.
+//! Sets of partitions and their encoding, which groups them by topic so that each name appears
+//! once.
 
 use super::apply_limits::{LENGTH_BYTES_MAX, PARTITION_BYTES_MAX};
 use protocol::{PartitionId, TopicName, TopicPartition};

@@ -1,6 +1,8 @@
-//! Offsets that transactions have committed, and that take effect only if their transaction commits.
+//! Offsets that transactions have committed, and that take effect only if their transaction
+//! commits.
 //!
-//! The offset that was written last wins. Storing an offset therefore drops the older pending offsets of its partition.
+//! The offset that was written last wins. Storing an offset therefore drops the older pending
+//! offsets of its partition.
 
 use super::apply_limits::PENDING_BYTES_MAX;
 use super::name::GroupName;
@@ -92,7 +94,8 @@ impl PendingOffsets {
         }
     }
 
-    /// Removes and returns the offsets of a transaction. If it commits, older pending offsets are dropped too.
+    /// Removes and returns the offsets of a transaction. If it commits, older pending offsets are
+    /// dropped too.
     pub(super) fn take(&mut self, key: TransactionKey, is_commit: bool) -> Vec<(GroupName, Row)> {
         let Some(id) = self.transactions.remove(&key) else { return Vec::new() };
         self.bytes -= id.as_str().len() + PENDING_BYTES_MAX;

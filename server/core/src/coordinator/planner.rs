@@ -24,8 +24,8 @@ pub fn due(group: &Group, topics: &Topics) -> Option<Target> {
     Planner::default().due(group, Catalog::unrestricted(topics))
 }
 
-/// For each member, the topics of its group that ACLs hide from it. A static member is keyed by its instance id, which
-/// survives restarts.
+/// For each member, the topics of its group that ACLs hide from it. A static member is keyed by its
+/// instance id, which survives restarts.
 type Exclusions = BTreeMap<String, BTreeSet<TopicName>>;
 
 /// Plans the targets of one group during one leader's term.
@@ -33,7 +33,8 @@ type Exclusions = BTreeMap<String, BTreeSet<TopicName>>;
 pub(super) struct Planner {
     /// The exclusions as of the previous call.
     exclusions: Option<Exclusions>,
-    /// The metadata revision at which the exclusions last changed. A target from an earlier one is out of date.
+    /// The metadata revision at which the exclusions last changed. A target from an earlier one is
+    /// out of date.
     changed_at: u64,
 }
 
@@ -145,7 +146,8 @@ impl<'a> ResolvedSubscriptions<'a> {
         let demand = AssignorInput { members: &self.subscribed, topics: &topics, prior: &prior };
         let mut assignment = assignor::assign(assignor, demand);
         for (claim, claimants) in &self.claimed {
-            // The current owner keeps the partition. Otherwise it goes to the claimant that joined first.
+            // The current owner keeps the partition. Otherwise it goes to the claimant that joined
+            // first.
             let is_owner = |member: &&&Member| prior.get(*claim) == Some(&member.spec().id);
             let earliest_joined =
                 || claimants.iter().min_by_key(|it| (it.joined_at_ms(), &it.spec().id));
@@ -160,7 +162,8 @@ impl<'a> ResolvedSubscriptions<'a> {
     }
 }
 
-/// Returns the current owner of each partition, or else its target owner. Keeping these owners minimizes moves.
+/// Returns the current owner of each partition, or else its target owner. Keeping these owners
+/// minimizes moves.
 fn prior_owners(group: &Group) -> BTreeMap<TopicPartition, MemberId> {
     let mut prior = BTreeMap::new();
     for (id, member) in group.members() {

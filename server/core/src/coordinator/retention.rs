@@ -1,4 +1,5 @@
-//! Expiry of committed offsets and of unused groups, as Kafka's `offsets.retention.minutes` defines it.
+//! Expiry of committed offsets and of unused groups, as Kafka's `offsets.retention.minutes` defines
+//! it.
 //!
 //! | item | time of removal |
 //! |---|---|
@@ -6,8 +7,8 @@
 //! | a group without members and offsets | after `VACANT_MAX`, or the retention time if that is shorter |
 //! | an offset of a group with members | the retention time after its commit and after its topic's last subscriber left |
 //!
-//! Only the leader tracks how long a topic has had no subscriber. A new leader restarts that period, so an offset may
-//! be kept longer than the retention time, but never shorter.
+//! Only the leader tracks how long a topic has had no subscriber. A new leader restarts that
+//! period, so an offset may be kept longer than the retention time, but never shorter.
 
 use super::clock::Moment;
 use super::command::Command;
@@ -23,7 +24,8 @@ use protocol::TopicName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// How long a group without members and offsets stays visible, as with Kafka's default check interval.
+/// How long a group without members and offsets stays visible, as with Kafka's default check
+/// interval.
 const VACANT_MAX: Duration = Duration::from_mins(10);
 /// The longest time between two checks.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_mins(1);
@@ -52,7 +54,8 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    /// Checks for expired groups and offsets if it is time to, and returns the commands that remove them.
+    /// Checks for expired groups and offsets if it is time to, and returns the commands that remove
+    /// them.
     pub(super) fn due(
         &mut self,
         groups: &Groups,
@@ -118,7 +121,8 @@ impl Retention {
     }
 }
 
-/// Returns the topics that some member subscribes to, claims or owns, or `None` for a group without members.
+/// Returns the topics that some member subscribes to, claims or owns, or `None` for a group without
+/// members.
 fn topics_in_use(group: &Group, topics: &Topics) -> Option<BTreeSet<String>> {
     let mut resolver = Resolver::new(&topics.shapes);
     let mut in_use = BTreeSet::new();

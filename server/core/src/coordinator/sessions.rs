@@ -1,5 +1,5 @@
-//! Tracks member sessions on the coordinator's leader. The state is not replicated. A new leader starts empty, so every
-//! member gets a full session timeout before it can be expelled.
+//! Tracks member sessions on the coordinator's leader. The state is not replicated. A new leader
+//! starts empty, so every member gets a full session timeout before it can be expelled.
 //!
 //! The first matching row determines the action for a member:
 //!
@@ -10,10 +10,12 @@
 //! | revoked partitions not released within the rebalance timeout, server-side delivery | forcibly revoke the partitions |
 //! | otherwise | none |
 //!
-//! Both timeouts run on the leader's [`SessionClock`](super::SessionClock), whose readings are passed in.
+//! Both timeouts run on the leader's [`SessionClock`](super::SessionClock), whose readings are
+//! passed in.
 //!
-//! An expulsion that has been decided may be in the log already, so a later heartbeat cannot cancel it. Such a heartbeat
-//! must not succeed either: its handler first applies the [`Sessions::pending_expulsion`].
+//! An expulsion that has been decided may be in the log already, so a later heartbeat cannot cancel
+//! it. Such a heartbeat must not succeed either: its handler first applies the
+//! [`Sessions::pending_expulsion`].
 
 use super::command::Command;
 use super::group::Group;
@@ -54,7 +56,8 @@ struct LastContact {
 pub struct Due {
     /// The commands to propose.
     pub commands: Vec<Command>,
-    /// The time of the next check if nothing changes earlier. It does not account for the proposed commands.
+    /// The time of the next check if nothing changes earlier. It does not account for the proposed
+    /// commands.
     pub next: Option<Instant>,
 }
 
@@ -90,8 +93,8 @@ impl Sessions {
         self.groups.get(group)?.members.get(member)?.expulsion.as_ref()
     }
 
-    /// Updates the tracked members and generations, and returns the commands for elapsed timeouts. Must be called after
-    /// every membership change and at the returned `next` time.
+    /// Updates the tracked members and generations, and returns the commands for elapsed timeouts.
+    /// Must be called after every membership change and at the returned `next` time.
     pub fn due(&mut self, groups: &Groups, now: Instant, now_ms: i64) -> Due {
         self.groups.retain(|name, _| groups.group(name).is_ok());
         let mut due = Due { commands: Vec::new(), next: None };

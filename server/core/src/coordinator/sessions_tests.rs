@@ -8,7 +8,8 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(4);
 const NOW_MS: i64 = 5000;
 
-/// Returns a state in which `a` owns all partitions and the latest generation assigns half of them to `b`.
+/// Returns a state in which `a` owns all partitions and the latest generation assigns half of them
+/// to `b`.
 fn rebalancing(delivery: Delivery) -> Groups {
     let mut groups = Groups::default();
     for id in ["a", "b"] {

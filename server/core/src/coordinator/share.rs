@@ -1,7 +1,8 @@
 //! The members of Kafka share groups (KIP-932), and their assignments.
 //!
-//! Only the coordinator's leader knows the members. Record locks keep consumers apart, so an assignment merely spreads
-//! them over the partitions: it needs no replication, and nothing is revoked before it changes.
+//! Only the coordinator's leader knows the members. Record locks keep consumers apart, so an
+//! assignment merely spreads them over the partitions: it needs no replication, and nothing is
+//! revoked before it changes.
 
 use super::limits::{MEMBERS_MAX, SHARE_MEMBERS_BYTES_MAX};
 use super::name::{GroupName, MemberId};
@@ -12,7 +13,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The least number of members that read a partition, so that it does not wait for one that is slow or has crashed.
+/// The least number of members that read a partition, so that it does not wait for one that is slow
+/// or has crashed.
 const MEMBERS_PER_PARTITION_MIN: usize = 2;
 /// The estimated memory of a member with its names, but without its subscription.
 const MEMBER_BYTES: usize = 1024;
@@ -24,7 +26,8 @@ const SUBSCRIPTION_BYTES: usize = 96;
 pub struct ShareGroups {
     groups: BTreeMap<GroupName, ShareGroup>,
     bytes: usize,
-    /// When this leader took over from another one. Members of the previous leader are unknown until their next heartbeats.
+    /// When this leader took over from another one. Members of the previous leader are unknown
+    /// until their next heartbeats.
     pub taken_over_at: Option<Instant>,
 }
 
@@ -76,8 +79,8 @@ impl ShareGroups {
         self.bytes
     }
 
-    /// Adds or updates a member, and moves it to the epoch of its group. An unknown member may have any epoch, because
-    /// it may have joined under the previous leader.
+    /// Adds or updates a member, and moves it to the epoch of its group. An unknown member may have
+    /// any epoch, because it may have joined under the previous leader.
     pub fn heartbeat(
         &mut self,
         name: &GroupName,
@@ -132,8 +135,9 @@ impl ShareGroups {
 }
 
 impl ShareGroup {
-    /// Returns the sorted partitions that a member reads in a topic with `count` partitions. The topic is cut into one
-    /// equal slice per subscriber, and a member reads the partitions that overlap its own slice or the next one.
+    /// Returns the sorted partitions that a member reads in a topic with `count` partitions. The
+    /// topic is cut into one equal slice per subscriber, and a member reads the partitions that
+    /// overlap its own slice or the next one.
     pub fn assignment(&self, id: &MemberId, topic: &TopicName, count: usize) -> Vec<i32> {
         let Some(members) = self.subscribers.get(topic) else { return Vec::new() };
         let Ok(rank) = members.binary_search(id) else { return Vec::new() };

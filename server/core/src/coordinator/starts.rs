@@ -1,5 +1,6 @@
-//! The start offsets of a group that starts at `latest`: the log end offsets at the time of joining. The coordinator's
-//! leader stores them immediately, so that a crash before the first commit cannot move them.
+//! The start offsets of a group that starts at `latest`: the log end offsets at the time of
+//! joining. The coordinator's leader stores them immediately, so that a crash before the first
+//! commit cannot move them.
 //!
 //! For a partition without a committed offset whose subscribers all start at `latest`:
 //!
@@ -76,8 +77,9 @@ impl<'a> MemberSubscription<'a> {
     }
 }
 
-/// Returns the partitions that need a start offset, for a `joining_member` that has just joined or resubscribed, or for all
-/// members if it is `None`. `starts_at_latest` returns whether a member starts at `latest`.
+/// Returns the partitions that need a start offset, for a `joining_member` that has just joined or
+/// resubscribed, or for all members if it is `None`. `starts_at_latest` returns whether a member
+/// starts at `latest`.
 pub fn due(
     group: &Group,
     offsets: &Offsets,
@@ -88,7 +90,8 @@ pub fn due(
     due_within(group, offsets, Catalog::unrestricted(topics), joining_member, starts_at_latest)
 }
 
-/// Returns the start offsets that are [`due`] when patterns match only the topics that their members may describe.
+/// Returns the start offsets that are [`due`] when patterns match only the topics that their
+/// members may describe.
 pub fn due_within(
     group: &Group,
     offsets: &Offsets,
@@ -118,7 +121,8 @@ pub fn due_within(
     for (id, member) in group.members() {
         let subscription = MemberSubscription::resolve(member, &mut resolver, visibility);
         if !starts_at_latest(member.spec()) {
-            // A subscriber has a different reset policy, so the member that gets the partition decides.
+            // A subscriber has a different reset policy, so the member that gets the partition
+            // decides.
             pending.retain(|partition| !subscription.contains(partition));
         } else if Some(id) != joining_member {
             already_subscribed.extend(
@@ -165,7 +169,8 @@ mod tests {
         MemberSpec { subscription, ..spec(id, &[]) }
     }
 
-    /// Returns a group whose only member subscribes to `t.*` and is assigned the single partition of `t`.
+    /// Returns a group whose only member subscribes to `t.*` and is assigned the single partition
+    /// of `t`.
     fn assigned() -> Group {
         let mut group = Group::default();
         group.join(pattern_spec("m"), 0).unwrap();

@@ -12,17 +12,20 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum size of a compiled pattern, so that a pattern such as `(x{500}){500}` is rejected.
 const COMPILED_BYTES_MAX: usize = 64 << 10;
 
-/// A member's subscription. It is persisted in logs and checkpoints, so new variants must be added at the end.
+/// A member's subscription. It is persisted in logs and checkpoints, so new variants must be added
+/// at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subscription {
     /// The listed topics, whose partitions are balanced among their subscribers.
     Topics(BTreeSet<TopicName>),
     /// Every existing or future topic whose whole name matches the pattern.
     Pattern(TopicPattern),
-    /// Exactly these partitions, like `assign` in Kafka and in the REST Proxy v2 API. They are excluded from balancing.
-    /// If several members claim a partition, one owns it and the others wait.
+    /// Exactly these partitions, like `assign` in Kafka and in the REST Proxy v2 API. They are
+    /// excluded from balancing. If several members claim a partition, one owns it and the others
+    /// wait.
     Manual(#[serde(with = "by_topic")] Partitions),
-    /// Every existing or future topic whose whole name matches the first pattern but not the second.
+    /// Every existing or future topic whose whole name matches the first pattern but not the
+    /// second.
     PatternExcept(TopicPattern, TopicPattern),
     /// These topics and every topic whose whole name matches (KIP-848). Requires feature level 2.
     TopicsAndPattern(BTreeSet<TopicName>, TopicPattern),
@@ -34,7 +37,8 @@ pub enum Subscription {
 pub struct TopicPattern(String);
 
 impl TopicPattern {
-    /// Validates a pattern. It uses the syntax of the `regex-lite` crate and is anchored at both ends.
+    /// Validates a pattern. It uses the syntax of the `regex-lite` crate and is anchored at both
+    /// ends.
     pub fn new(pattern: &str) -> Result<Self, Error> {
         let invalid = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         if pattern.is_empty() || pattern.len() > PATTERN_BYTES_MAX {
@@ -62,7 +66,8 @@ impl TopicPattern {
 }
 
 fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
-    // Compile the bare pattern first: an unbalanced one such as `a)|(b` could otherwise escape the anchoring group.
+    // Compile the bare pattern first: an unbalanced one such as `a)|(b` could otherwise escape the
+    // anchoring group.
     RegexBuilder::new(pattern).size_limit(COMPILED_BYTES_MAX).build()?;
     RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(2 * COMPILED_BYTES_MAX).build()
 }
@@ -147,7 +152,8 @@ impl<'a, T> Resolver<'a, T> {
         Self { topics, matched: BTreeMap::new() }
     }
 
-    /// Returns the existing topics whose partitions the assignor may give to a member. Manual assignments have none.
+    /// Returns the existing topics whose partitions the assignor may give to a member. Manual
+    /// assignments have none.
     pub(super) fn resolve(&mut self, subscription: &'a Subscription) -> BTreeSet<TopicName> {
         match subscription {
             Subscription::Topics(names) => self.existing(names),
@@ -174,7 +180,8 @@ impl<'a, T> Resolver<'a, T> {
             Ok(regex) => {
                 topics.keys().filter(|name| regex.is_match(name.as_str())).cloned().collect()
             }
-            // The proposer validated the pattern, but its version may have accepted a different syntax.
+            // The proposer validated the pattern, but its version may have accepted a different
+            // syntax.
             Err(_) => BTreeSet::new(),
         })
     }

@@ -1,8 +1,9 @@
-//! The target assignment of a group: the intended partitions of each member, and the topics that they were computed
-//! from.
+//! The target assignment of a group: the intended partitions of each member, and the topics that
+//! they were computed from.
 //!
-//! The leader computes and proposes the target, and replicas apply it unchanged, so replicas of different versions
-//! never disagree on it. The target records the revisions that it is based on, so an outdated one is ignored.
+//! The leader computes and proposes the target, and replicas apply it unchanged, so replicas of
+//! different versions never disagree on it. The target records the revisions that it is based on,
+//! so an outdated one is ignored.
 
 use super::apply_limits::SHAPE_BYTES_MAX;
 use super::name::MemberId;

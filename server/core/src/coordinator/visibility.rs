@@ -1,7 +1,7 @@
 //! Restricts a member's pattern to the topics that its user may describe.
 //!
-//! ACLs are not part of a coordinator's state. The leader consults them when it computes a target assignment, and
-//! replicas apply that target as it is.
+//! ACLs are not part of a coordinator's state. The leader consults them when it computes a target
+//! assignment, and replicas apply that target as it is.
 
 use super::member::MemberSpec;
 use super::target::Topics;
@@ -39,9 +39,11 @@ impl Visibility for AllVisible {
     }
 }
 
-/// Removes from `topics` those that only the member's pattern selects and that it may not describe, and returns them.
+/// Removes from `topics` those that only the member's pattern selects and that it may not describe,
+/// and returns them.
 ///
-/// A topic that the member names stays, so that reading it fails with an authorization error instead of silently stopping.
+/// A topic that the member names stays, so that reading it fails with an authorization error
+/// instead of silently stopping.
 pub(super) fn remove_hidden(
     visibility: &dyn Visibility,
     member: &MemberSpec,

@@ -1,5 +1,5 @@
-//! Users, tokens, ACLs and quotas. They are replicated to every broker, so that each authenticates and authorizes
-//! locally.
+//! Users, tokens, ACLs and quotas. They are replicated to every broker, so that each authenticates
+//! and authorizes locally.
 
 use super::apply_limits::{DELETED_USERS_MAX, NUMBER_BYTES_MAX};
 use crate::error::{Error, ErrorKind};
@@ -52,8 +52,9 @@ pub struct AccessTable {
     rules: BTreeSet<Rule>,
     quotas: BTreeMap<QuotaOwner, Quota>,
     tokens: BTreeMap<TokenHash, Token>,
-    /// When each name was last deleted, in milliseconds since the Unix epoch. The cluster does not store certificates or
-    /// signed tokens, so this is what revokes them. The image encodes it separately.
+    /// When each name was last deleted, in milliseconds since the Unix epoch. The cluster does not
+    /// store certificates or signed tokens, so this is what revokes them. The image encodes it
+    /// separately.
     #[serde(skip)]
     deleted: BTreeMap<UserName, i64>,
 }
@@ -64,7 +65,8 @@ impl AccessTable {
         self.deleted.get(name).copied()
     }
 
-    /// Returns whether the user was deleted, and has been neither created nor granted a permission since.
+    /// Returns whether the user was deleted, and has been neither created nor granted a permission
+    /// since.
     pub fn is_deleted(&self, name: &UserName) -> bool {
         self.deleted.contains_key(name)
             && !self.users.contains_key(name)
@@ -104,7 +106,8 @@ impl AccessTable {
         self.users.values().any(|user| user.is_admin)
     }
 
-    /// Deletes a user with its tokens, ACLs and quotas, and records when. Returns whether the table changed.
+    /// Deletes a user with its tokens, ACLs and quotas, and records when. Returns whether the table
+    /// changed.
     pub(super) fn delete_user(&mut self, name: UserName, at_ms: i64) -> Result<bool, Error> {
         if !self.mentions(&name) {
             return Ok(false);
@@ -232,8 +235,8 @@ impl AccessTable {
         users + self.rules.iter().map(Rule::bytes).sum::<usize>() + quotas + tokens + deleted
     }
 
-    /// Sets or removes a user, and returns whether the table changed. Rejects removing or demoting the last
-    /// administrator.
+    /// Sets or removes a user, and returns whether the table changed. Rejects removing or demoting
+    /// the last administrator.
     pub(super) fn set_user(&mut self, name: UserName, user: Option<User>) -> Result<bool, Error> {
         let previous = self.users.get(&name);
         if previous == user.as_ref() {

@@ -1,4 +1,5 @@
-//! Pins the limits with the literal values of released versions. A failure means that a change needs a feature level.
+//! Pins the limits with the literal values of released versions. A failure means that a change
+//! needs a feature level.
 
 use crate::error::ErrorKind;
 use crate::metadata::fixtures::{
@@ -29,7 +30,8 @@ fn with_room(image: &Image, room: usize) -> Image {
     padded
 }
 
-/// Applies a command, and asserts the exact room that it needs to be accepted and that it takes afterwards.
+/// Applies a command, and asserts the exact room that it needs to be accepted and that it takes
+/// afterwards.
 #[track_caller]
 fn assert_cost(image: &mut Image, needs: usize, takes: isize, plan: impl Fn(&Image) -> Command) {
     assert_eq!(apply(&mut with_room(image, needs), &plan), Ok(()));

@@ -1,6 +1,6 @@
-//! The commands replicated in the metadata group (group 0). The proposer chooses every value that cannot be derived
-//! from the image, such as ids and placements, and includes it in the command, so that all replicas compute the same
-//! image.
+//! The commands replicated in the metadata group (group 0). The proposer chooses every value that
+//! cannot be derived from the image, such as ids and placements, and includes it in the command, so
+//! that all replicas compute the same image.
 
 use super::access::User;
 use super::level::Software;
@@ -96,16 +96,16 @@ pub enum Command {
         /// The id of the topic, so that a topic recreated under the same name is not deleted.
         id: Uuid,
     },
-    /// Creates the group coordinators. Only the first such command has an effect, because the mapping from consumer
-    /// groups to coordinators depends on their number.
+    /// Creates the group coordinators. Only the first such command has an effect, because the
+    /// mapping from consumer groups to coordinators depends on their number.
     CreateCoordinators {
         /// The revision of the image the placement was computed from.
         placed_at: u64,
         /// The replicas of each coordinator, preferred leader first.
         placement: Vec<Vec<NodeId>>,
     },
-    /// Increments the image revision and changes nothing else. The new revision is unique to this command, so it
-    /// identifies the reserved block of producer ids.
+    /// Increments the image revision and changes nothing else. The new revision is unique to this
+    /// command, so it identifies the reserved block of producer ids.
     ReserveProducerIds,
     /// Records the Ottla version that a broker runs.
     NoteSoftware {
@@ -114,7 +114,8 @@ pub enum Command {
         /// The version that it runs.
         software: Software,
     },
-    /// Raises the feature level of the cluster to that of `software`, which is the oldest version of its brokers.
+    /// Raises the feature level of the cluster to that of `software`, which is the oldest version
+    /// of its brokers.
     Finalize {
         /// The version that the cluster is raised to.
         software: Software,
@@ -126,8 +127,8 @@ pub enum Command {
         /// The advertised address of each listener.
         listeners: Listeners,
     },
-    /// Reassigns the replicas of Raft groups. A new target replaces the previous one, and a target equal to the current
-    /// replicas cancels the move.
+    /// Reassigns the replicas of Raft groups. A new target replaces the previous one, and a target
+    /// equal to the current replicas cancels the move.
     MoveReplicas {
         /// The revision of the image the placement was computed from.
         placed_at: u64,
@@ -159,8 +160,8 @@ pub enum Command {
     Recover {
         /// The lost brokers. Their ids can never be registered again.
         lost: Vec<NodeId>,
-        /// For each affected group, the surviving replica that continues alone with its own log, followed by the
-        /// replicas that will join it.
+        /// For each affected group, the surviving replica that continues alone with its own log,
+        /// followed by the replicas that will join it.
         survivors: Vec<NewPlacement>,
     },
     /// Sets or removes a user.
@@ -191,19 +192,22 @@ pub enum Command {
         /// The token's user, name and expiry, or `None` to remove the token.
         token: Option<Token>,
     },
-    /// Sets (`Some`) or resets (`None`) cluster-wide broker settings, which the proposer has validated.
+    /// Sets (`Some`) or resets (`None`) cluster-wide broker settings, which the proposer has
+    /// validated.
     SetClusterSettings {
         /// The new values, by setting name.
         changes: BTreeMap<String, Option<String>>,
     },
-    /// Deletes a user with its tokens, ACLs and quotas, and records the deletion. Requires feature level 2.
+    /// Deletes a user with its tokens, ACLs and quotas, and records the deletion. Requires feature
+    /// level 2.
     DeleteUser {
         /// The name of the user.
         name: UserName,
         /// The proposer's time, in milliseconds since the Unix epoch.
         at_ms: i64,
     },
-    /// Creates a topic and, in the same step, claims it as the copy of another topic. Requires feature level 2.
+    /// Creates a topic and, in the same step, claims it as the copy of another topic. Requires
+    /// feature level 2.
     CreateCopy {
         /// The name of the topic.
         name: TopicName,
@@ -222,7 +226,8 @@ pub enum Command {
     ChangeOrigin(OriginChange),
     /// Creates or replaces a queue, which the proposer has validated. Requires feature level 3.
     SetQueue {
-        /// The revision of the image that the queue was computed from. Its new ids are the revision after it.
+        /// The revision of the image that the queue was computed from. Its new ids are the revision
+        /// after it.
         planned_at: u64,
         /// The complete definition.
         queue: Queue,

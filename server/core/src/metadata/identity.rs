@@ -1,5 +1,5 @@
-//! Node-local state in the data directory: its node and cluster ids, the known peers, and the replicas that were added
-//! by a move.
+//! Node-local state in the data directory: its node and cluster ids, the known peers, and the
+//! replicas that were added by a move.
 
 use super::registration::Registration;
 use raft::{GroupId, NodeId};
@@ -22,14 +22,15 @@ pub struct Identity {
     pub disk: Uuid,
     /// The id of the cluster, or nil until it is known.
     pub cluster: Uuid,
-    /// The initial voters of the metadata group if this node is one of them, or empty if it joined later. They are
-    /// saved before the group is opened, so that a joining node that restarts without its flags does not bootstrap a
-    /// new cluster.
+    /// The initial voters of the metadata group if this node is one of them, or empty if it joined
+    /// later. They are saved before the group is opened, so that a joining node that restarts
+    /// without its flags does not bootstrap a new cluster.
     pub founders: Vec<NodeId>,
 }
 
 impl Identity {
-    /// Reads the identity, or creates one for `node` in a new directory. It is durable when this returns.
+    /// Reads the identity, or creates one for `node` in a new directory. It is durable when this
+    /// returns.
     ///
     /// # Errors
     /// `InvalidInput` if the directory belongs to another node.
@@ -61,25 +62,28 @@ impl Identity {
     }
 }
 
-/// Returns the last known peer registrations, which suffice to find the cluster again and to verify the peers' disk
-/// ids.
+/// Returns the last known peer registrations, which suffice to find the cluster again and to verify
+/// the peers' disk ids.
 pub fn peers(state: &State) -> io::Result<Vec<Registration>> {
     let rows = state.scan(Table::Node, PEER_PREFIX)?;
     rows.iter().map(|(_, row)| storage::codec::decode(row)).collect()
 }
 
-/// Saves a peer registration. It becomes durable with the next flush, and is learned again if a crash loses it.
+/// Saves a peer registration. It becomes durable with the next flush, and is learned again if a
+/// crash loses it.
 pub fn save_peer(state: &State, peer: &Registration) -> io::Result<()> {
     let key = [PEER_PREFIX, &peer.id.0.to_be_bytes()].concat();
     state.put(Table::Node, &key, &storage::codec::encode(peer))
 }
 
-/// The record of a replica that a move added to this node. Initial members of a group have no such record.
+/// The record of a replica that a move added to this node. Initial members of a group have no such
+/// record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arrival {
     /// The number that distinguishes this replica from earlier replicas of the group on this node.
     pub incarnation: u32,
-    /// The metadata revision that assigned the replica to this node. Earlier revisions do not apply to it.
+    /// The metadata revision that assigned the replica to this node. Earlier revisions do not apply
+    /// to it.
     pub revision: u64,
 }
 

@@ -1,20 +1,22 @@
-//! The metadata image: the cluster's metadata as of one committed command, computed as a pure fold over commands.
+//! The metadata image: the cluster's metadata as of one committed command, computed as a pure fold
+//! over commands.
 //!
 //! Invariants:
 //!
 //! - `revision` increases by one with each command that changes the image.
-//! - Every Raft group id in use is below `next_group`, which only increases. A group id that is below it and not in the
-//!   image has therefore been deleted. A node that was down during the deletion can detect this when it returns,
-//!   without a list of deleted groups.
-//! - Each Raft group belongs to one partition or coordinator. A topic has 1 to `PARTITIONS_MAX` partitions.
-//! - A group has at least one replica. Its current and joining replicas are on distinct brokers, each of which is
-//!   registered or removed. No broker is both.
-//! - The joining replicas of a group are those that its move adds, and those that replaced moves have added. From its
-//!   first move on, each of its replicas has an incarnation.
-//! - No entry outlives its object: a move belongs to an existing group, an origin to an existing topic, a broker state
-//!   to a registered broker, and a token to an existing user.
-//! - Only the commands that manage brokers or revoke access are accepted if they may grow the encoded image beyond
-//!   [`IMAGE_BYTES_MAX`](super::IMAGE_BYTES_MAX).
+//! - Every Raft group id in use is below `next_group`, which only increases. A group id that is
+//!   below it and not in the image has therefore been deleted. A node that was down during the
+//!   deletion can detect this when it returns, without a list of deleted groups.
+//! - Each Raft group belongs to one partition or coordinator. A topic has 1 to `PARTITIONS_MAX`
+//!   partitions.
+//! - A group has at least one replica. Its current and joining replicas are on distinct brokers,
+//!   each of which is registered or removed. No broker is both.
+//! - The joining replicas of a group are those that its move adds, and those that replaced moves
+//!   have added. From its first move on, each of its replicas has an incarnation.
+//! - No entry outlives its object: a move belongs to an existing group, an origin to an existing
+//!   topic, a broker state to a registered broker, and a token to an existing user.
+//! - Only the commands that manage brokers or revoke access are accepted if they may grow the
+//!   encoded image beyond [`IMAGE_BYTES_MAX`](super::IMAGE_BYTES_MAX).
 //! - The coordinators are created by a single command, and their number never changes afterwards.
 
 mod features;
@@ -61,8 +63,8 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Returns the intended number of replicas, which is always odd. The group has one replica fewer while a damaged
-    /// one is rebuilt.
+    /// Returns the intended number of replicas, which is always odd. The group has one replica
+    /// fewer while a damaged one is rebuilt.
     pub fn replication_factor(&self) -> usize {
         self.replicas.len() | 1
     }
@@ -119,8 +121,8 @@ pub struct Image {
     access: Arc<AccessTable>,
     /// The cluster-wide broker settings.
     settings: ClusterSettings,
-    /// For each moving group, the replicas added by an earlier move that was replaced before it finished. They may
-    /// still be members of the group.
+    /// For each moving group, the replicas added by an earlier move that was replaced before it
+    /// finished. They may still be members of the group.
     given_up: BTreeMap<GroupId, Vec<NodeId>>,
     /// The sources of the topics that are copies. [`Image::encode`] writes them separately.
     #[serde(skip)]
@@ -299,7 +301,8 @@ impl Image {
         })
     }
 
-    /// Returns the partition that a Raft group belongs to, or `None` if it is not a partition's group.
+    /// Returns the partition that a Raft group belongs to, or `None` if it is not a partition's
+    /// group.
     pub fn group(
         &self,
         group: GroupId,
@@ -334,12 +337,14 @@ impl Image {
         matches!(self.groups.get(&group), Some(RaftGroupOwner::Coordinator(_)))
     }
 
-    /// Returns the group coordinators with their names. There are none until a consumer group is first used.
+    /// Returns the group coordinators with their names. There are none until a consumer group is
+    /// first used.
     pub fn coordinators(&self) -> impl Iterator<Item = (String, &Placement)> {
         (0..).map(coordinator_name).zip(&self.coordinators)
     }
 
-    /// Returns the name and placement of a consumer group's coordinator, or `None` if no coordinators exist yet.
+    /// Returns the name and placement of a consumer group's coordinator, or `None` if no
+    /// coordinators exist yet.
     pub fn coordinator_of(&self, consumer_group: &str) -> Option<(String, &Placement)> {
         let count = u32::try_from(self.coordinators.len()).expect("at most COORDINATORS_MAX");
         let index = murmur2(consumer_group.as_bytes()).checked_rem(count)?;
@@ -565,8 +570,8 @@ impl Image {
         Err(Refusal::Rejected(error))
     }
 
-    /// Checks the structural invariants of a placement. Limits that can change between versions are checked by the
-    /// proposer instead.
+    /// Checks the structural invariants of a placement. Limits that can change between versions are
+    /// checked by the proposer instead.
     pub(super) fn check_placement(
         &self,
         placed_at: u64,

@@ -1,9 +1,11 @@
-//! The feature level of the cluster, which determines the metadata commands and formats that all its nodes understand.
+//! The feature level of the cluster, which determines the metadata commands and formats that all
+//! its nodes understand.
 //!
-//! Each build supports the levels up to [`FEATURE_LEVEL`](crate::config::FEATURE_LEVEL). A new cluster starts at the
-//! level of the node that bootstraps it. `ottla cluster finalize` raises the level once all brokers support a higher
-//! one. No data that requires the new level is written before that, so a rolling upgrade can be rolled back until then.
-//! A build that does not support the cluster's level stops applying metadata and reports the version required.
+//! Each build supports the levels up to [`FEATURE_LEVEL`](crate::config::FEATURE_LEVEL). A new
+//! cluster starts at the level of the node that bootstraps it. `ottla cluster finalize` raises the
+//! level once all brokers support a higher one. No data that requires the new level is written
+//! before that, so a rolling upgrade can be rolled back until then. A build that does not support
+//! the cluster's level stops applying metadata and reports the version required.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,4 +1,5 @@
-//! The state machine of the metadata group (group 0), which publishes each image to the rest of the process.
+//! The state machine of the metadata group (group 0), which publishes each image to the rest of the
+//! process.
 
 use super::command::{Command, CommandResult};
 use super::image::Image;
@@ -9,7 +10,8 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Applies commands and publishes each new image. Readers hold an `Arc` and never wait for a command to be applied.
+/// Applies commands and publishes each new image. Readers hold an `Arc` and never wait for a
+/// command to be applied.
 #[derive(Debug)]
 pub struct MetadataMachine {
     published: watch::Sender<Arc<Image>>,
@@ -18,13 +20,15 @@ pub struct MetadataMachine {
 }
 
 impl MetadataMachine {
-    /// Creates a state machine with an empty image, and a receiver for the images that it publishes.
+    /// Creates a state machine with an empty image, and a receiver for the images that it
+    /// publishes.
     pub fn new(software: Software) -> (Self, watch::Receiver<Arc<Image>>) {
         let (published, images) = watch::channel(Arc::new(Image::default()));
         (Self { published, software }, images)
     }
 
-    /// Rejects metadata of an unsupported feature level, which would make this node's image diverge from the others.
+    /// Rejects metadata of an unsupported feature level, which would make this node's image diverge
+    /// from the others.
     fn check_level(&self, cluster: &Software) -> io::Result<()> {
         let too_old = self.software.too_old_for(cluster);
         too_old.map_or(Ok(()), |message| Err(io::Error::new(io::ErrorKind::Unsupported, message)))

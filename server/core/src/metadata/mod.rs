@@ -1,4 +1,5 @@
-//! Cluster metadata: the brokers, the topics and their replica placement, as the state machine of Raft group 0.
+//! Cluster metadata: the brokers, the topics and their replica placement, as the state machine of
+//! Raft group 0.
 //!
 //! ```text
 //!   Command ──(replicated in group 0)──► Image::apply ──► Arc<Image> in a watch ──► readers, lock-free

@@ -9,7 +9,8 @@
 //!                      Written ◀─────────────────────┘
 //! ```
 //!
-//! A promotion ends every state, and a new claim is possible in every state. All of this requires feature level 2.
+//! A promotion ends every state, and a new claim is possible in every state. All of this requires
+//! feature level 2.
 
 use super::apply_limits::{NUMBER_BYTES_MAX, ORIGIN_BYTES_MAX};
 use crate::error::{Error, ErrorKind};
@@ -41,10 +42,12 @@ pub struct Origin {
     pub epochs: Epochs,
 }
 
-/// A change of origins. Topics are identified by id. Logs store the variants by number, so add new ones at the end.
+/// A change of origins. Topics are identified by id. Logs store the variants by number, so add new
+/// ones at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OriginChange {
-    /// Replaces a topic's origin, unless its session or its state changed since the proposer checked them.
+    /// Replaces a topic's origin, unless its session or its state changed since the proposer
+    /// checked them.
     Claim {
         /// The topic to claim.
         topic: Uuid,
@@ -155,7 +158,8 @@ impl Origins {
         self.0.remove(&topic);
     }
 
-    /// Applies a change and returns whether anything changed. `exists` returns whether a topic id is in use.
+    /// Applies a change and returns whether anything changed. `exists` returns whether a topic id
+    /// is in use.
     pub(super) fn apply(
         &mut self,
         change: OriginChange,
@@ -205,7 +209,8 @@ impl Origins {
         }
     }
 
-    /// Puts a topic into a state that admits all writers. Its epochs no longer describe its end, so they are dropped.
+    /// Puts a topic into a state that admits all writers. Its epochs no longer describe its end, so
+    /// they are dropped.
     fn admit_writers(&mut self, topic: Uuid, state: CopyState) -> bool {
         let Some(origin) = self.0.get_mut(&topic).filter(|it| it.state != state) else {
             return false;

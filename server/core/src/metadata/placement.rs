@@ -2,16 +2,17 @@
 //!
 //! The rules for each topic, in order of priority:
 //!
-//! 1. The replicas of a partition are on distinct brokers. A broker with a full disk is used only if there are too few
-//!    others, and is the preferred leader only if no other replica can be.
-//! 2. A partition has a replica in its topic's `leader.rack`, and its replicas span as many racks as possible.
-//! 3. All brokers have the same number of replicas of the topic (within 1, as far as racks allow). The remainder goes
-//!    to the brokers with the fewest replicas overall.
-//! 4. All brokers are the preferred leader of the same number of the topic's partitions (within 1). Subject to that,
-//!    preferred leaders are balanced over all topics.
+//! 1. The replicas of a partition are on distinct brokers. A broker with a full disk is used only
+//!    if there are too few others, and is the preferred leader only if no other replica can be.
+//! 2. A partition has a replica in its topic's `leader.rack`, and its replicas span as many racks
+//!    as possible.
+//! 3. All brokers have the same number of replicas of the topic (within 1, as far as racks allow).
+//!    The remainder goes to the brokers with the fewest replicas overall.
+//! 4. All brokers are the preferred leader of the same number of the topic's partitions (within 1).
+//!    Subject to that, preferred leaders are balanced over all topics.
 //!
-//! Balance within a topic has priority because a single hot topic is the common case. The totals stay balanced because
-//! the remainder goes to the least loaded brokers.
+//! Balance within a topic has priority because a single hot topic is the common case. The totals
+//! stay balanced because the remainder goes to the least loaded brokers.
 
 use super::image::{Image, Placement, Topic};
 use raft::NodeId;
@@ -58,8 +59,8 @@ impl Load {
     }
 }
 
-/// Returns the brokers of an image with their current load and with no disk marked as full. `growing` is the existing
-/// topic to which partitions are being added, if any.
+/// Returns the brokers of an image with their current load and with no disk marked as full.
+/// `growing` is the existing topic to which partitions are being added, if any.
 pub fn candidates(image: &Image, growing: Option<&Topic>) -> Vec<Candidate> {
     let mut loads: BTreeMap<NodeId, Load> =
         image.brokers().map(|broker| (broker.id, Load::default())).collect();
@@ -89,14 +90,17 @@ pub fn candidates(image: &Image, growing: Option<&Topic>) -> Vec<Candidate> {
 /// Assigns `factor` replicas to each of `partitions` new partitions, preferred leader first.
 ///
 /// # Panics
-/// Panics if `factor` is zero or exceeds the number of candidates. The caller must reject such requests first.
+/// Panics if `factor` is zero or exceeds the number of candidates. The caller must reject such
+/// requests first.
 pub fn place(candidates: Vec<Candidate>, partitions: usize, factor: usize) -> Vec<Vec<NodeId>> {
     place_with_rack(candidates, partitions, factor, None)
 }
 
-/// Assigns replicas as [`place`] does, with one of each partition in `leader_rack` if that rack has a candidate.
+/// Assigns replicas as [`place`] does, with one of each partition in `leader_rack` if that rack has
+/// a candidate.
 ///
-/// The order of the replicas ignores the rack, so that leaders are balanced again if the setting is removed.
+/// The order of the replicas ignores the rack, so that leaders are balanced again if the setting is
+/// removed.
 pub fn place_with_rack(
     mut candidates: Vec<Candidate>,
     partitions: usize,
@@ -119,8 +123,9 @@ pub fn place_with_rack(
     sets.iter().zip(&leaders).map(ordered).collect()
 }
 
-/// Chooses a broker for one more replica in addition to `others`, among the brokers that `is_eligible` accepts. Prefers a
-/// disk that is not full, then the least used rack, then the lowest load.
+/// Chooses a broker for one more replica in addition to `others`, among the brokers that
+/// `is_eligible` accepts. Prefers a disk that is not full, then the least used rack, then the
+/// lowest load.
 pub fn successor(
     candidates: &mut [Candidate],
     others: &[NodeId],
@@ -146,8 +151,8 @@ pub fn successor(
     Some(node)
 }
 
-/// Chooses `factor` candidates. Prefers disks that are not full, then `leader_rack` for the first replica, then the
-/// least used rack, then the lowest load.
+/// Chooses `factor` candidates. Prefers disks that are not full, then `leader_rack` for the first
+/// replica, then the least used rack, then the lowest load.
 fn choose_replicas(
     candidates: &mut [Candidate],
     factor: usize,
@@ -176,9 +181,10 @@ fn choose_replicas(
     chosen
 }
 
-/// Chooses the preferred leader of each replica set greedily, then improves the choice until no chain of leadership
-/// transfers makes it more even. Each broker is in `k` or `k + 1` sets, so a choice that is balanced within 1 exists.
-/// By the integrality of flows, a choice that no augmenting chain improves is such a choice.
+/// Chooses the preferred leader of each replica set greedily, then improves the choice until no
+/// chain of leadership transfers makes it more even. Each broker is in `k` or `k + 1` sets, so a
+/// choice that is balanced within 1 exists. By the integrality of flows, a choice that no
+/// augmenting chain improves is such a choice.
 fn choose_leaders(candidates: &mut [Candidate], sets: &[Vec<usize>]) -> Vec<usize> {
     let mut balancer = LeaderBalancer { leaders: Vec::with_capacity(sets.len()), sets, candidates };
     for set in sets {
@@ -211,9 +217,9 @@ impl LeaderBalancer<'_> {
         }
     }
 
-    /// Returns whether moving one leadership from `from` to `to` is an improvement. In order of priority, it is one if
-    /// it leaves a full disk, if it balances the topic better, or if it keeps the topic's balance and improves the
-    /// overall balance.
+    /// Returns whether moving one leadership from `from` to `to` is an improvement. In order of
+    /// priority, it is one if it leaves a full disk, if it balances the topic better, or if it
+    /// keeps the topic's balance and improves the overall balance.
     fn is_improvement(&self, from: usize, to: usize) -> bool {
         let is_full =
             |index: usize| self.candidates.get(index).is_some_and(|candidate| candidate.is_full);
@@ -228,7 +234,8 @@ impl LeaderBalancer<'_> {
         from_topic > to_topic + 1 || (from_topic == to_topic + 1 && from_all > to_all + 1)
     }
 
-    /// Transfers one leadership along a chain of brokers. Returns `false` if no such transfer is an improvement.
+    /// Transfers one leadership along a chain of brokers. Returns `false` if no such transfer is an
+    /// improvement.
     fn improve(&mut self) -> bool {
         (0..self.candidates.len()).any(|from| {
             let Some(chain) = self.find_chain(from) else { return false };
@@ -244,8 +251,9 @@ impl LeaderBalancer<'_> {
         })
     }
 
-    /// Returns the shortest chain of `(partition, new leader)` transfers from `from` to a broker that should lead one
-    /// more partition. The search is breadth-first and visits each broker once.
+    /// Returns the shortest chain of `(partition, new leader)` transfers from `from` to a broker
+    /// that should lead one more partition. The search is breadth-first and visits each broker
+    /// once.
     fn find_chain(&self, from: usize) -> Option<Vec<(usize, usize)>> {
         let mut predecessors: BTreeMap<usize, (usize, usize)> = BTreeMap::new();
         let mut queue = VecDeque::from([from]);

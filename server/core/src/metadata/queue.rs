@@ -1,7 +1,8 @@
 //! The definitions of queues: their settings, their topics, and where they start in each partition.
 //!
-//! The progress of a queue is in the partitions' own logs, under the id of a [`Cursor`]. A reset or a deletion only
-//! replaces or removes cursors here, so it is atomic and needs no partition to be available.
+//! The progress of a queue is in the partitions' own logs, under the id of a [`Cursor`]. A reset or
+//! a deletion only replaces or removes cursors here, so it is atomic and needs no partition to be
+//! available.
 
 use super::apply_limits::NUMBER_BYTES_MAX;
 use crate::queue::QueueSettings;
@@ -28,7 +29,8 @@ pub struct Queue {
 pub struct QueueTopic {
     /// The metadata revision of the subscription.
     pub since: u64,
-    /// The cursors by partition. Any other partition, such as one that is added later, is read from offset 0.
+    /// The cursors by partition. Any other partition, such as one that is added later, is read from
+    /// offset 0.
     pub cursors: BTreeMap<u32, Cursor>,
 }
 

@@ -1,4 +1,5 @@
-//! Compares a node's replicas with those that the image assigns to it, and plans the changes, as a pure function.
+//! Compares a node's replicas with those that the image assigns to it, and plans the changes, as a
+//! pure function.
 //!
 //! | on this node | in the image | action |
 //! |---|---|---|
@@ -54,16 +55,16 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Compares the replicas on `node` with those that the image assigns to it. `command_tuning` holds the log settings for
-    /// coordinators.
+    /// Compares the replicas on `node` with those that the image assigns to it. `command_tuning`
+    /// holds the log settings for coordinators.
     pub fn new(image: &Image, node: NodeId, local: &LocalReplicas, command_tuning: Tuning) -> Self {
         let partitions = image.hosted_by(node).map(|(_, placement)| placement.group);
         let groups = partitions.chain(local.held.keys().copied()).collect();
         Self::for_groups(groups, image, node, local, command_tuning)
     }
 
-    /// Returns the same plan as [`Plan::new`], provided that the plan for `previous` was carried out in full. It skips the
-    /// open replicas of unchanged topics.
+    /// Returns the same plan as [`Plan::new`], provided that the plan for `previous` was carried
+    /// out in full. It skips the open replicas of unchanged topics.
     #[doc(hidden)]
     pub fn since(
         previous: &Image,
@@ -132,7 +133,8 @@ impl Plan {
             name: image.name_of(group),
             incarnation,
             takes_over: image.takes_over(group, node),
-            // A group that has moved already has members, so none of its replicas may bootstrap it again.
+            // A group that has moved already has members, so none of its replicas may bootstrap it
+            // again.
             voters: if image.has_moved(group) {
                 Vec::new()
             } else {
@@ -158,8 +160,9 @@ impl Plan {
     }
 }
 
-/// Returns the versions of topics that only one of the images has. Images share every topic that is unchanged between them,
-/// and each change of a group's moves or incarnations also sets its replicas.
+/// Returns the versions of topics that only one of the images has. Images share every topic that is
+/// unchanged between them, and each change of a group's moves or incarnations also sets its
+/// replicas.
 fn changed_topics<'a>(previous: &'a Image, image: &'a Image) -> Vec<&'a Topic> {
     let mut changed = Vec::new();
     let mut earlier = previous.topics().peekable();
@@ -364,7 +367,8 @@ mod tests {
         );
     }
 
-    /// Returns the numbers of groups to open, replace and remove on a node that holds group 1 with this arrival record.
+    /// Returns the numbers of groups to open, replace and remove on a node that holds group 1 with
+    /// this arrival record.
     fn plan_with(image: &Image, node: u64, arrival: Option<Arrival>) -> (usize, usize, usize) {
         let group = GroupId::new(1);
         let arrivals = arrival.map(|arrival| (group, arrival)).into_iter().collect();

@@ -16,7 +16,8 @@ pub struct Registration {
     pub peer: String,
     /// The rack that the broker is in.
     pub rack: Option<String>,
-    /// The id of the broker's data directory. The same node id with a different directory is a different node.
+    /// The id of the broker's data directory. The same node id with a different directory is a
+    /// different node.
     pub disk: Uuid,
 }
 
@@ -27,7 +28,8 @@ pub enum BrokerState {
     /// The broker can lead partitions and receive new replicas.
     #[default]
     Active,
-    /// The broker keeps its replicas but receives no new ones, and leads only where no other replica can.
+    /// The broker keeps its replicas but receives no new ones, and leads only where no other
+    /// replica can.
     Draining,
     /// The broker is drained and its replicas are reassigned. It is then removed from the cluster.
     Leaving,
@@ -44,6 +46,6 @@ impl BrokerState {
     }
 }
 
-/// The advertised address of each of a broker's Kafka listeners, by listener name. A client receives the addresses for
-/// the listener that it connected to.
+/// The advertised address of each of a broker's Kafka listeners, by listener name. A client
+/// receives the addresses for the listener that it connected to.
 pub type Listeners = BTreeMap<String, String>;

@@ -28,8 +28,8 @@ use table::{
     RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS, VALUE_SCHEMA_VALIDATION,
 };
 
-/// The settings of a topic: the explicitly set values by name, and the effective values. The values are parsed once, on
-/// construction.
+/// The settings of a topic: the explicitly set values by name, and the effective values. The values
+/// are parsed once, on construction.
 #[derive(Debug, Clone)]
 pub struct Settings {
     overrides: BTreeMap<String, String>,
@@ -71,22 +71,24 @@ pub struct Tuning {
     pub roll: Roll,
 }
 
-/// The maximum segment size of a command log. Such a log is purged up to its last sealed segment, and the rest is
-/// replayed at startup. This limit therefore bounds both the log size and the replay time, however large record
-/// segments are. A checkpoint is written with each segment, so the limit is above the maximum size of a coordinator's
-/// checkpoint, 12 MiB.
+/// The maximum segment size of a command log. Such a log is purged up to its last sealed segment,
+/// and the rest is replayed at startup. This limit therefore bounds both the log size and the
+/// replay time, however large record segments are. A checkpoint is written with each segment, so
+/// the limit is above the maximum size of a coordinator's checkpoint, 12 MiB.
 const COMMAND_SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
 /// The size at which a segment ends even if `segment.bytes` is larger.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// The time after which a write is flushed even if `flush.ms` is larger.
 const FLUSH_INTERVAL_MAX: Duration = Duration::from_hours(1);
-/// The slowest link between brokers over which a forwarded batch must arrive before its request times out.
+/// The slowest link between brokers over which a forwarded batch must arrive before its request
+/// times out.
 const TRANSFER_BYTES_PER_SECOND_MIN: usize = 2 << 20;
 
 impl Tuning {
-    /// Returns the settings for the command log of the metadata group or a coordinator, given the node's
-    /// `segment_bytes`. Commands are always flushed, so that they are at least as durable as any record.
+    /// Returns the settings for the command log of the metadata group or a coordinator, given the
+    /// node's `segment_bytes`. Commands are always flushed, so that they are at least as durable as
+    /// any record.
     pub fn of_commands(segment_bytes: u64) -> Self {
         let bytes = segment_bytes.min(COMMAND_SEGMENT_BYTES_MAX);
         Self { flush: FlushPolicy::Always, roll: Roll { bytes: Some(bytes), ms: None } }
@@ -146,8 +148,8 @@ pub fn check_together(values: &BTreeMap<String, String>, feature_level: u32) -> 
     Settings::of(canonical_values(values, require_level)?).check_consistent()
 }
 
-/// Returns the settings that the topic of the built-in schema registry must have. Other registries require the same
-/// cleanup policy, so the topic can be handed over as it is.
+/// Returns the settings that the topic of the built-in schema registry must have. Other registries
+/// require the same cleanup policy, so the topic can be handed over as it is.
 pub fn registry_topic_settings() -> BTreeMap<String, String> {
     let settings =
         [(SCHEMA_REGISTRY_BUILTIN, "true"), (CLEANUP_POLICY, "compact"), (FLUSH_POLICY, "always")];
@@ -160,7 +162,8 @@ impl Settings {
         Self { values: EffectiveSettings::of(&SettingsTextView(&overrides)), overrides }
     }
 
-    /// Returns a copy with already validated `changes` applied. `None` resets a setting to its default.
+    /// Returns a copy with already validated `changes` applied. `None` resets a setting to its
+    /// default.
     #[must_use]
     pub fn with(&self, changes: &BTreeMap<String, Option<String>>) -> Self {
         let mut overrides = self.overrides.clone();
@@ -233,8 +236,8 @@ impl Settings {
         self.values.batch_bytes_max
     }
 
-    /// Returns the extra time that a request between brokers gets to transfer the topic's largest batch. It is zero
-    /// with default settings.
+    /// Returns the extra time that a request between brokers gets to transfer the topic's largest
+    /// batch. It is zero with default settings.
     #[doc(hidden)]
     pub fn transfer_time(&self) -> Duration {
         let seconds = self.batch_bytes_max() / TRANSFER_BYTES_PER_SECOND_MIN;
@@ -257,8 +260,8 @@ impl Settings {
         self.values.compaction_lag
     }
 
-    /// Returns whether records are removed only by compaction. Such a topic cannot be trimmed, and a fetch of a removed
-    /// offset continues at the next available record.
+    /// Returns whether records are removed only by compaction. Such a topic cannot be trimmed, and
+    /// a fetch of a removed offset continues at the next available record.
     pub fn is_compacted_only(&self) -> bool {
         self.values.is_compacted_only
     }
@@ -357,7 +360,8 @@ impl<'a> SettingsTextView<'a> {
         self.text(name).parse().ok().or_else(default).unwrap_or(0)
     }
 
-    /// Returns a limit, or `None` for no limit. An unparsable value means no limit, so that it never deletes data.
+    /// Returns a limit, or `None` for no limit. An unparsable value means no limit, so that it
+    /// never deletes data.
     fn limit(&self, name: &'static str) -> Option<u64> {
         self.text(name).parse().ok()
     }

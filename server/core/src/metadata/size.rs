@@ -1,5 +1,5 @@
-//! An upper bound on the encoded size of an image. A metadata checkpoint is a single codec value, so any command that
-//! could make the image exceed the codec's size limit is rejected.
+//! An upper bound on the encoded size of an image. A metadata checkpoint is a single codec value,
+//! so any command that could make the image exceed the codec's size limit is rejected.
 
 use super::access::user_bytes;
 use super::apply_limits::{
@@ -110,10 +110,11 @@ fn growth(command: &Command) -> usize {
         Command::ChangeRules { add, .. } => add.iter().map(Rule::bytes).sum(),
         Command::SetToken { token, .. } => token.as_ref().map_or(0, Token::bytes),
         Command::SetQuota { owner, .. } => owner.bytes(),
-        // Revoking access must always succeed. The number of recorded deletions has a limit of its own.
+        // Revoking access must always succeed. The number of recorded deletions has a limit of its
+        // own.
         Command::DeleteUser { .. }
-        // A broker whose address changed must be able to register. Brokers are few, and the codec's limit has headroom
-        // for them.
+        // A broker whose address changed must be able to register. Brokers are few, and the codec's
+        // limit has headroom for them.
         | Command::Register(_)
         | Command::Found { .. }
         | Command::DeleteTopic { .. }
@@ -181,7 +182,8 @@ mod tests {
     use std::collections::BTreeMap;
     use uuid::Uuid;
 
-    /// Returns an image with three brokers, coordinators and as many topics as fit, and the error for the next topic.
+    /// Returns an image with three brokers, coordinators and as many topics as fit, and the error
+    /// for the next topic.
     fn full_image() -> (Image, Error) {
         let mut image = Image::default();
         for id in 1..=3 {

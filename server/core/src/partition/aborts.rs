@@ -1,8 +1,8 @@
 //! The index of a partition's aborted transactions.
 //!
-//! Each replica writes the index while it applies abort markers. It is kept in the state store, because it grows with the
-//! log and would not fit into a checkpoint. Storing a checkpoint flushes the rows before it, and the replay after a
-//! restart writes the later ones again.
+//! Each replica writes the index while it applies abort markers. It is kept in the state store,
+//! because it grows with the log and would not fit into a checkpoint. Storing a checkpoint flushes
+//! the rows before it, and the replay after a restart writes the later ones again.
 //!
 //! Rows are pruned after their entries are purged, which can overtake a reader of those entries. A
 //! reader therefore takes its [`AbortIndex`] before it reads the log, and a lookup that may have
@@ -28,7 +28,8 @@ struct Row {
     stable_offset: u64,
 }
 
-/// The rows of one replica. Only rows below `end` are valid: later ones may describe entries that the log has lost.
+/// The rows of one replica. Only rows below `end` are valid: later ones may describe entries that
+/// the log has lost.
 #[derive(Clone)]
 pub struct AbortIndex {
     state: State,

@@ -1,7 +1,8 @@
 //! The append path of a partition.
 //!
-//! A batch without a producer id goes straight to the log and takes no lock here. A batch with a producer id is claimed
-//! first (see [`crate::producers::ProducerStateManager`]), and may have to wait:
+//! A batch without a producer id goes straight to the log and takes no lock here. A batch with a
+//! producer id is claimed first (see [`crate::producers::ProducerStateManager`]), and may have to
+//! wait:
 //!
 //! | claim result | waits for | result on timeout | result if leadership is lost |
 //! |---|---|---|---|
@@ -9,11 +10,12 @@
 //! | `After`: an earlier batch is not in the log yet | that batch to be appended | not appended | not appended |
 //! | `Early`: the preceding batch is missing | its arrival, for [`GAP_TIMEOUT`] | rejected | not appended |
 //!
-//! The wait for a missing batch starts only when all earlier batches that have arrived are in the log. Time that the
-//! leader spends without a quorum therefore never turns a correct sequence into a gap.
+//! The wait for a missing batch starts only when all earlier batches that have arrived are in the
+//! log. Time that the leader spends without a quorum therefore never turns a correct sequence into
+//! a gap.
 //!
-//! A rejection is definitive, so a replica returns one only after it has confirmed its leadership. A leader that was
-//! deposed without knowing it may lack entries that the new leader has.
+//! A rejection is definitive, so a replica returns one only after it has confirmed its leadership.
+//! A leader that was deposed without knowing it may lack entries that the new leader has.
 
 use super::Partition;
 use crate::producers::{
@@ -29,8 +31,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// How long a batch waits for missing earlier batches. A producer's requests can use several connections and overtake
-/// each other, but are not expected to arrive further apart than this.
+/// How long a batch waits for missing earlier batches. A producer's requests can use several
+/// connections and overtake each other, but are not expected to arrive further apart than this.
 const GAP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A request to append one batch.
@@ -71,7 +73,8 @@ impl From<NotAppended> for Receipt {
 }
 
 impl Partition {
-    /// Appends a batch that has no producer id. `observer` is notified when the batch is in the local log.
+    /// Appends a batch that has no producer id. `observer` is notified when the batch is in the
+    /// local log.
     pub async fn append(
         &self,
         append: BatchAppend,
@@ -90,8 +93,8 @@ impl Partition {
         }
     }
 
-    /// Appends a batch of an idempotent producer at most once and in sequence order. `producers` must be the producer
-    /// state of this partition's state machine.
+    /// Appends a batch of an idempotent producer at most once and in sequence order. `producers`
+    /// must be the producer state of this partition's state machine.
     pub async fn append_once(
         &self,
         append: BatchAppend,
@@ -103,9 +106,10 @@ impl Partition {
 
     /// Appends a batch of an idempotent producer at most once.
     ///
-    /// A caller that passes `connection` submits batches one at a time: it holds back the next batch until `connection` is
-    /// notified that the log has this one. A missing batch cannot arrive in the meantime, so a gap is rejected at once.
-    /// If `required_term` is set, the batch is appended in no other term.
+    /// A caller that passes `connection` submits batches one at a time: it holds back the next
+    /// batch until `connection` is notified that the log has this one. A missing batch cannot
+    /// arrive in the meantime, so a gap is rejected at once. If `required_term` is set, the batch
+    /// is appended in no other term.
     pub async fn append_sequenced(
         &self,
         append: BatchAppend,
@@ -129,8 +133,8 @@ impl Partition {
                 Err(reason) => return reason.into(),
             };
             let claimed = producers.claim(term, &batch, gap_wait);
-            // The batch stops being a twin once the other copy is released or committed, or once a new term has made
-            // the producer state exact.
+            // The batch stops being a twin once the other copy is released or committed, or once a
+            // new term has made the producer state exact.
             is_twin = match claimed {
                 ClaimResult::Twin(_) => true,
                 ClaimResult::Deposed => is_twin,
@@ -175,7 +179,8 @@ impl Partition {
             let _queue_stage = stages::begin(Stage::Turn, Some(self.group.id()));
             tokio::select! {
                 () = change.changed() => {}
-                // A closed role channel means that the group is shutting down, which `leading` then reports.
+                // A closed role channel means that the group is shutting down, which `leading` then
+                // reports.
                 _ = roles.changed() => {}
                 () = sleep_until(until) => {
                     gap_wait = GapWait::Over;
@@ -223,7 +228,8 @@ impl Partition {
     }
 }
 
-/// Reports the progress of a proposal to the producer's claim and to the connection that submitted it.
+/// Reports the progress of a proposal to the producer's claim and to the connection that submitted
+/// it.
 struct ClaimObserver {
     claim: Arc<Claim>,
     connection: Option<Arc<dyn ProposalObserver>>,
@@ -261,7 +267,8 @@ fn timed_out(is_twin: bool) -> Receipt {
     NotAppended::NotLeader { leader: None }.into()
 }
 
-/// Returns an unknown outcome: this copy of the batch is not in the log, but an earlier copy may be.
+/// Returns an unknown outcome: this copy of the batch is not in the log, but an earlier copy may
+/// be.
 fn twin_outcome_unknown() -> Receipt {
     let reason = "leadership was lost before an earlier copy of this batch was committed";
     Receipt::Outcome(Outcome::Unknown(reason.into()))

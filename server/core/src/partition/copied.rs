@@ -1,8 +1,10 @@
-//! The transactions that a mirror or a restore copies into a partition. All of this requires feature level 4.
+//! The transactions that a mirror or a restore copies into a partition. All of this requires
+//! feature level 4.
 //!
-//! The source has committed them, and they keep the offsets of their batches and markers. They have no coordinator and no
-//! `Open` command: a transactional batch without a sequence number begins one. Until its marker arrives, it holds back the
-//! last stable offset. If the copy ends before that, abort markers hide its records.
+//! The source has committed them, and they keep the offsets of their batches and markers. They have
+//! no coordinator and no `Open` command: a transactional batch without a sequence number begins
+//! one. Until its marker arrives, it holds back the last stable offset. If the copy ends before
+//! that, abort markers hide its records.
 
 use protocol::api::{CopyCut, TransactionSpan, TransactionSpans};
 use protocol::batch::Decision;
@@ -43,7 +45,8 @@ impl CopiedTransactions {
         Some(ended)
     }
 
-    /// Commits the transactions that began below `offset`. A delayed duplicate of the command finds none.
+    /// Commits the transactions that began below `offset`. A delayed duplicate of the command finds
+    /// none.
     pub(super) fn commit_below(&mut self, offset: u64) {
         let open = self.spans.open().clone();
         for (producer_id, _) in open.into_iter().filter(|(_, span)| span.first_offset < offset) {

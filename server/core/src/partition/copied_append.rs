@@ -31,7 +31,8 @@ impl Partition {
         self.copied_spans().open().iter().map(marker).collect()
     }
 
-    /// Commits the copied transactions that began below `offset`, because the source no longer has their markers.
+    /// Commits the copied transactions that began below `offset`, because the source no longer has
+    /// their markers.
     pub async fn commit_copied(&self, offset: u64, deadline: Instant) -> Outcome {
         let command = storage::codec::encode(&Entry::CommitCopied { below: offset });
         self.group.propose(Proposal::command(command), deadline).await

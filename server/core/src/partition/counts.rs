@@ -1,12 +1,15 @@
 //! Counts the records that a committed read of a range of offsets returns.
 //!
-//! Markers, aborted records and the gaps that compaction or a copy leaves all take offsets, so a difference of offsets is
-//! only an upper bound. The exact number comes from batch headers. A log is divided into *stretches*, which are its packs
-//! and segments. Each replica counts a stretch once in the background, so a query reads only the stretches at its ends.
+//! Markers, aborted records and the gaps that compaction or a copy leaves all take offsets, so a
+//! difference of offsets is only an upper bound. The exact number comes from batch headers. A log
+//! is divided into *stretches*, which are its packs and segments. Each replica counts a stretch
+//! once in the background, so a query reads only the stretches at its ends.
 //!
 //! Invariants:
-//! - Only offsets below the last stable offset are cached. Their count changes only when they are compacted.
-//! - Counts below the compaction goal are kept in memory only, and are dropped after each compaction pass.
+//! - Only offsets below the last stable offset are cached. Their count changes only when they are
+//!   compacted.
+//! - Counts below the compaction goal are kept in memory only, and are dropped after each
+//!   compaction pass.
 
 use super::aborts::{AbortCursor, is_pruned};
 use super::{Partition, PartitionReadError, StableEnds};
@@ -24,12 +27,13 @@ use storage::{Log, StoredEntry, planted};
 
 /// The number of batch headers that are read at a time.
 const SCAN_HEADERS: usize = 4096;
-/// The length up to which a range is read directly, because that is cheaper than finding its place in a stretch.
+/// The length up to which a range is read directly, because that is cheaper than finding its place
+/// in a stretch.
 const DIRECT_OFFSETS_MAX: u64 = 256;
 /// The maximum number of positions inside stretches that a replica remembers.
 const RANKS_MAX: usize = 128;
-/// The maximum number of uncounted stretches that one count reads. Further ones count by their offsets, which happens only
-/// until the background count has reached them.
+/// The maximum number of uncounted stretches that one count reads. Further ones count by their
+/// offsets, which happens only until the background count has reached them.
 const STRETCH_SCANS_MAX: usize = 4;
 
 /// The cached counts of one replica.
@@ -44,8 +48,8 @@ struct Cache {
     compacted_below: u64,
     /// The start and the number of records of each counted stretch, by its end.
     totals: BTreeMap<u64, (u64, u64)>,
-    /// For the start of a stretch and an offset inside it, the number of records between them. Readers move forward, so
-    /// the next query is usually close to an earlier one.
+    /// For the start of a stretch and an offset inside it, the number of records between them.
+    /// Readers move forward, so the next query is usually close to an earlier one.
     ranks: BTreeMap<(u64, u64), u64>,
     /// The keys of `ranks`, oldest first.
     rank_order: VecDeque<(u64, u64)>,
@@ -73,8 +77,9 @@ impl Partition {
         self.ends_from(self.group.role().term(), &self.group.watermark())
     }
 
-    /// Returns the number of records in each of `ranges` that a committed read returns. Above the last stable offset, it
-    /// includes the records of open transactions. Any replica can count, also below its log start until that is purged.
+    /// Returns the number of records in each of `ranges` that a committed read returns. Above the
+    /// last stable offset, it includes the records of open transactions. Any replica can count,
+    /// also below its log start until that is purged.
     pub async fn count_records(
         &self,
         ranges: Vec<Range<u64>>,
@@ -85,8 +90,8 @@ impl Partition {
         self.count_ranges(ranges, Isolation::Committed, STRETCH_SCANS_MAX).await
     }
 
-    /// Returns the offset that is `records` records after `from`, or before it if that number is negative. The result stays
-    /// within `bounds`.
+    /// Returns the offset that is `records` records after `from`, or before it if that number is
+    /// negative. The result stays within `bounds`.
     pub async fn skip_records(
         &self,
         from: u64,
@@ -162,7 +167,8 @@ impl Partition {
         let log = self.group.log().clone();
         let state = Arc::clone(&self.state);
         let stable = state.transactions.last_stable_offset(&self.group.watermark());
-        // The last stable offset is never below the log start, but a trimmed transaction may still be open.
+        // The last stable offset is never below the log start, but a trimmed transaction may still
+        // be open.
         let open = state.transactions.open().into_iter().filter_map(|open| open.first_offset);
         let stable = open.fold(stable, u64::min);
         let counted = blocking(move || {
@@ -190,13 +196,15 @@ impl Partition {
     }
 }
 
-/// Returns the smallest distance up to `limit` whose `count` reaches `wanted`, or `limit` if there is none.
+/// Returns the smallest distance up to `limit` whose `count` reaches `wanted`, or `limit` if there
+/// is none.
 async fn shortest_distance<F: Future<Output = Result<u64, PartitionReadError>>>(
     wanted: u64,
     limit: u64,
     count: impl Fn(u64) -> F,
 ) -> Result<u64, PartitionReadError> {
-    // A record takes an offset, so the distance is at least `wanted`. In a log without gaps, that is the answer.
+    // A record takes an offset, so the distance is at least `wanted`. In a log without gaps, that
+    // is the answer.
     let mut low = wanted.min(limit);
     let mut high = low;
     while count(high).await? < wanted {
@@ -307,7 +315,8 @@ impl Counter<'_> {
         Ok(stored)
     }
 
-    /// Caches the total of a stretch, and returns whether it is beyond the reach of compaction so far.
+    /// Caches the total of a stretch, and returns whether it is beyond the reach of compaction so
+    /// far.
     fn remember_total(&self, stretch: &Range<u64>, total: u64) -> bool {
         let mut cache = self.counts.0.lock();
         let is_uncompacted = stretch.start >= cache.compacted_below;
@@ -384,8 +393,8 @@ impl Counter<'_> {
         if overlap == span || records == span {
             return Ok(records.min(overlap));
         }
-        // Only the records themselves show which offsets of a compacted batch remain.
-        // After a trim, the packs may start inside the batch, and nothing can be read from before their start.
+        // Only the records themselves show which offsets of a compacted batch remain. After a trim,
+        // the packs may start inside the batch, and nothing can be read from before their start.
         let from = Offset::new(first.max(range.start));
         let stored = self.log.read(from, header.next_offset(), 1)?.pop();
         let Some(stored) = stored else { return Ok(0) };

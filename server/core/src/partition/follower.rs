@@ -1,7 +1,8 @@
 //! Reads from a follower (KIP-392).
 //!
-//! A follower serves only entries that it has applied, so its records, its last stable offset and its aborted
-//! transactions are those that the leader had at some earlier time. A lease bounds how long ago that was.
+//! A follower serves only entries that it has applied, so its records, its last stable offset and
+//! its aborted transactions are those that the leader had at some earlier time. A lease bounds how
+//! long ago that was.
 
 use super::{Partition, PartitionReadError, StableEnds};
 use parking_lot::Mutex;
@@ -13,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a follower serves reads after it requested the last confirmation that it received.
 const LEASE_DURATION: Duration = Duration::from_secs(3);
-/// How long a read waits for a follower to reach its offset. A reader that comes from the leader is usually a little
-/// ahead, and would never leave the leader if it were sent back at once.
+/// How long a read waits for a follower to reach its offset. A reader that comes from the leader is
+/// usually a little ahead, and would never leave the leader if it were sent back at once.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state of a follower that must not change while it holds a lease.
@@ -22,8 +23,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct FollowerState {
     pub leader: NodeId,
     pub term: Term,
-    /// The number of restored checkpoints. A snapshot replaces the open transactions before it moves the watermark, so
-    /// a concurrent read could take the records of an open transaction for committed.
+    /// The number of restored checkpoints. A snapshot replaces the open transactions before it
+    /// moves the watermark, so a concurrent read could take the records of an open transaction for
+    /// committed.
     restores: u64,
 }
 
@@ -31,7 +33,8 @@ pub struct FollowerState {
 #[derive(Debug)]
 pub struct FollowerLease {
     pub state: FollowerState,
-    /// The leader's high watermark when it granted the lease. The follower reaches it before its first read.
+    /// The leader's high watermark when it granted the lease. The follower reaches it before its
+    /// first read.
     initial_end: u64,
     requested_at: Mutex<Instant>,
     revoked: CancellationToken,
@@ -62,7 +65,8 @@ impl FollowerLease {
 }
 
 impl Partition {
-    /// Returns the state of this replica if it is a running follower that is in contact with its leader.
+    /// Returns the state of this replica if it is a running follower that is in contact with its
+    /// leader.
     pub fn follower_state(&self) -> Option<FollowerState> {
         let Role::Following { term, leader: Some(leader) } = self.group.role() else { return None };
         let is_live =
@@ -74,8 +78,8 @@ impl Partition {
         })
     }
 
-    /// Returns the offsets and the in-sync voting followers if this replica leads and has a quorum. Does not wake a
-    /// quiescent group.
+    /// Returns the offsets and the in-sync voting followers if this replica leads and has a quorum.
+    /// Does not wake a quiescent group.
     pub fn readable_followers(&self) -> Option<(StableEnds, Vec<NodeId>)> {
         let term = self.leader_term().ok().filter(|_| self.group.has_quorum())?;
         let followers = self.group.replicas()?.into_iter();
@@ -83,7 +87,8 @@ impl Partition {
         Some((self.ends_from(term, &self.group.watermark()), in_sync.collect()))
     }
 
-    /// Returns a handle that serves reads under `lease`, or `None` if this follower does not reach `offset` in time.
+    /// Returns a handle that serves reads under `lease`, or `None` if this follower does not reach
+    /// `offset` in time.
     pub async fn into_follower(self, lease: Arc<FollowerLease>, offset: u64) -> Option<Self> {
         self.group.request_prompt_commits();
         let end = offset.max(lease.initial_end);
@@ -93,7 +98,8 @@ impl Partition {
         is_caught_up.then(|| Self { follower_lease: Some(lease), ..self })
     }
 
-    /// Returns the current term if this replica may serve reads, as the leader or under a follower's lease.
+    /// Returns the current term if this replica may serve reads, as the leader or under a
+    /// follower's lease.
     pub(super) fn read_term(&self) -> Result<Term, PartitionReadError> {
         let Some(lease) = &self.follower_lease else { return self.leader_term() };
         if lease.is_valid_for(self) {
@@ -103,7 +109,8 @@ impl Partition {
         }
     }
 
-    /// Checks the lease under which this replica serves reads. A leader renews its lease if it has expired.
+    /// Checks the lease under which this replica serves reads. A leader renews its lease if it has
+    /// expired.
     pub(super) async fn confirm_lease(&self, deadline: Instant) -> Result<(), PartitionReadError> {
         if self.follower_lease.is_some() {
             return self.read_term().map(drop);

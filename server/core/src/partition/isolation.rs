@@ -1,8 +1,8 @@
 //! Presents a log with transactions to its readers.
 //!
-//! Kafka clients get every batch with a list of aborted transactions, and filter the records themselves. All other
-//! readers get markers and aborted batches as holes, which they also meet in a compacted log. Backups and mirrors
-//! also get the commit markers.
+//! Kafka clients get every batch with a list of aborted transactions, and filter the records
+//! themselves. All other readers get markers and aborted batches as holes, which they also meet in
+//! a compacted log. Backups and mirrors also get the commit markers.
 //!
 //! A Kafka client drops a producer's batches from the start of a listed transaction to the next
 //! abort marker. So the list of a response never has a transaction whose marker the response skips.
@@ -44,7 +44,8 @@ pub struct PartitionRead {
     pub fetched: PartitionFetchResult,
     /// The offset below which all transactions had ended at the time of the read.
     pub last_stable_offset: u64,
-    /// The aborted transactions that the reader must skip, sorted by first offset. Empty if the leader skipped them.
+    /// The aborted transactions that the reader must skip, sorted by first offset. Empty if the
+    /// leader skipped them.
     pub aborted: Vec<AbortedTransaction>,
 }
 
@@ -102,7 +103,8 @@ impl ReadView {
     }
 }
 
-/// Replaces the batches that the reader must not get with holes. `aborted` has the transactions that overlap them.
+/// Replaces the batches that the reader must not get with holes. `aborted` has the transactions
+/// that overlap them.
 pub(super) fn hide_batches(
     batches: &mut [RecordBatch],
     aborted: &[AbortedTransaction],
@@ -129,7 +131,8 @@ pub(super) fn hide_batches(
 /// by first offset, and removes the batches of all others.
 ///
 /// A repack or a discard can remove an abort marker while an index still has its transaction. If
-/// that transaction were listed, the client would also drop the producer's later, committed batches.
+/// that transaction were listed, the client would also drop the producer's later, committed
+/// batches.
 pub(super) fn list_aborts(
     batches: &mut Vec<RecordBatch>,
     mut aborted: Vec<AbortedTransaction>,
@@ -156,8 +159,8 @@ fn skips_marker(batches: &[RecordBatch], transaction: &AbortedTransaction) -> bo
 }
 
 impl Partition {
-    /// Reads the log as [`raft::Group::read_below`] does, with the aborted transactions that overlap
-    /// the batches. `below` must not exceed the last stable offset.
+    /// Reads the log as [`raft::Group::read_below`] does, with the aborted transactions that
+    /// overlap the batches. `below` must not exceed the last stable offset.
     pub(super) async fn read_with_aborts(
         &self,
         from: Offset,

@@ -1,4 +1,5 @@
-//! Log lookups: the end offset of a leader epoch, the maximum timestamp, and whether new records are available.
+//! Log lookups: the end offset of a leader epoch, the maximum timestamp, and whether new records
+//! are available.
 
 use super::{Freshness, LogEnds, Partition, PartitionReadError, StableEnds};
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
@@ -24,11 +25,11 @@ pub struct EpochEnd {
 }
 
 impl Partition {
-    /// Returns the partition's offset range if `offset` equals the high watermark, and `None` otherwise. Fails unless a
-    /// quorum still follows this replica.
+    /// Returns the partition's offset range if `offset` equals the high watermark, and `None`
+    /// otherwise. Fails unless a quorum still follows this replica.
     ///
-    /// Consumers poll idle partitions with this call constantly, so it does not prevent a group from becoming
-    /// quiescent.
+    /// Consumers poll idle partitions with this call constantly, so it does not prevent a group
+    /// from becoming quiescent.
     pub async fn ends_if_caught_up(
         &self,
         offset: u64,
@@ -38,7 +39,8 @@ impl Partition {
         Ok(ends.map(|stable| stable.ends))
     }
 
-    /// Checks as [`Partition::ends_if_caught_up`] does, for a reader that stops at the end that `isolation` sets.
+    /// Checks as [`Partition::ends_if_caught_up`] does, for a reader that stops at the end that
+    /// `isolation` sets.
     pub async fn ends_if_nothing_to_read(
         &self,
         offset: u64,
@@ -60,7 +62,8 @@ impl Partition {
         self.wait_for_readable(end, Isolation::Uncommitted).await;
     }
 
-    /// Waits until a reader with this isolation can read beyond `end`, or this replica no longer serves reads.
+    /// Waits until a reader with this isolation can read beyond `end`, or this replica no longer
+    /// serves reads.
     pub async fn wait_for_readable(self, end: u64, isolation: Isolation) {
         let mut watermarks = self.group.watch_watermark();
         let mut roles = self.group.watch_role();
@@ -83,8 +86,9 @@ impl Partition {
         }
     }
 
-    /// Returns a future that completes at the next applied entry or role change, provided that this replica leads and still
-    /// has the `known` offsets. The future does not keep the replica in memory.
+    /// Returns a future that completes at the next applied entry or role change, provided that this
+    /// replica leads and still has the `known` offsets. The future does not keep the replica in
+    /// memory.
     pub fn watch_ends(&self, known: StableEnds) -> Option<impl Future<Output = ()> + use<>> {
         // Subscribing before the comparison ensures that no change is missed.
         let mut watermarks = self.group.watch_watermark();
@@ -127,8 +131,9 @@ impl Partition {
         Ok(latest.max(Box::pin(self.latest_remote_time(from.get()..self.local_start())).await?))
     }
 
-    /// Returns the offset from which batch headers describe only readable records, and the latest timestamp between the
-    /// log start and that offset. After a trim into a batch, its header may have the timestamp of a deleted record.
+    /// Returns the offset from which batch headers describe only readable records, and the latest
+    /// timestamp between the log start and that offset. After a trim into a batch, its header may
+    /// have the timestamp of a deleted record.
     async fn latest_time_of_first_batch(
         &self,
     ) -> Result<(Offset, Option<i64>), PartitionReadError> {
@@ -160,8 +165,8 @@ impl Partition {
         Ok(epochs)
     }
 
-    /// Returns the end offset of a leader epoch (KIP-320), or `None` if the epoch is newer than the current one. The
-    /// result is never below an offset that a consumer has read in that epoch.
+    /// Returns the end offset of a leader epoch (KIP-320), or `None` if the epoch is newer than the
+    /// current one. The result is never below an offset that a consumer has read in that epoch.
     pub async fn end_of_epoch(
         &self,
         epoch: u64,
@@ -198,8 +203,9 @@ impl Partition {
     }
 }
 
-/// Returns the leader epochs that have offsets below `below`, oldest first. They follow from the terms of the log's entries
-/// and from its index of packs, so compaction does not change them. Blocks on the disk.
+/// Returns the leader epochs that have offsets below `below`, oldest first. They follow from the
+/// terms of the log's entries and from its index of packs, so compaction does not change them.
+/// Blocks on the disk.
 pub fn epoch_starts(log: &Log, below: u64) -> io::Result<Vec<EpochStart>> {
     loop {
         let purged = log.state().purged;

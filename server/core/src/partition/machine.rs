@@ -1,14 +1,18 @@
 //! The state machine of a partition, which holds the replicated state other than the records.
 //!
-//! Invariants, besides those of the [producer table](crate::producers), the [queues](crate::queue) and the [tier](crate::tier):
+//! Invariants, besides those of the [producer table](crate::producers), the [queues](crate::queue)
+//! and the [tier](crate::tier):
 //!
-//! - A producer has at most one open transaction, and is exempt from eviction exactly while it has one.
-//! - The last stable offset is at or below the first record of every unfinished transaction, including copied ones. An
-//!   ended transaction of a local producer does not hold it back. No entry lowers it.
-//! - The compaction goal never moves backwards, and tombstones are removed only from the compacted part of the log.
+//! - A producer has at most one open transaction, and is exempt from eviction exactly while it has
+//!   one.
+//! - The last stable offset is at or below the first record of every unfinished transaction,
+//!   including copied ones. An ended transaction of a local producer does not hold it back. No
+//!   entry lowers it.
+//! - The compaction goal never moves backwards, and tombstones are removed only from the compacted
+//!   part of the log.
 //!
-//! Besides the limits of the producer table, three constants decide how an entry is applied. Replicas with different values
-//! would diverge, so **a change needs a new feature level**:
+//! Besides the limits of the producer table, three constants decide how an entry is applied.
+//! Replicas with different values would diverge, so **a change needs a new feature level**:
 //!
 //! | constant | decides |
 //! |---|---|
@@ -16,7 +20,8 @@
 //! | `CHAINED_TRANSACTIONS_MAX` in [`protocol::api`] | how far copied transactions hold back the last stable offset |
 //! | `PENDING_EXPIRIES_MAX` in [`crate::compaction`] | which compactions are remembered until their tombstones expire |
 //!
-//! Only the leader enforces [`OPEN_TRANSACTIONS_MAX`](super::OPEN_TRANSACTIONS_MAX), before it proposes.
+//! Only the leader enforces [`OPEN_TRANSACTIONS_MAX`](super::OPEN_TRANSACTIONS_MAX), before it
+//! proposes.
 
 mod checkpoint;
 mod invariants;
@@ -37,14 +42,16 @@ use std::io;
 use std::sync::Arc;
 use storage::planted;
 
-/// A command that a partition's maintenance proposes. It is encoded like the variant of `Entry` with the same index.
+/// A command that a partition's maintenance proposes. It is encoded like the variant of `Entry`
+/// with the same index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Advances the compaction goal.
     Compact(Compact),
 }
 
-/// A command in a partition's log. Add new variants at the end, because logs store the variant index.
+/// A command in a partition's log. Add new variants at the end, because logs store the variant
+/// index.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Entry {
     /// Advances the compaction goal.
@@ -53,7 +60,8 @@ pub(super) enum Entry {
     Open(OpenTransaction),
     /// Changes the progress of queues. Requires feature level 3.
     Queue(QueueCommand),
-    /// Commits the copied transactions that began below an offset, without markers. Requires feature level 4.
+    /// Commits the copied transactions that began below an offset, without markers. Requires
+    /// feature level 4.
     CommitCopied { below: u64 },
     /// Changes the list of objects in the tier. Requires feature level 5.
     Tier(TierCommand),
@@ -64,7 +72,8 @@ pub fn encode_queue_command(command: QueueCommand) -> Vec<u8> {
     storage::codec::encode(&Entry::Queue(command))
 }
 
-/// The state machine of a partition, which tracks producer state, compaction decisions, transactions and queues.
+/// The state machine of a partition, which tracks producer state, compaction decisions,
+/// transactions and queues.
 pub struct PartitionMachine {
     state: Arc<PartitionState>,
 }
@@ -125,7 +134,8 @@ impl Machine for PartitionMachine {
         let Some(decision) = marker.decision().map_err(invalid)? else { return Ok(()) };
         let producer_id = marker.producer_id();
         self.state.transactions.apply_marker(position.term, producer_id, offset.get(), decision)?;
-        // The marker may have ended a copied transaction, while the same producer has one of its own open here.
+        // The marker may have ended a copied transaction, while the same producer has one of its
+        // own open here.
         let is_open = self.state.transactions.is_open(producer_id);
         self.state.producers.set_in_transaction(producer_id, is_open);
         enforce(|| self.check_after_apply(Some(producer_id)));

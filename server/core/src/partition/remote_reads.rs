@@ -1,7 +1,8 @@
 //! Reads, counts and searches the records that a replica has evicted to its [tier](crate::tier).
 //!
-//! Offsets below [`Partition::local_start`] are read from the tier, and all others from the log. An eviction can overtake a
-//! read of the log and remove its records or their aborts, so the reader checks the local start again afterwards.
+//! Offsets below [`Partition::local_start`] are read from the tier, and all others from the log. An
+//! eviction can overtake a read of the log and remove its records or their aborts, so the reader
+//! checks the local start again afterwards.
 
 use super::isolation::StoredBatches;
 use super::{Partition, PartitionReadError, end_offset};
@@ -42,14 +43,16 @@ enum Stretch {
 }
 
 impl Partition {
-    /// Returns the offset below which records are read from the tier, or 0 if the partition is not tiered.
+    /// Returns the offset below which records are read from the tier, or 0 if the partition is not
+    /// tiered.
     pub fn local_start(&self) -> u64 {
         // The survivor of a recovery may lack records whose eviction it has never applied.
         let local_start = |evicted: u64| evicted.max(self.group.log().first_offset().get());
         self.tier().evicted().map_or(0, local_start)
     }
 
-    /// Starts the download that a read of `offset` needs, and returns its completion if the read would have to wait.
+    /// Starts the download that a read of `offset` needs, and returns its completion if the read
+    /// would have to wait.
     pub fn pending_download(&self, offset: u64) -> Option<BoxFuture<'static, ()>> {
         let is_remote =
             offset < self.local_start() && offset >= self.group.watermark().log_start.get();
@@ -137,7 +140,8 @@ impl Partition {
         Ok(records)
     }
 
-    /// Returns the first batch among offsets below the local start whose latest timestamp is at least `timestamp`.
+    /// Returns the first batch among offsets below the local start whose latest timestamp is at
+    /// least `timestamp`.
     pub(super) async fn find_remote(
         &self,
         timestamp: i64,
@@ -184,7 +188,8 @@ impl Partition {
         Ok(latest.filter(|time| *time >= 0))
     }
 
-    /// Returns the object or else the block at an offset if its summary `suffices`, and downloads the block otherwise.
+    /// Returns the object or else the block at an offset if its summary `suffices`, and downloads
+    /// the block otherwise.
     async fn stretch_at(
         &self,
         tier: &Tier,
@@ -242,7 +247,8 @@ impl Partition {
         self.tier().remote().ok_or(PartitionReadError::Tier(TierReadError::NoLocation))
     }
 
-    /// Returns the error for offsets that cannot be read, and remembers them if their object is at fault.
+    /// Returns the error for offsets that cannot be read, and remembers them if their object is at
+    /// fault.
     pub(super) fn report(
         &self,
         path: &str,
@@ -295,7 +301,8 @@ impl Loaded {
     }
 }
 
-/// Copies a batch, so that a response does not keep its whole block in memory after the cache has evicted it.
+/// Copies a batch, so that a response does not keep its whole block in memory after the cache has
+/// evicted it.
 fn detach(batch: &RecordBatch) -> RecordBatch {
     RecordBatch::stored(Bytes::copy_from_slice(batch.bytes()))
         .unwrap_or_else(|_invalid| batch.clone())

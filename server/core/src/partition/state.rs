@@ -45,8 +45,8 @@ impl PartitionState {
 #[derive(Debug, Clone, Default)]
 pub struct CompactionDecisions {
     compactions: Arc<Mutex<Compactions>>,
-    /// The goal that this replica has reached since it was opened, and the size of the batches that remain below it. Neither
-    /// is replicated.
+    /// The goal that this replica has reached since it was opened, and the size of the batches that
+    /// remain below it. Neither is replicated.
     reached: Arc<Mutex<(Goal, u64)>>,
 }
 
@@ -62,7 +62,8 @@ impl CompactionDecisions {
         self.reached.lock().0
     }
 
-    /// Returns the size of the batches that have records below the goal that this replica has reached.
+    /// Returns the size of the batches that have records below the goal that this replica has
+    /// reached.
     #[doc(hidden)]
     pub fn live_bytes(&self) -> u64 {
         self.reached.lock().1

@@ -1,4 +1,5 @@
-//! The partition operations that maintain a [tier](crate::tier): objects to upload, commands, and checks.
+//! The partition operations that maintain a [tier](crate::tier): objects to upload, commands, and
+//! checks.
 
 use super::isolation::StoredBatches;
 use super::machine::Entry;
@@ -45,7 +46,8 @@ impl Partition {
         if appended.answer == [u8::from(true)] { Ok(()) } else { Err(Unconfirmed::Outdated) }
     }
 
-    /// Reads the next object of `tier` from the log. Returns `None` if its records were trimmed or evicted meanwhile.
+    /// Reads the next object of `tier` from the log. Returns `None` if its records were trimmed or
+    /// evicted meanwhile.
     pub async fn build_object(
         &self,
         tier: &Tier,
@@ -75,7 +77,8 @@ impl Partition {
         Ok(is_intact.then(|| builder.finish(epochs)))
     }
 
-    /// Returns the offsets that neither the tier nor this replica has. On a leader, only a recovery leaves any.
+    /// Returns the offsets that neither the tier nor this replica has. On a leader, only a recovery
+    /// leaves any.
     pub fn tier_gap(&self) -> Option<Range<u64>> {
         let local_start = self.local_start();
         let start = self.tier().snapshot().end.max(self.group.watermark().log_start.get());
@@ -90,7 +93,8 @@ impl Partition {
         unreadable
     }
 
-    /// Returns whether any of these offsets, which may be trimmed, is known to have neither a local copy nor an intact object.
+    /// Returns whether any of these offsets, which may be trimmed, is known to have neither a local
+    /// copy nor an intact object.
     pub fn has_lost(&self, offsets: &Range<u64>) -> bool {
         let tier = self.tier().snapshot();
         let unlisted = [0..tier.start, tier.end..self.local_start()];
@@ -100,8 +104,8 @@ impl Partition {
             .any(|lost| lost.start.max(offsets.start) < lost.end.min(offsets.end))
     }
 
-    /// Downloads the block at an evicted offset anew, and updates what is known to be unreadable. Returns the offsets of the
-    /// block, or of its whole object, if they are lost.
+    /// Downloads the block at an evicted offset anew, and updates what is known to be unreadable.
+    /// Returns the offsets of the block, or of its whole object, if they are lost.
     pub async fn find_loss(
         &self,
         tier: &Tier,

@@ -1,4 +1,5 @@
-//! Appends the batches and markers of transactions, in the order that the [gate](crate::transaction) enforces.
+//! Appends the batches and markers of transactions, in the order that the
+//! [gate](crate::transaction) enforces.
 
 use super::machine::Entry;
 use super::transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction};
@@ -22,7 +23,8 @@ pub struct Enlistment<'a> {
     pub protocol: Protocol,
     /// A ticket of this partition, taken before the coordinator was asked.
     pub ticket: &'a Arc<Ticket>,
-    /// Asks the coordinator for the transaction's serial. It is awaited only if the transaction is not open here.
+    /// Asks the coordinator for the transaction's serial. It is awaited only if the transaction is
+    /// not open here.
     pub serial: BoxFuture<'a, Result<u64, Error>>,
     /// The cluster's time in milliseconds since the Unix epoch.
     pub now_ms: i64,
@@ -34,7 +36,8 @@ impl Partition {
         self.state.transactions.gate.ticket(self.leader_term().ok()?, producer_id)
     }
 
-    /// Appends a batch of a transaction, and first opens the transaction in this partition if necessary.
+    /// Appends a batch of a transaction, and first opens the transaction in this partition if
+    /// necessary.
     pub async fn append_transactional(
         &self,
         append: BatchAppend,
@@ -46,7 +49,8 @@ impl Partition {
         let Enlistment { id, protocol, ticket, serial, now_ms } = enlistment;
         let is_own = |open: &Admitted| open.id == *id && open.epoch == batch.epoch;
         let admitted = || self.state.transactions.admitted(ticket, batch.producer_id);
-        // The turn is not held here: the coordinator may be waiting for the previous marker, which needs it.
+        // The turn is not held here: the coordinator may be waiting for the previous marker, which
+        // needs it.
         let granted =
             if admitted().as_ref().is_some_and(is_own) { None } else { Some(serial.await?) };
         let Some(turn) = ticket.turn(append.deadline).await else {
@@ -87,7 +91,8 @@ impl Partition {
         Ok(receipt)
     }
 
-    /// Puts an `Open` command into the local log. It is replicated together with the batch that follows it.
+    /// Puts an `Open` command into the local log. It is replicated together with the batch that
+    /// follows it.
     async fn open_transaction(
         &self,
         open: OpenTransaction,
@@ -112,8 +117,8 @@ impl Partition {
             .await)
     }
 
-    /// Ends a transaction in this partition. When this returns `Ok`, the transaction is not open here and never will be.
-    /// Appends no marker if it was not open.
+    /// Ends a transaction in this partition. When this returns `Ok`, the transaction is not open
+    /// here and never will be. Appends no marker if it was not open.
     pub async fn end_transaction(
         &self,
         key: TransactionKey,

@@ -1,9 +1,11 @@
 //! The transactions of a partition, derived from its committed entries.
 //!
-//! An `Open` command admits a transaction, its first batch holds back the last stable offset, and its marker ends it.
+//! An `Open` command admits a transaction, its first batch holds back the last stable offset, and
+//! its marker ends it.
 //!
-//! The state machine runs ahead of the published watermark. A reader therefore takes the watermark first, then the last
-//! stable offset, and then the aborts. An abort enters the index before its transaction stops being open.
+//! The state machine runs ahead of the published watermark. A reader therefore takes the watermark
+//! first, then the last stable offset, and then the aborts. An abort enters the index before its
+//! transaction stops being open.
 
 use super::aborts::{AbortCursor, AbortIndex};
 use super::copied::CopiedTransactions;
@@ -62,7 +64,8 @@ struct Applied {
     aborts_end: u64,
     /// The offset after the last commit marker.
     commits_end: u64,
-    /// Whether `commits_end` is unknown, because checkpoints do not have it and no commit has followed the last restore.
+    /// Whether `commits_end` is unknown, because checkpoints do not have it and no commit has
+    /// followed the last restore.
     is_commits_end_lost: bool,
     copied: CopiedTransactions,
 }
@@ -111,8 +114,8 @@ impl PartitionTransactions {
         Self { store: Some((state, group)), ..Self::default() }
     }
 
-    /// Returns the offset below which all transactions have ended. Retention may pass an open transaction, so the
-    /// result is at least the log start offset.
+    /// Returns the offset below which all transactions have ended. Retention may pass an open
+    /// transaction, so the result is at least the log start offset.
     pub fn last_stable_offset(&self, watermark: &Watermark) -> u64 {
         let end = watermark.high_watermark.get();
         if planted!(LsoIsHw) {
@@ -148,7 +151,8 @@ impl PartitionTransactions {
         }
     }
 
-    /// Returns the transaction that a producer has open once all entries in the leader's log are applied.
+    /// Returns the transaction that a producer has open once all entries in the leader's log are
+    /// applied.
     pub(super) fn admitted(&self, ticket: &Ticket, producer_id: i64) -> Option<Admitted> {
         match ticket.latest() {
             Some(GateChange::Opened(admitted)) => Some(admitted),
@@ -258,7 +262,8 @@ impl PartitionTransactions {
         };
     }
 
-    /// Completes [`Self::restore`]. `may_have_commits` tells whether producers may have run transactions in this log.
+    /// Completes [`Self::restore`]. `may_have_commits` tells whether producers may have run
+    /// transactions in this log.
     pub(super) fn restore_copied(&self, copied: CopiedTransactions, may_have_commits: bool) {
         let mut applied = self.applied.lock();
         applied.copied = copied;

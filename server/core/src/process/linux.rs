@@ -84,7 +84,8 @@ pub(crate) fn lower_thread_priority(increment: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the memory left under the limit of this process's control group (cgroups(7), version 2), if it has a limit.
+/// Returns the memory left under the limit of this process's control group (cgroups(7), version 2),
+/// if it has a limit.
 fn cgroup_available() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
     let path = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
@@ -124,7 +125,8 @@ mod tests {
     #[test]
     fn resource_usage_of_the_current_process_is_nonzero() {
         let pid = std::process::id();
-        // The values are not compared with each other, because concurrent tests change them between two reads.
+        // The values are not compared with each other, because concurrent tests change them between
+        // two reads.
         assert!(resident_bytes(pid) > 0 && resident_bytes_max(pid) > 0);
         assert!(threads(pid) > 0 && reads(pid) > 0 && writes(pid) + waits(pid) > 0);
         assert_eq!((cpu(u32::MAX), written_bytes(u32::MAX)), (Duration::ZERO, 0));

@@ -1,7 +1,8 @@
-//! The process layer: resource usage, limits and facts about the machine, as the operating system reports them.
+//! The process layer: resource usage, limits and facts about the machine, as the operating system
+//! reports them.
 //!
-//! `linux` uses `/proc`. `portable` serves macOS, and the tests run it on Linux too. A statistic is zero if the process
-//! has exited, or if the system does not report it.
+//! `linux` uses `/proc`. `portable` serves macOS, and the tests run it on Linux too. A statistic is
+//! zero if the process has exited, or if the system does not report it.
 
 #[cfg(target_os = "linux")]
 mod linux;
@@ -52,7 +53,8 @@ pub fn open_files_max() -> Option<u64> {
     raised_limit(getrlimit(Resource::Nofile), native::OPEN_FILES_CAP)
 }
 
-/// Raises the soft limit on open files as far as the system allows, and logs a warning if that fails.
+/// Raises the soft limit on open files as far as the system allows, and logs a warning if that
+/// fails.
 pub fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let current = raised_limit(limit, native::OPEN_FILES_CAP);
@@ -63,7 +65,8 @@ pub fn raise_open_file_limit() {
     }
 }
 
-/// Returns the lower of the hard limit and `cap`, unless the soft limit is already higher. `None` means no limit.
+/// Returns the lower of the hard limit and `cap`, unless the soft limit is already higher. `None`
+/// means no limit.
 fn raised_limit(limit: Rlimit, cap: Option<u64>) -> Option<u64> {
     let highest = limit.maximum.into_iter().chain(cap).min()?;
     Some(highest.max(limit.current?))

@@ -5,8 +5,8 @@ use std::time::Duration;
 use std::{fs, io};
 use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 
-/// The highest soft limit on open files that a process may request, apart from its hard limit. On macOS, the hard limit
-/// is usually infinite, and setrlimit(2) prescribes at most `OPEN_MAX`.
+/// The highest soft limit on open files that a process may request, apart from its hard limit. On
+/// macOS, the hard limit is usually infinite, and setrlimit(2) prescribes at most `OPEN_MAX`.
 pub(super) const OPEN_FILES_CAP: Option<u64> = Some(10_240);
 
 /// Returns the total user and system CPU time.
@@ -41,7 +41,8 @@ pub fn resident_bytes(pid: u32) -> u64 {
     read(pid, ProcessRefreshKind::nothing().with_memory(), Process::memory)
 }
 
-/// Returns the current resident memory, in bytes, as a lower bound of the peak, which is not available.
+/// Returns the current resident memory, in bytes, as a lower bound of the peak, which is not
+/// available.
 pub fn resident_bytes_max(pid: u32) -> u64 {
     resident_bytes(pid)
 }

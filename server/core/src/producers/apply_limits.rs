@@ -1,20 +1,24 @@
 //! The constants that decide what the producer table keeps when it applies a batch.
 //!
-//! They are part of the replication protocol. A new leader with lower values would append a retry that the previous one
-//! recognizes, and a replica rejects a checkpoint with more batches per producer than it retains. **A change needs a new
-//! feature level.** The same holds for the bits that tell the kinds of [producer ids](super::ProducerId) apart.
+//! They are part of the replication protocol. A new leader with lower values would append a retry
+//! that the previous one recognizes, and a replica rejects a checkpoint with more batches per
+//! producer than it retains. **A change needs a new feature level.** The same holds for the bits
+//! that tell the kinds of [producer ids](super::ProducerId) apart.
 
 use std::time::Duration;
 
-/// The number of batches retained per producer, which equals the maximum that a Kafka producer has in flight.
+/// The number of batches retained per producer, which equals the maximum that a Kafka producer has
+/// in flight.
 pub const RETAINED_BATCHES: usize = 5;
 /// The number of most recent producers that never expire.
 pub(super) const PRODUCERS_RETAINED: usize = 2048;
 /// The maximum number of producers in the table. Each takes up to about 100 bytes in a checkpoint.
 pub(super) const PRODUCERS_MAX: usize = 16_384;
-/// The idle time after which a producer expires: the default of Kafka's `producer.id.expiration.ms`.
+/// The idle time after which a producer expires: the default of Kafka's
+/// `producer.id.expiration.ms`.
 pub(super) const PRODUCER_EXPIRATION: Duration = Duration::from_hours(24);
-/// The maximum number of `Idempotency-Key` values retained. Each takes about 25 bytes in a checkpoint.
+/// The maximum number of `Idempotency-Key` values retained. Each takes about 25 bytes in a
+/// checkpoint.
 pub(super) const KEYS_MAX: usize = 8192;
 
 #[cfg(test)]

@@ -26,7 +26,8 @@ const HASH_MASK: i64 = ONE_SHOT - 1;
 pub struct ProducerId(i64);
 
 impl ProducerId {
-    /// Wraps the id from a batch header. Returns `None` for a negative id, which means that the batch has no producer.
+    /// Wraps the id from a batch header. Returns `None` for a negative id, which means that the
+    /// batch has no producer.
     pub fn new(id: i64) -> Option<Self> {
         (id >= 0).then_some(Self(id))
     }
@@ -51,8 +52,8 @@ impl ProducerId {
         self.0 & (HASHED | TRANSACTIONAL) == 0
     }
 
-    /// Returns a random id for a transactional producer. Unlike a counter, it is not reused after a coordinator has lost
-    /// entries in a recovery.
+    /// Returns a random id for a transactional producer. Unlike a counter, it is not reused after a
+    /// coordinator has lost entries in a recovery.
     pub fn random_transactional() -> Self {
         Self(TRANSACTIONAL | (rand::random::<i64>() & HASH_MASK))
     }
@@ -74,8 +75,9 @@ impl fmt::Display for ProducerId {
     }
 }
 
-/// Returns the 128-bit FNV-1a hash of `name`, folded to 61 bits. The result is stored in logs, so it must be the same
-/// on every node and in every version. Among a million names, the probability of a collision is about 10⁻⁷.
+/// Returns the 128-bit FNV-1a hash of `name`, folded to 61 bits. The result is stored in logs, so
+/// it must be the same on every node and in every version. Among a million names, the probability
+/// of a collision is about 10⁻⁷.
 fn hash(name: &[u8]) -> i64 {
     let hash = fnv_1a(name);
     let folded = (hash ^ (hash >> 64)) & u128::from(HASH_MASK.cast_unsigned());

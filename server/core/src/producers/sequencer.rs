@@ -1,8 +1,9 @@
-//! Orders idempotent appends, using the producer table and the batches that this leader has proposed but not yet
-//! committed.
+//! Orders idempotent appends, using the producer table and the batches that this leader has
+//! proposed but not yet committed.
 //!
-//! A batch is *claimed* before it is proposed, *placed* when it is in the local log, and *applied* when it is
-//! committed, which adds it to the table. It is *released* if it is certain never to enter the log.
+//! A batch is *claimed* before it is proposed, *placed* when it is in the local log, and *applied*
+//! when it is committed, which adds it to the table. It is *released* if it is certain never to
+//! enter the log.
 //!
 //! ```text
 //!   claim ──► claimed ──► placed ──► applied: in the table
@@ -10,18 +11,19 @@
 //!                └─► released: the next batch may be claimed
 //! ```
 //!
-//! A batch is never appended twice. Claims are granted only in a term in which this replica is the leader and ready to
-//! serve. Its blank entry has then been applied, so the table covers all log entries from earlier terms. Every producer
-//! batch that it appends in the term was claimed first. The batch stays claimed until it is in the table or is known
-//! never to enter the log, which is the case when openraft has finished with the proposal without passing it to the
-//! local log. Dropping the proposer or exceeding its deadline has no effect on this, because the proposal owns the
-//! claim ([`raft::ProposalObserver`]). The proposal also carries its term, so openraft rejects it if another leader
-//! wrote between the claim and the append.
+//! A batch is never appended twice. Claims are granted only in a term in which this replica is the
+//! leader and ready to serve. Its blank entry has then been applied, so the table covers all log
+//! entries from earlier terms. Every producer batch that it appends in the term was claimed first.
+//! The batch stays claimed until it is in the table or is known never to enter the log, which is
+//! the case when openraft has finished with the proposal without passing it to the local log.
+//! Dropping the proposer or exceeding its deadline has no effect on this, because the proposal owns
+//! the claim ([`raft::ProposalObserver`]). The proposal also carries its term, so openraft rejects
+//! it if another leader wrote between the claim and the append.
 //!
-//! Batches are never skipped or reordered. A batch is claimed only after its predecessor is placed, so it follows the
-//! predecessor in the log, in the same term. A leader never truncates its log during its own term, and committing an
-//! entry commits all earlier entries. A batch that openraft could still reject (because of a stale lease) is not yet
-//! placed, so its successors wait.
+//! Batches are never skipped or reordered. A batch is claimed only after its predecessor is placed,
+//! so it follows the predecessor in the log, in the same term. A leader never truncates its log
+//! during its own term, and committing an entry commits all earlier entries. A batch that openraft
+//! could still reject (because of a stale lease) is not yet placed, so its successors wait.
 //!
 //! No lock is held across an await, and batches without a producer id take no lock.
 
@@ -40,8 +42,9 @@ use storage::planted;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// How long after a leader change a producer's first batch may still be in flight to the previous leader. It exceeds the
-/// default request timeout of Kafka clients (30 s) and stays well below their delivery timeout (120 s).
+/// How long after a leader change a producer's first batch may still be in flight to the previous
+/// leader. It exceeds the default request timeout of Kafka clients (30 s) and stays well below
+/// their delivery timeout (120 s).
 const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The producer state of a partition, shared between its state machine and the append path.
@@ -87,8 +90,8 @@ pub enum ClaimResult {
     Twin(ProducerChange),
     /// An earlier batch of the producer is not in the log yet.
     After(ProducerChange),
-    /// The preceding batch is missing but may still arrive. If it does not, this batch is rejected, unless the producer
-    /// is unknown: an unknown producer may start at any sequence number.
+    /// The preceding batch is missing but may still arrive. If it does not, this batch is rejected,
+    /// unless the producer is unknown: an unknown producer may start at any sequence number.
     Early(ProducerChange),
     /// The batch conflicts with the current producer state and must not be appended.
     Refused(SequenceRejection),
@@ -113,8 +116,8 @@ pub enum EarlierAttempt {
 }
 
 impl ProducerStateManager {
-    /// Tries to claim the next position in the producer's sequence for `batch`. This replica must be the leader in
-    /// `term` and ready to serve.
+    /// Tries to claim the next position in the producer's sequence for `batch`. This replica must
+    /// be the leader in `term` and ready to serve.
     pub fn claim(
         self: &Arc<Self>,
         term: Term,
@@ -139,7 +142,8 @@ impl ProducerStateManager {
         let is_placed = previous.is_none_or(|previous| previous.is_placed);
         match (verdict, gap_wait) {
             (SequenceVerdict::Duplicate(base_offset), _) => ClaimResult::Duplicate(base_offset),
-            // The batches that fill the gap may be queued behind the one that is not in the log yet.
+            // The batches that fill the gap may be queued behind the one that is not in the log
+            // yet.
             (SequenceVerdict::Rejected(SequenceRejection::Gap { .. }), _) if !is_placed => {
                 ClaimResult::After(inner.add_waiter(self, id))
             }
@@ -169,12 +173,13 @@ impl ProducerStateManager {
         }
     }
 
-    /// Returns whether `batch` may have overtaken the first batch of its producer during a leader change. Call it only in a
-    /// term that this replica leads.
+    /// Returns whether `batch` may have overtaken the first batch of its producer during a leader
+    /// change. Call it only in a term that this replica leads.
     ///
-    /// A producer without state may start at any sequence number, as in Kafka. Shortly after a leader change, however, its
-    /// first batch may still be in flight to the previous leader. Appending a later batch would make the retry of the first
-    /// one fail permanently with a sequence error.
+    /// A producer without state may start at any sequence number, as in Kafka. Shortly after a
+    /// leader change, however, its first batch may still be in flight to the previous leader.
+    /// Appending a later batch would make the retry of the first one fail permanently with a
+    /// sequence error.
     #[doc(hidden)]
     pub fn may_overtake_first_batch(&self, term: Term, batch: &Sequenced) -> bool {
         let Some(id) = ProducerId::new(batch.producer_id).filter(|_| batch.first != 0) else {
@@ -190,7 +195,8 @@ impl ProducerStateManager {
             && inner.leader_changed.is_some_and(|at| at.elapsed() < FIRST_BATCH_TIMEOUT)
     }
 
-    /// Returns whether `batch` repeats one that is committed, or else whether it repeats one that is in flight.
+    /// Returns whether `batch` repeats one that is committed, or else whether it repeats one that
+    /// is in flight.
     #[doc(hidden)]
     pub fn earlier_attempt(&self, batch: &Sequenced) -> Option<EarlierAttempt> {
         let id = ProducerId::new(batch.producer_id)?;
@@ -260,7 +266,8 @@ impl ProducerStateManager {
         self.lock().table.checkpoint()
     }
 
-    /// Replaces the table and drops all in-flight batches, which belong to a term that this replica no longer leads.
+    /// Replaces the table and drops all in-flight batches, which belong to a term that this replica
+    /// no longer leads.
     pub fn restore(&self, table: Table) {
         let mut inner = self.lock();
         inner.table = table;
@@ -295,7 +302,8 @@ impl ProducerStateManager {
 }
 
 impl Inner {
-    /// Starts a new term. Proposals from earlier terms are either in the log by now or never will be.
+    /// Starts a new term. Proposals from earlier terms are either in the log by now or never will
+    /// be.
     fn begin_term(&mut self, term: Term) {
         self.leader_changed = (self.term != Term::default()).then(Instant::now);
         self.term = term;
@@ -346,8 +354,8 @@ impl ProposalObserver for Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        // A batch that was submitted to the log stays claimed until it is applied or the term ends. It can still be
-        // committed after openraft has finished with the proposal.
+        // A batch that was submitted to the log stays claimed until it is applied or the term ends.
+        // It can still be committed after openraft has finished with the proposal.
         if !*self.is_submitted.get_mut() {
             self.manager.release(self.id, self.number);
         }

@@ -14,15 +14,18 @@
 //! | one-shot, already appended | different record count | a different request with the same key |
 //!
 //! Invariants:
-//! - The table holds the [`PRODUCERS_RETAINED`] producers and the [`KEYS_MAX`] keys that wrote last. This part is the same on all
-//!   replicas that have applied the same batches.
-//! - It also holds older producers until they have been idle for [`PRODUCER_EXPIRATION`], up to [`PRODUCERS_MAX`] in total.
-//!   Each replica measures that time by its own clock, from when it applied the batch or loaded the checkpoint. Replicas may
-//!   therefore evict a producer at different times. The log cannot diverge, because only the leader consults the table.
+//! - The table holds the [`PRODUCERS_RETAINED`] producers and the [`KEYS_MAX`] keys that wrote
+//!   last. This part is the same on all replicas that have applied the same batches.
+//! - It also holds older producers until they have been idle for [`PRODUCER_EXPIRATION`], up to
+//!   [`PRODUCERS_MAX`] in total. Each replica measures that time by its own clock, from when it
+//!   applied the batch or loaded the checkpoint. Replicas may therefore evict a producer at
+//!   different times. The log cannot diverge, because only the leader consults the table.
 //! - A producer has 1 to [`RETAINED_BATCHES`] batches, all of its latest epoch.
-//! - Producers and keys have separate eviction orders, in which each appears once, at the place of its last batch.
+//! - Producers and keys have separate eviction orders, in which each appears once, at the place of
+//!   its last batch.
 //! - A producer with an open transaction is never evicted.
-//! - An evicted producer counts as new, so a retry that arrives after the eviction is appended again.
+//! - An evicted producer counts as new, so a retry that arrives after the eviction is appended
+//!   again.
 
 mod invariants;
 
@@ -155,7 +158,8 @@ struct OneShotBatch {
     last_write: u64,
 }
 
-/// The capacity of the table for producers and for keys. The least recently written entries are evicted first.
+/// The capacity of the table for producers and for keys. The least recently written entries are
+/// evicted first.
 #[derive(Debug, Clone, Copy)]
 struct ProducerTableLimits {
     producers_max: usize,
@@ -204,8 +208,8 @@ impl Table {
         }
     }
 
-    /// Classifies a batch according to the table in the module documentation. `in_flight` is the producer's latest
-    /// in-flight batch, which is treated as if it were already in the log.
+    /// Classifies a batch according to the table in the module documentation. `in_flight` is the
+    /// producer's latest in-flight batch, which is treated as if it were already in the log.
     pub(super) fn classify(
         &self,
         batch: &Sequenced,
@@ -299,7 +303,8 @@ impl Table {
         self.producers.contains_key(&id) || self.one_shots.contains_key(&id)
     }
 
-    /// Applies a committed batch. Accepts any batch, including one that a correct leader would not have proposed.
+    /// Applies a committed batch. Accepts any batch, including one that a correct leader would not
+    /// have proposed.
     pub fn apply(&mut self, batch: &Sequenced, base_offset: Offset) {
         let Some(id) = ProducerId::new(batch.producer_id) else { return };
         self.record(id, batch, base_offset);
@@ -395,7 +400,8 @@ impl Table {
         }
     }
 
-    /// Returns the entry of `producers_by_age` that is evicted next, if the table is large enough to evict any.
+    /// Returns the entry of `producers_by_age` that is evicted next, if the table is large enough
+    /// to evict any.
     fn oldest_unpinned(&self) -> Option<(u64, (ProducerId, Instant))> {
         if self.producers.len() <= PRODUCERS_RETAINED.min(self.limits.producers_max) {
             return None;

@@ -1,4 +1,5 @@
-//! One test for each rule of the producer table, and a comparison with a model that keeps the full history.
+//! One test for each rule of the producer table, and a comparison with a model that keeps the full
+//! history.
 
 use super::*;
 use proptest::prelude::*;
@@ -195,7 +196,8 @@ fn an_invalid_producer_table_is_not_restored() {
 
 #[test]
 fn a_full_producer_table_has_a_small_checkpoint() {
-    // A log keeps one checkpoint for each sealed segment. This is 3 % of a segment of the default size.
+    // A log keeps one checkpoint for each sealed segment. This is 3 % of a segment of the default
+    // size.
     const BYTES_MAX: usize = 2 << 20;
     let mut table = Table::default();
     let offset = Offset::new(u64::MAX / 2);
@@ -223,7 +225,8 @@ struct Model {
 }
 
 impl Model {
-    /// Returns the `capacity` most recently written producers of one kind, which are those still retained.
+    /// Returns the `capacity` most recently written producers of one kind, which are those still
+    /// retained.
     fn retained(&self, one_shot: bool, capacity: usize) -> Vec<i64> {
         let mut ids = Vec::new();
         for (batch, _) in self.log.iter().rev() {
@@ -241,7 +244,8 @@ impl Model {
         if !self.retained(one_shot, capacity).contains(&batch.producer_id) {
             return SequenceVerdict::Next;
         }
-        // Collect the batches since the producer's last eviction, because an evicted producer counts as new.
+        // Collect the batches since the producer's last eviction, because an evicted producer
+        // counts as new.
         let mut history = Vec::new();
         for (end, (logged, offset)) in self.log.iter().enumerate() {
             if logged.producer_id == batch.producer_id {

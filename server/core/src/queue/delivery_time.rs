@@ -10,8 +10,8 @@ pub(crate) const SCHEDULE_MS_MAX: u64 = 366 * 24 * 3_600_000;
 /// The length beyond which a value is not parsed.
 const VALUE_BYTES_MAX: usize = 64;
 
-/// Returns the delivery time of a record in milliseconds since the Unix epoch, or why its header is invalid. As in Kafka's
-/// clients, the last header of a name counts.
+/// Returns the delivery time of a record in milliseconds since the Unix epoch, or why its header is
+/// invalid. As in Kafka's clients, the last header of a name counts.
 pub fn delivery_time(record: &RecordRef<'_>) -> Result<Option<i64>, &'static str> {
     let Some((_, value)) = record.headers().filter(|(name, _)| name == DELIVER_AT_HEADER).last()
     else {

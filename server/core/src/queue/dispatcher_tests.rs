@@ -1,4 +1,5 @@
-//! The rules of a queue, and a randomized check that a new leader continues where the previous one stopped.
+//! The rules of a queue, and a randomized check that a new leader continues where the previous one
+//! stopped.
 
 use super::settings::tests::settings;
 use super::*;
@@ -23,7 +24,8 @@ fn advance(queue: &mut Dispatcher, now_ms: i64) {
     queue.advance_to(now_ms, now_ms);
 }
 
-/// Locks the next record of a log of `end` records with three keys. Returns its offset and delivery count.
+/// Locks the next record of a log of `end` records with three keys. Returns its offset and delivery
+/// count.
 fn receive_as(queue: &mut Dispatcher, end: u64, holder: Holder) -> Option<(u64, u16)> {
     loop {
         match queue.next(end)? {
@@ -106,7 +108,8 @@ impl ScheduledLog {
 
 #[test]
 fn any_number_of_scheduled_records_takes_bounded_state_and_delays_no_other() {
-    // The gaps force more spans than a schedule may have, and the dense part more records than their caches hold.
+    // The gaps force more spans than a schedule may have, and the dense part more records than
+    // their caches hold.
     let sparse =
         (0..1500 * 5000).map(|offset: i64| (offset % 5000 == 0).then_some(1000 + offset % 7));
     let dense = (0..200_000).map(|offset: i64| Some(1000 + offset * 7919 % 1000));
@@ -285,7 +288,8 @@ fn the_largest_state_of_all_queues_fits_into_a_checkpoint() {
         let progress = queue.snapshot();
         all.push((progress.extension.clone(), progress));
     }
-    // The codec's limit of 16 MiB counts every integer at its full width. The producers of a partition need a part of it.
+    // The codec's limit of 16 MiB counts every integer at its full width. The producers of a
+    // partition need a part of it.
     let encoded = storage::codec::encode(&(&all, vec![0_u64; 600_000]));
     storage::codec::decode::<(Vec<(progress::Extension, Progress)>, Vec<u64>)>(&encoded).unwrap();
 }

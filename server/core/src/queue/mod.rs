@@ -14,9 +14,9 @@
 //!   receipt    ── the token with which an HTTP worker refers to a delivery
 //! ```
 //!
-//! The leader changes its working copy and replicates the results. It responds to a receive or an acknowledgement only
-//! once they are committed, so a new leader knows every delivery that a worker has seen. No module here uses a clock,
-//! the disk or the network.
+//! The leader changes its working copy and replicates the results. It responds to a receive or an
+//! acknowledgement only once they are committed, so a new leader knows every delivery that a worker
+//! has seen. No module here uses a clock, the disk or the network.
 
 mod delivery_time;
 mod dispatcher;

@@ -1,16 +1,18 @@
 //! The replicated progress of the queues that read a partition.
 //!
-//! Only unfinished records are stored, so neither a backlog nor the records that pass a stuck one take any room. An
-//! update states results instead of steps, which makes it safe to repeat. These types are stored in logs and
-//! checkpoints: add enum variants at the end.
+//! Only unfinished records are stored, so neither a backlog nor the records that pass a stuck one
+//! take any room. An update states results instead of steps, which makes it safe to repeat. These
+//! types are stored in logs and checkpoints: add enum variants at the end.
 //!
 //! Invariants:
-//! - Every unfinished, failed or scheduled record is below `next`, and none is both unfinished and failed.
+//! - Every unfinished, failed or scheduled record is below `next`, and none is both unfinished and
+//!   failed.
 //! - A death belongs to a record that is dead.
-//! - The spans of the [schedule](super::schedule) do not overlap, and each counts at least one record.
+//! - The spans of the [schedule](super::schedule) do not overlap, and each counts at least one
+//!   record.
 //!
-//! No constant decides how an update is applied. Only the leader enforces the limits of a queue, so replicas with
-//! different limits do not diverge.
+//! No constant decides how an update is applied. Only the leader enforces the limits of a queue, so
+//! replicas with different limits do not diverge.
 
 use super::schedule::{ScheduleUpdate, StoredSchedule};
 use crate::invariants::{CheckResult, enforce, ensure, is_small};
@@ -23,13 +25,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use storage::planted;
 use uuid::Uuid;
 
-/// The estimated memory of an unfinished record or a range of dead ones, including the leader's copy and indexes.
+/// The estimated memory of an unfinished record or a range of dead ones, including the leader's
+/// copy and indexes.
 const ENTRY_MEMORY_BYTES: usize = 256;
-/// What an unfinished record or a range of dead ones counts toward the size limit of a checkpoint, which takes every
-/// integer at its full width.
+/// What an unfinished record or a range of dead ones counts toward the size limit of a checkpoint,
+/// which takes every integer at its full width.
 pub(super) const ENTRY_BYTES: usize = 40;
-/// The size at which the queues of a partition stop adding to their state, beyond a small share for each. It is half of
-/// the limit of a checkpoint.
+/// The size at which the queues of a partition stop adding to their state, beyond a small share for
+/// each. It is half of the limit of a checkpoint.
 pub(super) const STATE_BYTES_MAX: usize = 8 << 20;
 
 /// The holder of a lock.
@@ -37,7 +40,8 @@ pub(super) const STATE_BYTES_MAX: usize = 8 << 20;
 pub enum Holder {
     /// Whoever has a receipt with this token. The lock survives a leader change.
     Receipt(u64),
-    /// A Kafka share session. It exists on one broker, so the lock ends with that broker's leadership.
+    /// A Kafka share session. It exists on one broker, so the lock ends with that broker's
+    /// leadership.
     Session(u64),
 }
 
@@ -70,7 +74,8 @@ pub(super) enum Status {
         holder: Holder,
         until_ms: i64,
     },
-    /// The record has failed and awaits its dead letter. `serial` distinguishes its deaths across redrives.
+    /// The record has failed and awaits its dead letter. `serial` distinguishes its deaths across
+    /// redrives.
     Dying {
         serial: u64,
         cause: Box<str>,
@@ -254,8 +259,8 @@ pub(super) fn in_cursor(cursor: u64, result: CheckResult) -> CheckResult {
     result.map_err(|violation| format!("queue cursor {cursor}: {violation}"))
 }
 
-/// A command in a partition's log. A *cursor* is one run of a queue through the partition, and its id is the metadata
-/// revision that subscribed or reset the queue.
+/// A command in a partition's log. A *cursor* is one run of a queue through the partition, and its
+/// id is the metadata revision that subscribed or reset the queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueCommand {
     Update {
@@ -330,8 +335,8 @@ impl PartitionQueues {
         }
     }
 
-    /// Returns the progress of a cursor that exists at metadata `revision` and starts at `start`. Returns `None` if that
-    /// metadata is too old to tell a new cursor from a dropped one.
+    /// Returns the progress of a cursor that exists at metadata `revision` and starts at `start`.
+    /// Returns `None` if that metadata is too old to tell a new cursor from a dropped one.
     #[doc(hidden)]
     pub fn load(&self, cursor: u64, start: u64, revision: u64) -> Option<Progress> {
         let state = self.applied.lock();

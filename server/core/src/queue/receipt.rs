@@ -1,7 +1,7 @@
 //! The receipt of a delivery over HTTP.
 //!
-//! A receipt is not a credential: whoever may read the queue may finish any of its delivered records. Its checksum only
-//! keeps a damaged receipt from naming another record.
+//! A receipt is not a credential: whoever may read the queue may finish any of its delivered
+//! records. Its checksum only keeps a damaged receipt from naming another record.
 
 use crate::error::{Error, ErrorKind};
 use base64::Engine;
@@ -14,7 +14,8 @@ use std::str::FromStr;
 
 /// The maximum length of an encoded receipt.
 const TEXT_BYTES_MAX: usize = 80;
-/// The first character of a receipt. Base64 alone could start with `-`, which a command line takes for a flag.
+/// The first character of a receipt. Base64 alone could start with `-`, which a command line takes
+/// for a flag.
 const PREFIX: char = 'r';
 
 /// Identifies one delivery of a record.

@@ -1,15 +1,18 @@
 //! The records of a partition that wait for their delivery time.
 //!
-//! The delivery times are in the records' own headers, so they are not replicated a second time. Scheduled records are
-//! released in the order of their [slots](Slot), and the replicated state has only the last released slot and a bounded
-//! number of [spans](Span), which say where in the log the others are. Its size therefore does not depend on their number.
-//! The leader caches the earliest slots of each span, and reads a span again when its cache is empty.
+//! The delivery times are in the records' own headers, so they are not replicated a second time.
+//! Scheduled records are released in the order of their [slots](Slot), and the replicated state has
+//! only the last released slot and a bounded number of [spans](Span), which say where in the log
+//! the others are. Its size therefore does not depend on their number. The leader caches the
+//! earliest slots of each span, and reads a span again when its cache is empty.
 //!
 //! Invariants:
-//! - A scheduled record that the queue has read is *pending* if and only if its slot is after `released`.
+//! - A scheduled record that the queue has read is *pending* if and only if its slot is after
+//!   `released`.
 //! - Spans do not overlap, and each pending record is in one.
-//! - A span's `count` is at least the number of its pending records, and `first` is at most their earliest slot. They
-//!   differ only until the leader reads the span again, after records were released, trimmed or compacted.
+//! - A span's `count` is at least the number of its pending records, and `first` is at most their
+//!   earliest slot. They differ only until the leader reads the span again, after records were
+//!   released, trimmed or compacted.
 //! - A cache holds the earliest pending slots of its span, in order.
 
 use crate::invariants::{CheckResult, enforce, ensure, is_small};
@@ -25,7 +28,8 @@ const SPANS_MIN: usize = 16;
 const CACHED_MAX: usize = 1024;
 /// The maximum memory of the caches of one schedule.
 pub const SCHEDULE_BYTES_MAX: usize = SPANS_MAX * CACHED_MAX * size_of::<Slot>();
-/// The number of offsets at which a span takes no more records, so that it can be read again quickly.
+/// The number of offsets at which a span takes no more records, so that it can be read again
+/// quickly.
 const SPAN_OFFSETS_MAX: u64 = 4096;
 
 /// The place of a scheduled record in the order of release.
@@ -162,12 +166,14 @@ impl Schedule {
         &self.stored
     }
 
-    /// Returns whether the order of release has passed a slot, so that a new record in it cannot be pending.
+    /// Returns whether the order of release has passed a slot, so that a new record in it cannot be
+    /// pending.
     pub(super) fn has_passed(&self, slot: Slot) -> bool {
         slot <= self.stored.released
     }
 
-    /// Adds a record that comes after all others in the log. With `is_crowded`, the number of spans does not grow.
+    /// Adds a record that comes after all others in the log. With `is_crowded`, the number of spans
+    /// does not grow.
     pub(super) fn add(&mut self, slot: Slot, is_crowded: bool) {
         let last = self.stored.spans.values().next_back();
         enforce(|| {
@@ -221,7 +227,8 @@ impl Schedule {
         self.put(span, cache);
     }
 
-    /// Begins to read a span that must be recounted, or that has no cache and may be due by `horizon_ms`.
+    /// Begins to read a span that must be recounted, or that has no cache and may be due by
+    /// `horizon_ms`.
     pub(super) fn begin_scan(&self, horizon_ms: i64) -> Option<SpanScan> {
         let due = self.order.iter().take_while(|(first, _)| first.due_ms <= horizon_ms);
         let mut uncached = due.filter(|(_, start)| !self.caches.contains_key(start));
@@ -234,7 +241,8 @@ impl Schedule {
         Some(SpanScan { span: span?.clone(), released, earliest: VecDeque::new(), count: 0 })
     }
 
-    /// Adopts the result of a read, unless the span has changed meanwhile. Returns the number of records that had expired.
+    /// Adopts the result of a read, unless the span has changed meanwhile. Returns the number of
+    /// records that had expired.
     pub(super) fn finish_scan(&mut self, scan: SpanScan) -> u64 {
         let SpanScan { mut span, mut earliest, count, .. } = scan;
         earliest.shrink_to_fit();
@@ -251,7 +259,8 @@ impl Schedule {
         if has_expired { missing } else { 0 }
     }
 
-    /// Drops the records below the log start offset. Returns their number, as far as it is known without a read.
+    /// Drops the records below the log start offset. Returns their number, as far as it is known
+    /// without a read.
     pub(super) fn trim(&mut self, log_start: u64, is_loss: bool) -> u64 {
         let mut removed = 0;
         while let Some(span) =

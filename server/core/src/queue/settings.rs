@@ -14,7 +14,8 @@ use std::time::Duration;
 pub const LOCK_MS: RangeInclusive<u64> = 100..=12 * 3_600_000;
 /// The longest delay or back-off in milliseconds: 7 days.
 pub const DELAY_MS_MAX: u64 = 7 * 24 * 3_600_000;
-/// The maximum number of records of a partition that a queue has read and that are neither finished nor delayed.
+/// The maximum number of records of a partition that a queue has read and that are neither finished
+/// nor delayed.
 pub const UNFINISHED_MAX: u64 = 10_000;
 /// The maximum length of a setting's value.
 const VALUE_BYTES_MAX: usize = 255;
@@ -266,7 +267,8 @@ impl QueueSettings {
         Ok(settings)
     }
 
-    /// Returns the changes that set the given fields of `config`, and restore the defaults of its other fields.
+    /// Returns the changes that set the given fields of `config`, and restore the defaults of its
+    /// other fields.
     pub fn changes_for(config: &QueueConfig) -> SettingChanges {
         let number = |value: Option<u64>| value.map(|value| value.to_string());
         let changes = [
@@ -294,8 +296,9 @@ impl QueueSettings {
         }
     }
 
-    /// Returns the delay after the failure of delivery number `deliveries`. `jitter` is an arbitrary number. It adds up
-    /// to a fifth, so that the records of different workers do not return at the same moment.
+    /// Returns the delay after the failure of delivery number `deliveries`. `jitter` is an
+    /// arbitrary number. It adds up to a fifth, so that the records of different workers do not
+    /// return at the same moment.
     pub(super) fn backoff_after(&self, deliveries: u16, jitter: u64) -> u64 {
         let factor = 2_u64.saturating_pow(deliveries.saturating_sub(1).into());
         let delay = self.backoff_ms.saturating_mul(factor);

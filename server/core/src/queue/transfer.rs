@@ -1,5 +1,5 @@
-//! The form in which backups and mirrors carry the progress of a queue in one partition. Backups store it, so later
-//! releases must keep reading this version.
+//! The form in which backups and mirrors carry the progress of a queue in one partition. Backups
+//! store it, so later releases must keep reading this version.
 
 use super::progress::{CopySource, Extension, Progress, STATE_BYTES_MAX, Status};
 use super::settings::QueueSettings;
@@ -42,7 +42,8 @@ impl Progress {
         Ok(progress)
     }
 
-    /// Adapts the progress to a copy of its partition that ends at `end`. Later records count as unread.
+    /// Adapts the progress to a copy of its partition that ends at `end`. Later records count as
+    /// unread.
     pub fn adapt_to_copy(&mut self, mut source: CopySource, end: u64, settings: &QueueSettings) {
         source.version = source.version.filter(|_| self.next <= end);
         self.next = self.next.min(end);
@@ -54,7 +55,8 @@ impl Progress {
             match record.status {
                 Status::Waiting | Status::Delayed { .. } => continue,
                 Status::Locked { .. } => record.interrupt(settings),
-                // The copy of the dead-letter topic takes no other writes, so the record gets its letter when it dies again.
+                // The copy of the dead-letter topic takes no other writes, so the record gets its
+                // letter when it dies again.
                 Status::Dying { .. } => {
                     self.totals.dead = self.totals.dead.saturating_sub(1);
                     record.interrupt(settings);

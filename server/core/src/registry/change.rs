@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// A request that changes the registry. Brokers exchange the variants by number, so add new ones at the end.
+/// A request that changes the registry. Brokers exchange the variants by number, so add new ones at
+/// the end.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Change {
     Register(Registration),
@@ -288,8 +289,8 @@ fn delete_subject(
     Ok(Decision { records, outcome: ChangeOutcome::SubjectDeleted(numbers.into_iter().collect()) })
 }
 
-/// Checks that no other version needs these. A soft-deleted version still decodes records, so its references can be
-/// soft-deleted but not removed.
+/// Checks that no other version needs these. A soft-deleted version still decodes records, so its
+/// references can be soft-deleted but not removed.
 fn check_deletable(
     catalog: &Catalog,
     subject: &str,
@@ -316,7 +317,8 @@ fn check_deletable(
     Ok(())
 }
 
-/// Returns the records that remove versions, and the subject's settings together with its last version.
+/// Returns the records that remove versions, and the subject's settings together with its last
+/// version.
 fn removals(catalog: &Catalog, subject: &str, numbers: &BTreeSet<i32>) -> Vec<Record> {
     let mut records = Vec::new();
     if catalog.versions(subject, Deleted::Include).count() == numbers.len() {

@@ -1,4 +1,5 @@
-//! Compares the schema of a request with the versions of a subject. These calls parse schemas, so they block.
+//! Compares the schema of a request with the versions of a subject. These calls parse schemas, so
+//! they block.
 
 use super::catalog::{Catalog, Deleted, Version, VersionSelector};
 use super::content::{Content, Identity};
@@ -38,8 +39,8 @@ impl<'a> Candidate<'a> {
         Ok(Self { catalog, identity: content.identity(), content, definition })
     }
 
-    /// Returns the last version of a subject that has this schema. With `normalize`, a version also matches if it
-    /// describes the same data in another way.
+    /// Returns the last version of a subject that has this schema. With `normalize`, a version also
+    /// matches if it describes the same data in another way.
     pub fn find(&self, subject: &str, deleted: Deleted, normalize: bool) -> Option<&'a Version> {
         let versions = || self.catalog.versions(subject, deleted).rev();
         let equal = versions().find(|version| version.schema.identity == self.identity);
@@ -57,7 +58,8 @@ impl<'a> Candidate<'a> {
         })
     }
 
-    /// Compares everything but the texts. Serializers send no metadata, and must still find a version that has some.
+    /// Compares everything but the texts. Serializers send no metadata, and must still find a
+    /// version that has some.
     fn may_normalize_to(&self, stored: &Content) -> bool {
         let own = &self.content;
         own.schema_type == stored.schema_type

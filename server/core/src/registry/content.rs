@@ -7,7 +7,8 @@ use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-/// A hash that is equal for schemas that differ only in spelling. It is never stored, so a release may refine it.
+/// A hash that is equal for schemas that differ only in spelling. It is never stored, so a release
+/// may refine it.
 pub(super) type Identity = [u8; 32];
 
 /// The language of a schema, under its name in the API and in the topic.

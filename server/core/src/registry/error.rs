@@ -1,4 +1,5 @@
-//! The errors of the registry, with the codes of Confluent's API. Clients match some of the messages too.
+//! The errors of the registry, with the codes of Confluent's API. Clients match some of the
+//! messages too.
 
 use crate::error::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
@@ -85,7 +86,8 @@ impl From<Error> for RegistryError {
     }
 }
 
-/// Outside the registry's own routes, a refusal means that a record cannot be converted with the schema that it names.
+/// Outside the registry's own routes, a refusal means that a record cannot be converted with the
+/// schema that it names.
 impl From<RegistryError> for Error {
     fn from(error: RegistryError) -> Self {
         match error {

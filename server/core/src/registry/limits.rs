@@ -8,7 +8,8 @@ pub const VERSIONS_MAX: usize = 10_000;
 pub const METADATA_BYTES_MAX: usize = 64 << 10;
 /// The size of the catalog at which it accepts only changes that do not enlarge it.
 pub const CATALOG_BYTES_MAX: usize = 256 << 20;
-/// The size of the catalog at which a node stops loading it. Only another registry can write that much.
+/// The size of the catalog at which a node stops loading it. Only another registry can write that
+/// much.
 pub const LOADED_BYTES_MAX: usize = 2 * CATALOG_BYTES_MAX;
 /// The maximum total size of the earlier versions that one request parses.
 pub const COMPARED_BYTES_MAX: usize = 32 << 20;

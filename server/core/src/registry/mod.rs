@@ -10,15 +10,17 @@
 //!   error limits
 //! ```
 //!
-//! The state is the topic `_schemas`. Every node replays it into a [`Catalog`], whose module lists its own invariants.
-//! While the topic belongs to the built-in registry, these hold as well:
+//! The state is the topic `_schemas`. Every node replays it into a [`Catalog`], whose module lists
+//! its own invariants. While the topic belongs to the built-in registry, these hold as well:
 //!
-//! - A change is appended in one batch, and only at the offset of the catalog that it was decided on.
-//! - An id never stands for two schemas, even after a permanent deletion. The topic is not compacted, so a replay sees
-//!   every id that was ever assigned.
+//! - A change is appended in one batch, and only at the offset of the catalog that it was decided
+//!   on.
+//! - An id never stands for two schemas, even after a permanent deletion. The topic is not
+//!   compacted, so a replay sees every id that was ever assigned.
 //! - A version that another version references is not deleted, so every id can be compiled.
 //!
-//! Records state results, not requests. A release may therefore change a rule or a limit without a feature level.
+//! Records state results, not requests. A release may therefore change a rule or a limit without a
+//! feature level.
 
 mod catalog;
 mod change;

@@ -7,8 +7,8 @@
 //! | `CONFIG` | subject, or null | the compatibility level | resets it |
 //! | `MODE` | subject, or null | the mode | resets it |
 //!
-//! Keys have the field order of Confluent's registry, because compaction compares their bytes once another registry
-//! owns the topic. Karapace writes an empty value where Confluent writes none.
+//! Keys have the field order of Confluent's registry, because compaction compares their bytes once
+//! another registry owns the topic. Karapace writes an empty value where Confluent writes none.
 
 use super::content::{Content, SchemaReference, SchemaType, StoredSchema};
 use super::policy::{Config, Level, Mode};
@@ -18,7 +18,8 @@ use serde_json::Value;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The start of a subject that belongs to one of Confluent's contexts, each of which has its own ids.
+/// The start of a subject that belongs to one of Confluent's contexts, each of which has its own
+/// ids.
 pub(super) const CONTEXT_PREFIX: &str = ":.";
 
 /// A change of the catalog.
@@ -93,7 +94,8 @@ struct ModeValue {
 }
 
 impl Record {
-    /// Parses a record of the topic. Returns `None` for one that changes nothing, and the reason if it is not understood.
+    /// Parses a record of the topic. Returns `None` for one that changes nothing, and the reason if
+    /// it is not understood.
     pub(super) fn parse(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, String> {
         let Key { keytype, subject, version, .. } =
             serde_json::from_slice(key).map_err(|error| format!("its key: {error}"))?;

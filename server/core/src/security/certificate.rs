@@ -1,8 +1,8 @@
 //! Node and user certificates: issuing them with the cluster's own CA, and parsing those of any CA.
 //!
-//! A certificate identifies its holder with a URI: `ottla://CLUSTER/node/1` or `ottla://CLUSTER/user/alice`. This
-//! distinguishes the nodes of different clusters even if they share a CA, and prevents a user from impersonating a
-//! node.
+//! A certificate identifies its holder with a URI: `ottla://CLUSTER/node/1` or
+//! `ottla://CLUSTER/user/alice`. This distinguishes the nodes of different clusters even if they
+//! share a CA, and prevents a user from impersonating a node.
 
 use super::user::UserName;
 use jiff::tz::TimeZone;
@@ -27,10 +27,11 @@ use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 /// The scheme of holder URIs.
 const SCHEME: &str = "ottla://";
-/// The prefix of the URI in which a certificate states when it was issued, in milliseconds since the Unix epoch.
-/// `notBefore` cannot serve, because it is backdated for clocks that are behind.
+/// The prefix of the URI in which a certificate states when it was issued, in milliseconds since
+/// the Unix epoch. `notBefore` cannot serve, because it is backdated for clocks that are behind.
 const ISSUED_PREFIX: &str = "ottla://issued/";
-/// The algorithm of all keys. Every handshake needs a signature, which takes 21 µs with P-256 and 520 µs with P-384.
+/// The algorithm of all keys. Every handshake needs a signature, which takes 21 µs with P-256 and
+/// 520 µs with P-384.
 static KEY_ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
 /// The validity period of a CA certificate, in years.
 pub(super) const CA_VALIDITY_YEARS: i32 = 10;
@@ -223,7 +224,8 @@ impl CertificateAuthority {
         self.cluster
     }
 
-    /// Issues a node certificate that is valid for these host names and addresses, and for the loopback names.
+    /// Issues a node certificate that is valid for these host names and addresses, and for the
+    /// loopback names.
     pub fn for_node(
         &self,
         node: NodeId,

@@ -4,7 +4,8 @@ use super::rule::Rule;
 
 /// The code that matches any pattern type, operation, permission or resource type.
 pub const ANY: i8 = 1;
-/// The pattern type that selects all ACLs that apply to a name, including wildcard and prefixed ones.
+/// The pattern type that selects all ACLs that apply to a name, including wildcard and prefixed
+/// ones.
 pub const MATCH: i8 = 2;
 /// The pattern type of an ACL for one exact name.
 pub const LITERAL: i8 = 3;

@@ -70,7 +70,8 @@ pub struct FirstAdmin {
 }
 
 impl FirstAdmin {
-    /// Reads the first administrator from a node's directory. Returns `None` if the file does not exist.
+    /// Reads the first administrator from a node's directory. Returns `None` if the file does not
+    /// exist.
     pub fn read(folder: &Path) -> io::Result<Option<Self>> {
         let path = folder.join(ADMIN_FILE);
         let invalid = |reason: String| {
@@ -94,7 +95,8 @@ pub struct ClusterFolder {
 }
 
 impl ClusterFolder {
-    /// Creates the directory, with a CA and a first administrator, for a new cluster or an existing unsecured one.
+    /// Creates the directory, with a CA and a first administrator, for a new cluster or an existing
+    /// unsecured one.
     pub fn create(path: &Path, cluster: Uuid) -> io::Result<Self> {
         if path.join(AUTHORITY).exists() {
             let message = format!("{} already contains certificates", path.display());
@@ -125,7 +127,8 @@ impl ClusterFolder {
         Ok(self.load_ca()?.signer.cluster())
     }
 
-    /// Creates the directory of a node, or renews its certificate. Returns the path of that directory.
+    /// Creates the directory of a node, or renews its certificate. Returns the path of that
+    /// directory.
     pub fn issue_node(&self, node: NodeId, hosts: &[String]) -> io::Result<PathBuf> {
         let _lock = self.lock()?;
         let holder = Holder::Node(self.cluster()?, node);

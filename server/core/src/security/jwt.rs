@@ -1,10 +1,12 @@
-//! Validates JWTs (RFC 7519) from an external identity provider against its published keys (RFC 7517).
+//! Validates JWTs (RFC 7519) from an external identity provider against its published keys (RFC
+//! 7517).
 //!
-//! `jsonwebtoken` parses a token and verifies its signature, issuer and audience. This module adds the rules for access
-//! tokens, and checks `exp` and `nbf` itself because the library can only read the system clock.
+//! `jsonwebtoken` parses a token and verifies its signature, issuer and audience. This module adds
+//! the rules for access tokens, and checks `exp` and `nbf` itself because the library can only read
+//! the system clock.
 //!
-//! Only public-key signatures are accepted, and only with a key of the type that the algorithm requires, so a token
-//! cannot choose how it is verified. A malformed token is rejected.
+//! Only public-key signatures are accepted, and only with a key of the type that the algorithm
+//! requires, so a token cannot choose how it is verified. A malformed token is rejected.
 
 mod keys;
 
@@ -19,7 +21,8 @@ pub use keys::KeySet;
 const BYTES_MAX: usize = 16 << 10;
 /// The maximum clock skew between the provider and this node, in seconds.
 const SKEW_MAX: i64 = 30;
-/// The values of the `typ` header that an access token may have (RFC 7519 section 5.1, RFC 9068 section 2.1).
+/// The values of the `typ` header that an access token may have (RFC 7519 section 5.1, RFC 9068
+/// section 2.1).
 const ACCESS_TOKEN_TYPES: [&str; 3] = ["jwt", "at+jwt", "jose"];
 /// The values of the `typ` claim by which Keycloak marks tokens that grant no access.
 const OTHER_KEYCLOAK_TYPES: [&str; 7] = [
@@ -92,10 +95,12 @@ pub fn check(
     Ok(VerifiedToken { user, until })
 }
 
-/// Rejects a token whose claims say that it is not an access token. An ID token has its client as the audience, so the
-/// check of `aud` alone would accept it from a client that is named like the audience.
+/// Rejects a token whose claims say that it is not an access token. An ID token has its client as
+/// the audience, so the check of `aud` alone would accept it from a client that is named like the
+/// audience.
 fn check_purpose(claims: &Claims) -> Result<(), InvalidToken> {
-    // Logout tokens and other security events need no `typ` header, but they have `events` (RFC 8417).
+    // Logout tokens and other security events need no `typ` header, but they have `events` (RFC
+    // 8417).
     if claims.contains_key("events") {
         return reject("it is not an access token");
     }
@@ -109,7 +114,8 @@ fn check_purpose(claims: &Claims) -> Result<(), InvalidToken> {
     Ok(())
 }
 
-/// Parses the header of a token, and checks that it describes an access token with a public-key signature.
+/// Parses the header of a token, and checks that it describes an access token with a public-key
+/// signature.
 fn access_token_header(token: &str) -> Result<Header, InvalidToken> {
     if token.len() > BYTES_MAX {
         return reject(format!("it is longer than {BYTES_MAX} bytes"));
@@ -157,7 +163,8 @@ fn verify(
             Ok(decoded) => return Ok(decoded.claims),
             Err(error) => error,
         };
-        // After a signature mismatch or a key of another type, a later candidate may still verify the token.
+        // After a signature mismatch or a key of another type, a later candidate may still verify
+        // the token.
         if !matches!(error.kind(), ErrorKind::InvalidSignature | ErrorKind::InvalidKeyFormat) {
             return Err(rejection(&error, expected));
         }
@@ -195,7 +202,8 @@ fn valid_until(claims: &Claims, now: i64) -> Result<i64, InvalidToken> {
         },
     };
     let Some(expires) = time_claim("exp")? else { return reject("it has no exp claim") };
-    // A token that is accepted only thanks to the clock skew allowance needs the same allowance for its session.
+    // A token that is accepted only thanks to the clock skew allowance needs the same allowance for
+    // its session.
     let until = if now < expires { expires } else { expires.saturating_add(SKEW_MAX) };
     if now > until {
         return reject("it has expired");

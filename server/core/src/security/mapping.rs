@@ -5,9 +5,9 @@
 //!   RULE:^CN=(.*?),OU=robots.*$/$1/L,DEFAULT
 //! ```
 //!
-//! The first rule whose pattern matches the whole subject determines the name. `L` and `U` convert it to lower or upper
-//! case. `DEFAULT` selects the common name. In Kafka it selects the whole subject, but a subject contains characters
-//! that Ottla does not allow in user names.
+//! The first rule whose pattern matches the whole subject determines the name. `L` and `U` convert
+//! it to lower or upper case. `DEFAULT` selects the common name. In Kafka it selects the whole
+//! subject, but a subject contains characters that Ottla does not allow in user names.
 
 use regex_lite::{Captures, Regex};
 use std::fmt;

@@ -1,6 +1,6 @@
-//! Client quotas: rate limits on produced bytes, fetched bytes, request time, partition mutations and connections. Each
-//! limit is a token bucket that can go into debt, so a request larger than one second's allowance is accepted, and the
-//! client is throttled afterwards.
+//! Client quotas: rate limits on produced bytes, fetched bytes, request time, partition mutations
+//! and connections. Each limit is a token bucket that can go into debt, so a request larger than
+//! one second's allowance is accepted, and the client is throttled afterwards.
 
 use super::user::UserName;
 use crate::error::{Error, ErrorKind};
@@ -33,8 +33,8 @@ pub enum QuotaKind {
     Connections,
 }
 
-/// The entity that a quota applies to: a user, a client id, both, or an IP address. `*` is the default for every entity
-/// that has no quota of its own.
+/// The entity that a quota applies to: a user, a client id, both, or an IP address. `*` is the
+/// default for every entity that has no quota of its own.
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
 )]
@@ -100,7 +100,8 @@ impl QuotaKind {
 }
 
 impl QuotaOwner {
-    /// Returns the entities whose quotas can apply to a client, most specific first, in Kafka's order of precedence.
+    /// Returns the entities whose quotas can apply to a client, most specific first, in Kafka's
+    /// order of precedence.
     pub fn of(user: &str, client_id: &str) -> [Self; 8] {
         let owner = |user: Option<&str>, client_id: Option<&str>| Self {
             user: user.map(str::to_owned),
@@ -252,7 +253,8 @@ impl Bucket {
         self.tokens -= to_f64(u64::try_from(amount).unwrap_or(u64::MAX));
     }
 
-    /// Deducts `amount` unless the bucket is in debt, in which case it returns the time until the debt is repaid.
+    /// Deducts `amount` unless the bucket is in debt, in which case it returns the time until the
+    /// debt is repaid.
     pub fn claim(&mut self, amount: usize, rate: Rate, now: Instant) -> Result<(), Duration> {
         let debt = self.throttle_time(rate, now);
         if !debt.is_zero() {

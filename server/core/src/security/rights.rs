@@ -1,12 +1,12 @@
-//! The permissions of one client: the ACLs that apply to it, compiled so that an authorization check is a lookup
-//! instead of a scan.
+//! The permissions of one client: the ACLs that apply to it, compiled so that an authorization
+//! check is a lookup instead of a scan.
 //!
 //! - A deny ACL overrides all allow ACLs. An operation that no ACL allows is also denied.
-//! - Permission to read, write, delete or alter implies permission to describe; permission to change settings implies
-//!   permission to read them. A denial implies nothing.
-//! - A prefixed ACL applies to every name with that prefix. The prefixes are sorted, and each includes the ACLs of its
-//!   own shorter prefixes. The longest prefix of a name is therefore either the last entry that sorts at or before the
-//!   name, or one of that entry's ancestors.
+//! - Permission to read, write, delete or alter implies permission to describe; permission to
+//!   change settings implies permission to read them. A denial implies nothing.
+//! - A prefixed ACL applies to every name with that prefix. The prefixes are sorted, and each
+//!   includes the ACLs of its own shorter prefixes. The longest prefix of a name is therefore
+//!   either the last entry that sorts at or before the name, or one of that entry's ancestors.
 
 use super::rule::{CLUSTER, Operation, Permission, ResourceKind, Rule, WILDCARD};
 use std::collections::{BTreeMap, HashMap};
@@ -62,7 +62,8 @@ struct ResourceAclTable {
 
 #[derive(Debug)]
 struct PrefixAclEntry {
-    /// The first bytes of `text` as a number. It is compared first, at a quarter of the cost of a string comparison.
+    /// The first bytes of `text` as a number. It is compared first, at a quarter of the cost of a
+    /// string comparison.
     sort_key: u128,
     text: String,
     /// The ACLs of this prefix, merged with those of all its shorter prefixes.
@@ -140,8 +141,8 @@ impl ResourceAclTable {
         self.wildcard.union(literal.unwrap_or_default()).union(prefix.unwrap_or_default())
     }
 
-    /// Returns whether the operation is allowed on at least one resource. An allow ACL that is entirely overridden by
-    /// deny ACLs does not count.
+    /// Returns whether the operation is allowed on at least one resource. An allow ACL that is
+    /// entirely overridden by deny ACLs does not count.
     fn allows_some(&self, operation: Operation) -> bool {
         let with_wildcard_denials =
             |masks: OperationMasks| masks.union(OperationMasks { allowed: 0, ..self.wildcard });
@@ -171,7 +172,8 @@ impl Permissions {
         Self { is_admin: true, ..Self::default() }
     }
 
-    /// Compiles the permissions that `rules` grant to a client with these principals that connects from `host`.
+    /// Compiles the permissions that `rules` grant to a client with these principals that connects
+    /// from `host`.
     pub fn of<'a>(
         principals: &[impl AsRef<str>],
         host: IpAddr,
@@ -215,20 +217,22 @@ impl Permissions {
         self.may(operation, ResourceKind::Cluster, CLUSTER)
     }
 
-    /// Returns whether the caller may create this topic. A denial on the topic overrides a permission on the cluster.
+    /// Returns whether the caller may create this topic. A denial on the topic overrides a
+    /// permission on the cluster.
     pub fn may_create_topic(&self, name: &str) -> bool {
         let is_denied = self.topics.masks_for(name).denied & bit(Operation::Create) != 0;
         (self.may_cluster(Operation::Create) && !is_denied)
             || self.may(Operation::Create, ResourceKind::Topic, name)
     }
 
-    /// Returns whether the client may perform an operation on at least one possible resource of this type.
+    /// Returns whether the client may perform an operation on at least one possible resource of
+    /// this type.
     pub fn may_some(&self, operation: Operation, resource: ResourceKind) -> bool {
         self.is_admin || self.table(resource).allows_some(operation)
     }
 
-    /// Returns the operations in `applicable` that the client may perform on a resource, as a bit set indexed by Kafka's
-    /// operation code.
+    /// Returns the operations in `applicable` that the client may perform on a resource, as a bit
+    /// set indexed by Kafka's operation code.
     pub fn operations(&self, resource: ResourceKind, name: &str, applicable: &[Operation]) -> i32 {
         let allowed = applicable.iter().filter(|operation| self.may(**operation, resource, name));
         allowed.map(|operation| 1 << operation.number()).sum()

@@ -1,4 +1,5 @@
-//! Kafka-compatible ACLs, each of which allows or denies a principal an operation on a resource from a host.
+//! Kafka-compatible ACLs, each of which allows or denies a principal an operation on a resource
+//! from a host.
 
 use super::user::UserName;
 use crate::error::{Error, ErrorKind};
@@ -100,7 +101,8 @@ numbered! {
 }
 
 impl ResourceKind {
-    /// Returns the operations that Kafka defines for this resource type, besides [`Operation::All`].
+    /// Returns the operations that Kafka defines for this resource type, besides
+    /// [`Operation::All`].
     fn operations(self) -> &'static [Operation] {
         use Operation::{
             Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
@@ -139,7 +141,8 @@ numbered! {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
-    /// The principal: `User:alice`, `Role:support` for all users with that role, or `User:*` for all users.
+    /// The principal: `User:alice`, `Role:support` for all users with that role, or `User:*` for
+    /// all users.
     #[schema(example = "User:alice")]
     pub principal: String,
     /// The client's IP address, a network such as `10.1.0.0/16`, or `*` for any host.
@@ -159,7 +162,8 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Rejects an ACL that could never match a request. Only new ACLs are checked, so stored ones always load.
+    /// Rejects an ACL that could never match a request. Only new ACLs are checked, so stored ones
+    /// always load.
     pub fn check(&self) -> Result<(), Error> {
         let reject = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         let texts = [&self.principal, &self.host, &self.name];
@@ -229,7 +233,8 @@ impl Rule {
         }
     }
 
-    /// Returns whether the ACL applies to a user with these principals, which are its name and roles.
+    /// Returns whether the ACL applies to a user with these principals, which are its name and
+    /// roles.
     pub fn matches_principal(&self, principals: &[impl AsRef<str>]) -> bool {
         self.principal == WILDCARD_PRINCIPAL
             || principals.iter().any(|it| self.principal == it.as_ref())
@@ -245,7 +250,8 @@ impl Rule {
         self.permission == Permission::Allow
     }
 
-    /// Returns whether the ACL allows or denies this operation on this resource for the given principals and host.
+    /// Returns whether the ACL allows or denies this operation on this resource for the given
+    /// principals and host.
     pub fn decides(
         &self,
         principals: &[impl AsRef<str>],

@@ -1,4 +1,5 @@
-//! Password verifiers and SCRAM authentication (RFC 5802), with SHA-256 (RFC 7677) and, as in Kafka, SHA-512.
+//! Password verifiers and SCRAM authentication (RFC 5802), with SHA-256 (RFC 7677) and, as in
+//! Kafka, SHA-512.
 //!
 //! ```text
 //!   client                                   node, which has salt, iterations, stored key, server key
@@ -8,8 +9,8 @@
 //!                                        ◄──  v=HMAC(server key, all of the above)
 //! ```
 //!
-//! As in Kafka, names and passwords are used verbatim, without `SASLprep`. Authentication of an unknown user fails at
-//! the last step, like that with a wrong password.
+//! As in Kafka, names and passwords are used verbatim, without `SASLprep`. Authentication of an
+//! unknown user fails at the last step, like that with a wrong password.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -20,8 +21,8 @@ use sha2::{Digest, Sha256, Sha512};
 use std::fmt;
 use subtle::ConstantTimeEq;
 
-/// The iteration count for new passwords. It is the minimum that clients accept, because with `PLAIN` the node does the
-/// hashing.
+/// The iteration count for new passwords. It is the minimum that clients accept, because with
+/// `PLAIN` the node does the hashing.
 const ITERATIONS: u32 = 4096;
 /// The maximum iteration count, which bounds the hashing work of a node.
 pub const ITERATIONS_MAX: u32 = 16_384;
@@ -111,14 +112,16 @@ impl Verifier {
         Self::of_salted(mechanism, salt.to_vec(), ITERATIONS, &salted)
     }
 
-    /// Creates a verifier from a password that the client has already salted and hashed, as Kafka's tools do.
+    /// Creates a verifier from a password that the client has already salted and hashed, as Kafka's
+    /// tools do.
     pub fn of_salted(mechanism: Mechanism, salt: Vec<u8>, iterations: u32, salted: &[u8]) -> Self {
         let client_key = mechanism.mac(salted, b"Client Key");
         let stored_key = mechanism.hash(&client_key);
         Self { iterations, salt, stored_key, server_key: mechanism.mac(salted, b"Server Key") }
     }
 
-    /// Creates a decoy verifier for an unknown user. Its salt is stable for each name, and no password matches it.
+    /// Creates a decoy verifier for an unknown user. Its salt is stable for each name, and no
+    /// password matches it.
     pub fn decoy(mechanism: Mechanism, secret: &[u8], name: &str) -> Self {
         let mut salt = mechanism.mac(secret, name.as_bytes());
         salt.truncate(SALT_BYTES);
@@ -146,7 +149,8 @@ impl Verifier {
     }
 }
 
-/// The verifiers of a user's password, one per mechanism, because Kafka clients choose the mechanism.
+/// The verifiers of a user's password, one per mechanism, because Kafka clients choose the
+/// mechanism.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Password {
     sha_256: Option<Verifier>,
@@ -176,7 +180,8 @@ impl Password {
         }
     }
 
-    /// Returns the verifiers in the form of RFC 5803: `MECHANISM$ITERATIONS:SALT$STOREDKEY:SERVERKEY`.
+    /// Returns the verifiers in the form of RFC 5803:
+    /// `MECHANISM$ITERATIONS:SALT$STOREDKEY:SERVERKEY`.
     pub fn export(&self) -> Vec<String> {
         let export = |mechanism: Mechanism| {
             let Verifier { iterations, salt, stored_key, server_key } = self.verifier(mechanism)?;
@@ -313,11 +318,11 @@ impl Exchange {
         &self.first.name
     }
 
-    /// Verifies the client's final message. On success, returns the server's final message, which proves that the node
-    /// has the user's verifier.
+    /// Verifies the client's final message. On success, returns the server's final message, which
+    /// proves that the node has the user's verifier.
     ///
-    /// Old versions of librdkafka send their client nonce twice. That is harmless on an encrypted connection, and is
-    /// accepted only if `is_private` indicates one.
+    /// Old versions of librdkafka send their client nonce twice. That is harmless on an encrypted
+    /// connection, and is accepted only if `is_private` indicates one.
     pub fn finish(&self, message: &[u8], is_private: bool) -> Option<String> {
         let text = std::str::from_utf8(message).ok()?;
         let (without_proof, proof) = text.rsplit_once(",p=")?;

@@ -1,4 +1,5 @@
-//! The certificates that a node presents: reading them, and choosing one for a client by its SNI (RFC 6066).
+//! The certificates that a node presents: reading them, and choosing one for a client by its SNI
+//! (RFC 6066).
 
 use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
@@ -8,7 +9,8 @@ use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::sync::Arc;
 
-/// Chooses the public certificate for clients that request one of its names, and the node's own for all others.
+/// Chooses the public certificate for clients that request one of its names, and the node's own for
+/// all others.
 #[derive(Debug)]
 pub(super) struct ServerCertificates {
     pub(super) node: Arc<CertifiedKey>,

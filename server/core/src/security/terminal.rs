@@ -1,7 +1,8 @@
 //! Escaping of untrusted text, so that a terminal displays it instead of interpreting it.
 //!
-//! Control characters (C0, DEL and C1) can start escape sequences, and bidirectional controls reorder the text around them.
-//! Both become visible escapes such as `\x1b` and `\u{202e}`. All other characters, including `\`, stay as they are.
+//! Control characters (C0, DEL and C1) can start escape sequences, and bidirectional controls
+//! reorder the text around them. Both become visible escapes such as `\x1b` and `\u{202e}`. All
+//! other characters, including `\`, stay as they are.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -25,7 +26,8 @@ pub fn escape_text(text: &str) -> Cow<'_, str> {
     replace(text, |it| is_unsafe(it) && !matches!(it, '\n' | '\t'), push_escape)
 }
 
-/// Escapes serialized JSON without changing its value. JSON serializers already escape the C0 controls within strings.
+/// Escapes serialized JSON without changing its value. JSON serializers already escape the C0
+/// controls within strings.
 pub fn escape_json(json: &str) -> Cow<'_, str> {
     replace(
         json,

@@ -1,5 +1,5 @@
-//! A node's certificate, key and trusted CAs, and the TLS configuration built from them. The files are reloaded when
-//! they change, and new connections use the new configuration.
+//! A node's certificate, key and trusted CAs, and the TLS configuration built from them. The files
+//! are reloaded when they change, and new connections use the new configuration.
 
 mod clients;
 mod reload;
@@ -52,7 +52,8 @@ const FILES: [&str; 6] =
     [AUTHORITY, CERTIFICATE, KEY, REVOKED, PUBLIC_CERTIFICATE, PUBLIC_CERTIFICATE_KEY];
 /// The files that may be missing.
 const OPTIONAL: [&str; 3] = [REVOKED, PUBLIC_CERTIFICATE, PUBLIC_CERTIFICATE_KEY];
-/// The rate of client handshakes that run on the request threads, about 2 % of a core. The rest run in the background.
+/// The rate of client handshakes that run on the request threads, about 2 % of a core. The rest run
+/// in the background.
 const INLINE_HANDSHAKE_RATE: Rate = Rate { per_second: 50, seconds: 4 };
 
 /// The contents of [`FILES`].
@@ -160,8 +161,8 @@ impl Tls {
         Arc::clone(&self.current().kafka).into()
     }
 
-    /// Performs the handshake with a client. During a connection storm, handshakes run at a lower priority than the
-    /// requests of connected clients.
+    /// Performs the handshake with a client. During a connection storm, handshakes run at a lower
+    /// priority than the requests of connected clients.
     pub async fn accept<S>(&self, acceptor: TlsAcceptor, socket: S) -> io::Result<Secured<S>>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -173,8 +174,9 @@ impl Tls {
             .map_err(with_remedy)
     }
 
-    /// Returns the user that a certificate identifies, or `None` for a certificate of a node or of another cluster.
-    /// Certificates from external CAs are named by the mapping rules, which default to the common name.
+    /// Returns the user that a certificate identifies, or `None` for a certificate of a node or of
+    /// another cluster. Certificates from external CAs are named by the mapping rules, which
+    /// default to the common name.
     pub fn user_of(&self, certificate: &CertificateDer<'_>) -> Option<UserName> {
         let info = certificate::read(certificate).ok()?;
         match info.holder {
@@ -189,8 +191,9 @@ impl Tls {
     }
 }
 
-/// Waits until the certificate of a client or peer becomes invalid, and returns the reason: it expired, it was revoked,
-/// or its CA is no longer trusted. Never completes if there is no certificate.
+/// Waits until the certificate of a client or peer becomes invalid, and returns the reason: it
+/// expired, it was revoked, or its CA is no longer trusted. Never completes if there is no
+/// certificate.
 pub async fn until_invalid(tls: Option<&Tls>, chain: Vec<CertificateDer<'static>>) -> String {
     let Some((tls, (leaf, issuers))) = tls.zip(chain.split_first()) else {
         return std::future::pending().await;
@@ -347,8 +350,9 @@ fn server_config(
     certificates: Arc<impl ResolvesServerCert + 'static>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ServerConfig, String> {
-    // rustls uses P-384 for key exchange whenever the client supports it, regardless of preferences, and P-384 is
-    // several times as expensive. Every client supports P-256 (RFC 8446 §9.1), and most support X25519.
+    // rustls uses P-384 for key exchange whenever the client supports it, regardless of
+    // preferences, and P-384 is several times as expensive. Every client supports P-256 (RFC 8446
+    // §9.1), and most support X25519.
     let mut provider = Arc::unwrap_or_clone(provider());
     provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
     let config = ServerConfig::builder_with_provider(Arc::new(provider))
@@ -371,14 +375,17 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// Returns an HTTP client for requests to other systems. It trusts the system's root certificates and follows no redirect.
+/// Returns an HTTP client for requests to other systems. It trusts the system's root certificates
+/// and follows no redirect.
 ///
-/// On a machine without root certificates, the client serves plain HTTP and fails every HTTPS request.
+/// On a machine without root certificates, the client serves plain HTTP and fails every HTTPS
+/// request.
 pub fn https_client(timeout: Duration) -> reqwest::Client {
     client_builder(timeout).build().unwrap_or_else(|_no_roots| client_without_roots(timeout))
 }
 
-/// Returns an HTTP client for requests to `url`, or explains why this machine cannot verify that server.
+/// Returns an HTTP client for requests to `url`, or explains why this machine cannot verify that
+/// server.
 pub fn client_for(url: &str, timeout: Duration) -> Result<reqwest::Client, String> {
     match client_builder(timeout).build() {
         Ok(client) => Ok(client),
@@ -439,8 +446,9 @@ fn read_file(folder: &Path, name: &str) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Rejects a secret file that is accessible to users other than its owner. A file that root owns may also be readable by
-/// its group, which is how Kubernetes gives a mounted Secret to an unprivileged process.
+/// Rejects a secret file that is accessible to users other than its owner. A file that root owns
+/// may also be readable by its group, which is how Kubernetes gives a mounted Secret to an
+/// unprivileged process.
 fn check_private(path: &Path) -> io::Result<()> {
     let Ok(file) = fs::metadata(path) else { return Ok(()) };
     let mode = file.permissions().mode() & 0o777;

@@ -1,6 +1,6 @@
-//! API tokens, which are passwords for programs. A user can have many tokens, each with its own name and expiry, and
-//! can revoke them individually. The cluster stores only a hash, which suffices because tokens are random and cannot be
-//! guessed.
+//! API tokens, which are passwords for programs. A user can have many tokens, each with its own
+//! name and expiry, and can revoke them individually. The cluster stores only a hash, which
+//! suffices because tokens are random and cannot be guessed.
 
 use super::user::UserName;
 use base64::Engine as _;
@@ -8,7 +8,8 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// The prefix of every token. It distinguishes tokens from passwords and makes leaked tokens easy to search for.
+/// The prefix of every token. It distinguishes tokens from passwords and makes leaked tokens easy
+/// to search for.
 const PREFIX: &str = "ottla_";
 /// The number of random bytes in a token.
 const RANDOM_BYTES: usize = 32;
@@ -24,7 +25,8 @@ pub struct Token {
     pub user: UserName,
     /// The name of the token, unique among the user's tokens.
     pub name: String,
-    /// The last second in which the token is valid, in seconds since the Unix epoch, or `None` if it never expires.
+    /// The last second in which the token is valid, in seconds since the Unix epoch, or `None` if
+    /// it never expires.
     pub expires: Option<i64>,
 }
 

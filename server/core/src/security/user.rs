@@ -6,8 +6,8 @@ use std::fmt;
 
 /// The maximum length of a user name, in bytes.
 const NAME_BYTES_MAX: usize = 255;
-/// The characters that the name of a password user cannot contain. Kafka clients cannot send the first two, and a colon
-/// ends the name in HTTP Basic authentication.
+/// The characters that the name of a password user cannot contain. Kafka clients cannot send the
+/// first two, and a colon ends the name in HTTP Basic authentication.
 const FORBIDDEN: &[char] = &[',', '=', ':'];
 /// Kafka's name for a client that presents no credentials.
 const ANONYMOUS: &str = "ANONYMOUS";
@@ -34,10 +34,11 @@ impl UserName {
         Ok(Self(name.to_owned()))
     }
 
-    /// Checks a name from a certificate or an identity provider, such as `system:serviceaccount:shop:api`.
+    /// Checks a name from a certificate or an identity provider, such as
+    /// `system:serviceaccount:shop:api`.
     ///
-    /// Such a name is never sent with a password, so it may contain the characters that [`UserName::new`] rejects for that
-    /// reason.
+    /// Such a name is never sent with a password, so it may contain the characters that
+    /// [`UserName::new`] rejects for that reason.
     pub fn external(name: &str) -> Result<Self, Error> {
         let reason = if name.is_empty() || name.len() > NAME_BYTES_MAX {
             "a name must have 1 to 255 bytes"
@@ -49,7 +50,8 @@ impl UserName {
         Err(Error::new(ErrorKind::InvalidRequest, format!("user {name:?}: {reason}")))
     }
 
-    /// Checks the name by which an ACL or a quota refers to a user, and rejects common mistakes that would match no client.
+    /// Checks the name by which an ACL or a quota refers to a user, and rejects common mistakes
+    /// that would match no client.
     pub fn referenced(name: &str) -> Result<Self, Error> {
         let kind = name.split_once(':').map(|(kind, _)| kind.to_ascii_lowercase());
         let reason = if matches!(kind.as_deref(), Some("user" | "role" | "group")) {

@@ -1,6 +1,6 @@
-//! The latency breakdown of a request. The task that handles a request carries a task-local list of timed parts, much
-//! like a tracing span. Code that waits records the wait in that list, so intermediate layers do not have to pass it
-//! along.
+//! The latency breakdown of a request. The task that handles a request carries a task-local list of
+//! timed parts, much like a tracing span. Code that waits records the wait in that list, so
+//! intermediate layers do not have to pass it along.
 //!
 //! | stage | time spent |
 //! |---|---|
@@ -18,8 +18,8 @@
 //! | `apply` | applying the committed entries |
 //! | `answer` | sending the response to the client |
 //!
-//! Parts shorter than `PART_MIN` are recorded only if the request is traced, so a fast request costs just a few clock
-//! reads.
+//! Parts shorter than `PART_MIN` are recorded only if the request is traced, so a fast request
+//! costs just a few clock reads.
 
 mod path;
 mod trace;
@@ -80,7 +80,8 @@ impl Stage {
         matches!(self, Self::Quota | Self::Wait)
     }
 
-    /// Returns whether this stage can enclose other stages, in which case only the remaining time is attributed to it.
+    /// Returns whether this stage can enclose other stages, in which case only the remaining time
+    /// is attributed to it.
     const fn is_enclosing(self) -> bool {
         matches!(self, Self::Serve | Self::Forward | Self::Answer)
     }
@@ -95,7 +96,8 @@ pub struct StageInterval {
     pub group: Option<GroupId>,
     /// The node on which the part ran, if the request was forwarded.
     pub node: Option<NodeId>,
-    /// The node that the part waited for: the target of a forwarded request, or the follower that completed the quorum.
+    /// The node that the part waited for: the target of a forwarded request, or the follower that
+    /// completed the quorum.
     pub peer: Option<NodeId>,
     /// The id of the part's trace span, if one has been assigned.
     pub span: Option<u64>,
@@ -137,8 +139,8 @@ impl Stages {
         Self::of_trace(started, None)
     }
 
-    /// Creates an empty list for a request that may belong to a trace. If the trace is sampled, short parts are
-    /// recorded too.
+    /// Creates an empty list for a request that may belong to a trace. If the trace is sampled,
+    /// short parts are recorded too.
     pub fn of_trace(started: Instant, trace: Option<Trace>) -> Self {
         let trace = trace.map_or_else(OnceLock::new, OnceLock::from);
         let parts = Mutex::default();
@@ -283,8 +285,8 @@ pub fn join_trace(trace: Trace) {
     CURRENT.try_with(|stages| stages.0.trace.set(trace).ok()).ok();
 }
 
-/// Merges the parts that another node recorded while it handled a forwarded request. The clocks are not synchronized,
-/// so the network time is assumed to be equal in both directions.
+/// Merges the parts that another node recorded while it handled a forwarded request. The clocks are
+/// not synchronized, so the network time is assumed to be equal in both directions.
 pub fn merge_remote(node: NodeId, group: GroupId, sent_at: Instant, remote: &RemoteStages) {
     let merge = |stages: &Stages| {
         let network_time = sent_at.elapsed().saturating_sub(remote.took);
@@ -334,8 +336,8 @@ impl RemoteStages {
     }
 }
 
-/// A guard for a proposal in progress. It records the proposal's parts on drop, so they are recorded even if the caller
-/// is cancelled.
+/// A guard for a proposal in progress. It records the proposal's parts on drop, so they are
+/// recorded even if the caller is cancelled.
 struct ProposalTimer<'a> {
     group: &'a Group,
     proposed_at: Instant,
@@ -360,7 +362,8 @@ impl Drop for ProposalTimer<'_> {
     }
 }
 
-/// Returns the voting follower that is furthest behind, which is the likeliest reason for a missing quorum.
+/// Returns the voting follower that is furthest behind, which is the likeliest reason for a missing
+/// quorum.
 fn missing_follower(group: &Group) -> Option<NodeId> {
     let voters = group.replicas()?.into_iter().filter(|follower| follower.voter);
     // A follower that has just stopped still counts as in sync.
@@ -382,8 +385,8 @@ pub async fn propose(
     group.propose_with_progress(proposal, ordered, deadline, &timer.progress).await
 }
 
-/// Splits a proposal's timeline into stages. The leader replicates while its own disk flushes, so a quorum can form
-/// without the leader. In that case the time is attributed only to replication.
+/// Splits a proposal's timeline into stages. The leader replicates while its own disk flushes, so a
+/// quorum can form without the leader. In that case the time is attributed only to replication.
 fn parts_of(
     timeline: Timeline,
     proposed_at: Instant,

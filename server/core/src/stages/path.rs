@@ -1,5 +1,6 @@
-//! The critical path of a request: the chain of waits from its end back to its start. Parts that ran in parallel with
-//! that chain, such as writes to other partitions that finished earlier, did not add to the latency.
+//! The critical path of a request: the chain of waits from its end back to its start. Parts that
+//! ran in parallel with that chain, such as writes to other partitions that finished earlier, did
+//! not add to the latency.
 
 use super::{Stage, StageInterval};
 use std::time::Duration;
@@ -13,15 +14,16 @@ pub struct CriticalPathShare {
     pub duration: Duration,
 }
 
-/// Returns the parts on the critical path, latest first. An enclosing stage, such as forwarding or sending the
-/// response, is attributed only the time that the parts inside it do not cover.
+/// Returns the parts on the critical path, latest first. An enclosing stage, such as forwarding or
+/// sending the response, is attributed only the time that the parts inside it do not cover.
 pub fn critical_path(parts: &[StageInterval], total: Duration) -> Vec<CriticalPathShare> {
     let mut path: Vec<CriticalPathShare> = Vec::new();
     let mut end = total;
     while end > Duration::ZERO {
         let candidates = parts.iter().filter(|part| !part.stage.is_enclosing() && part.began < end);
         let last_group = path.last().and_then(|share| share.part.group);
-        // If several parts end at the same time, prefer the one of the same partition as the part that follows.
+        // If several parts end at the same time, prefer the one of the same partition as the part
+        // that follows.
         let next = candidates
             .max_by_key(|part| (part.ended().min(end), part.group == last_group, part.took));
         let ended = next.map_or(Duration::ZERO, |part| part.ended().min(end));
@@ -33,7 +35,8 @@ pub fn critical_path(parts: &[StageInterval], total: Duration) -> Vec<CriticalPa
     path
 }
 
-/// Attributes a gap in the path to the stages that enclose it, innermost first. Each outer stage gets the remainder.
+/// Attributes a gap in the path to the stages that enclose it, innermost first. Each outer stage
+/// gets the remainder.
 fn fill_gap(
     parts: &[StageInterval],
     started: Duration,

@@ -40,7 +40,8 @@ impl Trace {
         Self { id, parent: None, span, is_sampled, text: None, followers: None }
     }
 
-    /// Parses a `traceparent` header. An invalid header is treated as absent, as the standard requires.
+    /// Parses a `traceparent` header. An invalid header is treated as absent, as the standard
+    /// requires.
     pub fn parse(text: &str) -> Option<Self> {
         let (prefix, rest) = text.split_at_checked(LENGTH)?;
         let mut fields = prefix.split('-');

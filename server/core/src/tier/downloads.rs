@@ -1,7 +1,8 @@
 //! A cache of downloads with a memory limit, which also covers those in progress.
 //!
-//! Concurrent readers share a download, and it outlives their requests. A result stays until it is read or [`PIN_TIME`] has
-//! passed. Otherwise many readers would evict each other's results forever, and none would advance.
+//! Concurrent readers share a download, and it outlives their requests. A result stays until it is
+//! read or [`PIN_TIME`] has passed. Otherwise many readers would evict each other's results
+//! forever, and none would advance.
 
 use super::store::ObjectError;
 use crate::tasks::Tasks;
@@ -19,7 +20,8 @@ const RUNNING_MAX: usize = 16;
 const UNFINISHED_MAX: usize = 4096;
 /// How long a result waits for its first reader.
 const PIN_TIME: Duration = Duration::from_secs(10);
-/// How long readers wait for a download. Later ones fail at once, so that one object does not delay other partitions.
+/// How long readers wait for a download. Later ones fail at once, so that one object does not delay
+/// other partitions.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(4);
 /// The pause before a failed download is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -45,7 +47,8 @@ pub(super) struct Downloads<T> {
 struct State<T> {
     unfinished: BTreeMap<Key, Attempt<T>>,
     finished: BTreeMap<Key, Finished<T>>,
-    /// The keys of `finished`, by the time from which they may be evicted and a number that tells them apart.
+    /// The keys of `finished`, by the time from which they may be evicted and a number that tells
+    /// them apart.
     by_expiry: BTreeMap<(Instant, u64), Key>,
     next_number: u64,
     /// The memory of the finished and the running downloads.
@@ -119,8 +122,8 @@ impl<T: Send + Sync + 'static> Downloads<T> {
         result.unwrap_or_else(|| Err(ObjectError::slow()))
     }
 
-    /// Starts a download that will probably be needed, unless it would compete with those that are. Returns the result if it
-    /// is cached.
+    /// Starts a download that will probably be needed, unless it would compete with those that are.
+    /// Returns the result if it is cached.
     pub(super) fn prefetch(
         self: &Arc<Self>,
         key: &Key,
@@ -203,7 +206,8 @@ impl<T> State<T> {
         }
     }
 
-    /// Takes memory for a download, and evicts results if necessary. Returns whether that was possible.
+    /// Takes memory for a download, and evicts results if necessary. Returns whether that was
+    /// possible.
     fn reserve(&mut self, bytes: usize, bytes_max: usize) -> bool {
         while self.bytes + bytes > bytes_max {
             let oldest = self.by_expiry.first_entry().filter(|it| it.key().0 <= Instant::now());

@@ -1,7 +1,8 @@
 //! The contents of an object: the record batches as the log has them, followed by an index.
 //!
-//! The index divides the batches into blocks, each with a checksum, because that of a batch does not cover its offset. It
-//! also lists the aborted transactions, so a reader needs no other object. The replicated list has the index's checksum.
+//! The index divides the batches into blocks, each with a checksum, because that of a batch does
+//! not cover its offset. It also lists the aborted transactions, so a reader needs no other object.
+//! The replicated list has the index's checksum.
 
 use super::state::{Object, ObjectName};
 use super::summary::Summary;
@@ -87,7 +88,8 @@ impl ObjectBuilder {
         self.object.batch_bytes >= OBJECT_BYTES_MAX || self.aborted.len() >= ABORTS_MAX
     }
 
-    /// Adds the batches from [`ObjectBuilder::next_offset`] on as a block. `aborted` has the transactions that overlap them.
+    /// Adds the batches from [`ObjectBuilder::next_offset`] on as a block. `aborted` has the
+    /// transactions that overlap them.
     pub(crate) fn add_block(&mut self, batches: &[RecordBatch], aborted: Vec<AbortedTransaction>) {
         let Some(last) = batches.last() else { return };
         let offsets = self.next_offset()..last.next_offset().cast_unsigned();

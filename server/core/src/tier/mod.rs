@@ -1,4 +1,5 @@
-//! Tiered storage: the old records of a partition are objects in a bucket, and its replicas keep only the recent ones.
+//! Tiered storage: the old records of a partition are objects in a bucket, and its replicas keep
+//! only the recent ones.
 //!
 //! ```text
 //!   state      the replicated list of a partition's objects

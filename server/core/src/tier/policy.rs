@@ -1,15 +1,19 @@
-//! Decides what a leader uploads and evicts, and what retention sees of a tiered log. These are pure functions.
+//! Decides what a leader uploads and evicts, and what retention sees of a tiered log. These are
+//! pure functions.
 
 use super::format::OBJECT_BYTES_MAX;
 use super::state::{Object, Tier};
 use crate::retention::Retention;
 use storage::{Index, Marker, Offset, Position, SealedEnd, Term};
 
-/// The number of objects from which only large ones are added, so that small ones cannot fill the list.
+/// The number of objects from which only large ones are added, so that small ones cannot fill the
+/// list.
 const SMALL_OBJECTS_MAX: usize = 4096;
-/// The minimum size of a large object. A segment of the default size has at least that many bytes of batches.
+/// The minimum size of a large object. A segment of the default size has at least that many bytes
+/// of batches.
 const LARGE_OBJECT_BYTES: u64 = OBJECT_BYTES_MAX / 2;
-/// Retention deletes whole objects, so segments share one only within this fraction of the retention limits.
+/// Retention deletes whole objects, so segments share one only within this fraction of the
+/// retention limits.
 const RETENTION_PARTS: u64 = 16;
 
 /// The settings of a tiered topic.
@@ -62,10 +66,11 @@ impl TierPolicy {
 }
 
 impl Tier {
-    /// Returns the sealed and the active part of the whole log: the objects, and then the local segments after them.
+    /// Returns the sealed and the active part of the whole log: the objects, and then the local
+    /// segments after them.
     ///
-    /// No byte may count twice, or `retention.bytes` would delete too much. The segments of this replica need not end where
-    /// the objects do, so one that is uploaded in part counts as empty.
+    /// No byte may count twice, or `retention.bytes` would delete too much. The segments of this
+    /// replica need not end where the objects do, so one that is uploaded in part counts as empty.
     pub fn extent_with(
         &self,
         local_start: u64,

@@ -1,4 +1,5 @@
-//! A node's access to the tier's location. Every request has a time limit, and everything that is read is verified.
+//! A node's access to the tier's location. Every request has a time limit, and everything that is
+//! read is verified.
 
 use super::downloads::{Downloads, WAIT_MAX};
 use super::format::{Block, ObjectIndex, length};
@@ -121,7 +122,8 @@ impl RemoteTier {
         self.request(REQUEST_TIMEOUT, self.store()?.delete(path)).await
     }
 
-    /// Reads bytes that must have this checksum. Only a second mismatch counts as damage, because a transfer can fail too.
+    /// Reads bytes that must have this checksum. Only a second mismatch counts as damage, because a
+    /// transfer can fail too.
     async fn read_verified(
         &self,
         path: &str,
@@ -193,7 +195,8 @@ impl RemoteTier {
         self.blocks.get((path.to_owned(), block.bytes.start), block_memory(block), download).await
     }
 
-    /// Starts the downloads of the first blocks among `offsets`. An object whose index is not cached counts as one block.
+    /// Starts the downloads of the first blocks among `offsets`. An object whose index is not
+    /// cached counts as one block.
     pub(crate) fn read_ahead(self: &Arc<Self>, tier: &Tier, offsets: Range<u64>) {
         let mut blocks_left = READ_AHEAD_BLOCKS;
         for object in tier.objects_from(offsets.start) {

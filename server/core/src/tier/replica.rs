@@ -16,7 +16,8 @@ const UNREADABLE_MAX: usize = 20;
 pub struct ReplicaTier {
     applied: Mutex<Arc<Tier>>,
     remote: OnceLock<Arc<RemoteTier>>,
-    /// The end of each range whose object is missing or damaged, and the reason, by its first offset.
+    /// The end of each range whose object is missing or damaged, and the reason, by its first
+    /// offset.
     unreadable: Mutex<BTreeMap<u64, (u64, String)>>,
     /// Why the last round of uploads has failed.
     pub upload_error: Mutex<Option<String>>,
@@ -37,7 +38,8 @@ impl ReplicaTier {
         Arc::clone(&self.applied.lock())
     }
 
-    /// Returns the offset below which replicas need not keep records, or `None` if the partition is not tiered.
+    /// Returns the offset below which replicas need not keep records, or `None` if the partition is
+    /// not tiered.
     pub fn evicted(&self) -> Option<u64> {
         let tier = self.applied.lock();
         tier.is_active.then_some(tier.evicted)

@@ -1,19 +1,23 @@
-//! The list of a partition's objects, which is replicated in the partition's own log. It requires feature level 5.
+//! The list of a partition's objects, which is replicated in the partition's own log. It requires
+//! feature level 5.
 //!
 //! Invariants:
 //!
-//! - `start <= evicted <= end`, and each offset from `start` to `end` is in a listed object or was discarded. So no record
-//!   is evicted before an object has it.
-//! - Objects are in order and do not overlap. Neither `start` nor `evicted` decreases until tiering ends.
-//! - Every command names the revision on which it was decided, applies only to that one, and raises it. So an object of an
-//!   earlier revision that is not listed can never be listed again, whichever leader has uploaded it.
+//! - `start <= evicted <= end`, and each offset from `start` to `end` is in a listed object or was
+//!   discarded. So no record is evicted before an object has it.
+//! - Objects are in order and do not overlap. Neither `start` nor `evicted` decreases until tiering
+//!   ends.
+//! - Every command names the revision on which it was decided, applies only to that one, and raises
+//!   it. So an object of an earlier revision that is not listed can never be listed again,
+//!   whichever leader has uploaded it.
 //! - An inactive tier has no objects.
 //!
-//! No command depends on what a replica has on its disk, because that differs between replicas. The leader ensures that
-//! `start` is at most the log start offset, and that objects end at or below the last stable offset.
+//! No command depends on what a replica has on its disk, because that differs between replicas. The
+//! leader ensures that `start` is at most the log start offset, and that objects end at or below
+//! the last stable offset.
 //!
-//! [`EPOCHS_MAX`] decides how a command is applied, so **a change needs a new feature level**. Only the leader enforces
-//! [`OBJECTS_MAX`] and [`DISCARDS_MAX`].
+//! [`EPOCHS_MAX`] decides how a command is applied, so **a change needs a new feature level**. Only
+//! the leader enforces [`OBJECTS_MAX`] and [`DISCARDS_MAX`].
 
 use super::summary::Summary;
 use crate::invariants::{CheckResult, ensure};
@@ -23,7 +27,8 @@ use std::fmt;
 use std::ops::Range;
 use storage::planted;
 
-/// The maximum number of objects of a partition. Every checkpoint lists all of them, in about 60 bytes each.
+/// The maximum number of objects of a partition. Every checkpoint lists all of them, in about 60
+/// bytes each.
 pub const OBJECTS_MAX: usize = 16_384;
 /// The maximum number of separate ranges that an operator has discarded.
 pub const DISCARDS_MAX: usize = 1000;
@@ -51,8 +56,8 @@ pub struct Tier {
     pub epochs: Vec<EpochStart>,
 }
 
-/// The fields of an object's name. Two objects with the same name have the same contents, so an upload that is repeated
-/// after a lost response leaves no second copy.
+/// The fields of an object's name. Two objects with the same name have the same contents, so an
+/// upload that is repeated after a lost response leaves no second copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectName {
     pub first: u64,
@@ -95,8 +100,8 @@ pub enum TierChange {
     Evict { below: u64 },
     /// Drops the objects below an offset that a trim has passed.
     Forget { below: u64 },
-    /// Drops the objects that end after an offset, so that they are uploaded again from there. None of their records may be
-    /// evicted, unless they are forgotten or discarded.
+    /// Drops the objects that end after an offset, so that they are uploaded again from there. None
+    /// of their records may be evicted, unless they are forgotten or discarded.
     Retract { from: u64 },
     /// Gives up offsets whose only copy is lost.
     Discard { offsets: Range<u64> },
@@ -235,7 +240,8 @@ impl Tier {
         format!("{}/{}", self.directory, object.name)
     }
 
-    /// Returns whether an object in the tier's directory will never be read. `term` is that of the current leader.
+    /// Returns whether an object in the tier's directory will never be read. `term` is that of the
+    /// current leader.
     pub fn is_garbage(&self, name: &ObjectName, term: u64, log_start: u64) -> bool {
         if self.objects_from(name.first).first().is_some_and(|listed| listed.name == *name) {
             return false;
@@ -243,7 +249,8 @@ impl Tier {
         if planted!(SweepStateFirst) {
             return true;
         }
-        // A recovery may have lost the command that listed the object, and it may be the only copy of its records.
+        // A recovery may have lost the command that listed the object, and it may be the only copy
+        // of its records.
         let predates_recovery = term.saturating_sub(name.term) >= RECOVERY_EPOCH_STEP;
         name.revision < self.revision && (!predates_recovery || name.next <= log_start)
     }

@@ -10,7 +10,8 @@ pub type StoreResult<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// A location that all brokers share. Paths are relative to it, with `/` between their parts.
 ///
-/// A failed request may still take effect. Callers limit the duration of every request, and verify what they read.
+/// A failed request may still take effect. Callers limit the duration of every request, and verify
+/// what they read.
 pub trait ObjectStore: Debug + Send + Sync {
     /// Writes an object atomically and durably.
     fn put<'a>(&'a self, path: &'a str, chunks: Vec<Bytes>) -> StoreResult<'a, ()>;
@@ -18,7 +19,8 @@ pub trait ObjectStore: Debug + Send + Sync {
     /// Reads a range of bytes. Returns fewer, or none, if the object ends before the range does.
     fn get<'a>(&'a self, path: &'a str, range: Range<u64>) -> StoreResult<'a, Bytes>;
 
-    /// Returns the full path and the size of up to `count_max` objects below a directory, at any depth and in any order.
+    /// Returns the full path and the size of up to `count_max` objects below a directory, at any
+    /// depth and in any order.
     fn list<'a>(
         &'a self,
         directory: &'a str,

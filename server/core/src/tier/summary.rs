@@ -4,7 +4,8 @@ use protocol::api::Isolation;
 use protocol::batch::RecordBatch;
 use serde::{Deserialize, Serialize};
 
-/// The record counts and the maximum timestamp of some batches. Counts and time lookups use it to avoid a download.
+/// The record counts and the maximum timestamp of some batches. Counts and time lookups use it to
+/// avoid a download.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Summary {
     committed_records: u64,

@@ -1,14 +1,17 @@
 //! Orders the writes of a transactional producer and the end of its transaction in one Raft log.
 //!
-//! A write that lands after the end of its transaction would stay open forever. The leader prevents that in three steps:
+//! A write that lands after the end of its transaction would stay open forever. The leader prevents
+//! that in three steps:
 //!
-//! 1. The write takes a [`Ticket`], and then asks the coordinator for the serial of the open transaction.
+//! 1. The write takes a [`Ticket`], and then asks the coordinator for the serial of the open
+//!    transaction.
 //! 2. It takes the producer's [`Turn`], and checks that the ticket has not seen that serial end.
 //! 3. Its proposal holds the turn until the entry is in the log, or can no longer get there.
 //!
-//! The end of a transaction marks all tickets and then takes the turn too. It therefore either finds the write in the
-//! log or makes step 2 fail. If it arrived before the ticket was taken, the coordinator had already decided, and refuses
-//! step 1. Tickets are valid for one term. The next leader has applied everything that this one got into the log.
+//! The end of a transaction marks all tickets and then takes the turn too. It therefore either
+//! finds the write in the log or makes step 2 fail. If it arrived before the ticket was taken, the
+//! coordinator had already decided, and refuses step 1. Tickets are valid for one term. The next
+//! leader has applied everything that this one got into the log.
 
 use super::TransactionalId;
 use parking_lot::Mutex;
@@ -19,8 +22,8 @@ use storage::planted;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-/// The leader's state for the producers that are writing or ending a transaction. It has an entry only for a producer
-/// with a request or a proposal in flight.
+/// The leader's state for the producers that are writing or ending a transaction. It has an entry
+/// only for a producer with a request or a proposal in flight.
 #[derive(Debug, Default)]
 pub struct Gate(Mutex<Slots>);
 
@@ -112,7 +115,8 @@ impl Gate {
         self.update(term, producer_id, |slot| slot.unapplied = slot.unapplied.saturating_sub(1));
     }
 
-    /// Runs `change` on a slot, and removes the slot if nothing refers to it. Returns `None` if the term has ended.
+    /// Runs `change` on a slot, and removes the slot if nothing refers to it. Returns `None` if the
+    /// term has ended.
     fn update<T>(
         &self,
         term: Term,
@@ -141,7 +145,8 @@ impl Ticket {
         self.update(|slot| slot.ended = slot.ended.max(Some(serial)));
     }
 
-    /// Returns whether the transaction `serial` may still write: the term lasts, and the transaction has not ended.
+    /// Returns whether the transaction `serial` may still write: the term lasts, and the
+    /// transaction has not ended.
     pub fn admits(&self, serial: u64) -> bool {
         if planted!(GuardIgnored) {
             return self.update(|_| ()).is_some();
@@ -183,17 +188,20 @@ impl Drop for Turn {
 }
 
 impl Turn {
-    /// Reserves room to open a transaction, and returns whether there was any. `room` returns how many more
-    /// transactions the applied state allows. The reservation ends with the turn, unless a change is submitted.
+    /// Reserves room to open a transaction, and returns whether there was any. `room` returns how
+    /// many more transactions the applied state allows. The reservation ends with the turn, unless
+    /// a change is submitted.
     pub fn reserve(&self, room: impl FnOnce() -> usize) -> bool {
         self.ticket.update(|slot| slot.has_reservation = true);
-        // The lock keeps a change from leaving the count after `room` has missed it in the applied state.
+        // The lock keeps a change from leaving the count after `room` has missed it in the applied
+        // state.
         let slots = self.ticket.gate.0.lock();
         slots.pending <= room()
     }
 
-    /// Returns the observer of a proposal, which holds the turn until the entry is in the log. `change` is the entry's
-    /// effect on the producer's transaction, and `next` is notified after the turn is released.
+    /// Returns the observer of a proposal, which holds the turn until the entry is in the log.
+    /// `change` is the entry's effect on the producer's transaction, and `next` is notified after
+    /// the turn is released.
     pub fn into_observer(
         self: Arc<Self>,
         change: Option<GateChange>,

@@ -1,9 +1,9 @@
-//! Decompression of request bodies and stored batches within a memory budget. A few compressed bytes can expand to
-//! gigabytes.
+//! Decompression of request bodies and stored batches within a memory budget. A few compressed
+//! bytes can expand to gigabytes.
 //!
-//! Memory is reserved from the budget before each allocation. The first MiB is decompressed inline in the request's
-//! task. Larger data waits for one of a few decompression permits, and is decompressed without blocking other requests
-//! on the thread.
+//! Memory is reserved from the budget before each allocation. The first MiB is decompressed inline
+//! in the request's task. Larger data waits for one of a few decompression permits, and is
+//! decompressed without blocking other requests on the thread.
 
 use bytes::Bytes;
 use protocol::batch::{BatchError, Compression, RecordBatch, Records};
@@ -45,7 +45,8 @@ impl From<Error> for RecordDecodeError {
     }
 }
 
-/// Decompresses a body to at most `bytes_max` bytes. `reservation` grows to cover the output as well as the input.
+/// Decompresses a body to at most `bytes_max` bytes. `reservation` grows to cover the output as
+/// well as the input.
 pub(crate) fn body(
     encoding: ContentEncoding,
     encoded: &Bytes,
@@ -119,7 +120,8 @@ enum DecompressionError {
     Corrupt(std::io::Error),
 }
 
-/// Reads `decoder` in steps, reserving the memory for each step first. Returns `None` if the output exceeds `bytes_max`.
+/// Reads `decoder` in steps, reserving the memory for each step first. Returns `None` if the output
+/// exceeds `bytes_max`.
 fn read_bounded(
     mut decoder: impl Read,
     input_bytes: usize,
@@ -154,7 +156,8 @@ fn read_bounded(
     }
 }
 
-/// Decompresses a batch's records to at most `bytes_max` bytes. Returns them with the memory reservation that covers them.
+/// Decompresses a batch's records to at most `bytes_max` bytes. Returns them with the memory
+/// reservation that covers them.
 pub(crate) fn records(
     batch: &RecordBatch,
     bytes_max: usize,

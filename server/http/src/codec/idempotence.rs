@@ -16,7 +16,8 @@ const PRODUCER_EPOCH: HeaderName = HeaderName::from_static("producer-epoch");
 const PRODUCER_SEQ: HeaderName = HeaderName::from_static("producer-seq");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// Parses the idempotence headers of a request. `has_partition` is true if the URL specifies the partition.
+/// Parses the idempotence headers of a request. `has_partition` is true if the URL specifies the
+/// partition.
 pub(crate) fn parse(headers: &HeaderMap, has_partition: bool) -> Result<Idempotence, Error> {
     let id = headers.get(PRODUCER_ID).map(HeaderValue::as_bytes);
     let epoch = parse_number(headers, &PRODUCER_EPOCH, &i16::MAX)?;
@@ -49,7 +50,8 @@ pub(crate) fn parse(headers: &HeaderMap, has_partition: bool) -> Result<Idempote
     }
 }
 
-/// Parses a `Producer-Id`: either a number that the cluster allocated or a name that the client chose.
+/// Parses a `Producer-Id`: either a number that the cluster allocated or a name that the client
+/// chose.
 fn parse_producer_id(text: &[u8]) -> Result<ProducerId, Error> {
     let name = check_length("Producer-Id", text, NAME_BYTES_MAX)?;
     if !name.iter().all(u8::is_ascii_digit) {

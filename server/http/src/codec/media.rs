@@ -1,4 +1,5 @@
-//! Media types: the `Content-Type` of a request, and content negotiation by `Accept` (RFC 9110 §12.5.1).
+//! Media types: the `Content-Type` of a request, and content negotiation by `Accept` (RFC 9110
+//! §12.5.1).
 
 use axum::http::{HeaderMap, header};
 use axum::response::Response;
@@ -47,8 +48,8 @@ impl MediaType {
         }
     }
 
-    /// Returns the media type of a request's body, which must be one of `supported`. Parameters such as `charset` are
-    /// ignored.
+    /// Returns the media type of a request's body, which must be one of `supported`. Parameters
+    /// such as `charset` are ignored.
     pub(crate) fn from_content_type(
         headers: &HeaderMap,
         supported: &[Self],
@@ -67,8 +68,8 @@ impl MediaType {
         })
     }
 
-    /// Returns the type in `offered` that the `Accept` header ranks highest. On a tie, or without the header, the first
-    /// one wins.
+    /// Returns the type in `offered` that the `Accept` header ranks highest. On a tie, or without
+    /// the header, the first one wins.
     pub(crate) fn negotiate(headers: &HeaderMap, offered: &[Self]) -> Result<Self, Error> {
         let ranges: Vec<AcceptRange<'_>> = headers
             .get_all(header::ACCEPT)
@@ -123,9 +124,9 @@ pub(crate) fn has_content_type(headers: &HeaderMap, name: &str) -> bool {
     text.is_some_and(|text| strip_parameters(text).eq_ignore_ascii_case(name))
 }
 
-/// Rejects a document whose content type is not JSON, that of the schema registry, or a REST Proxy type such as
-/// `application/vnd.kafka.v2+json`, `application/vnd.kafka.json.v2+json` or `application/vnd.kafka+json`. Clients send
-/// the content type of their records with every request.
+/// Rejects a document whose content type is not JSON, that of the schema registry, or a REST Proxy
+/// type such as `application/vnd.kafka.v2+json`, `application/vnd.kafka.json.v2+json` or
+/// `application/vnd.kafka+json`. Clients send the content type of their records with every request.
 pub(crate) fn check_json_content_type(headers: &HeaderMap) -> Result<(), Error> {
     let text = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let name = strip_parameters(text.unwrap_or("")).to_ascii_lowercase();
@@ -195,8 +196,8 @@ impl<'a> AcceptRange<'a> {
         Some(Self { range, weight })
     }
 
-    /// Returns how specifically the range matches `name`: 0 for no match, 1 for any type, 2 for the top-level type, 3
-    /// for the syntax suffix or a legacy alias, and 4 for an exact match.
+    /// Returns how specifically the range matches `name`: 0 for no match, 1 for any type, 2 for the
+    /// top-level type, 3 for the syntax suffix or a legacy alias, and 4 for an exact match.
     fn specificity(&self, name: &str) -> u8 {
         if self.range.eq_ignore_ascii_case(name) {
             return 4;
@@ -240,8 +241,9 @@ fn weight_of(ranges: &[AcceptRange<'_>], name: &str) -> u16 {
         .map_or(0, |(_, weight)| weight)
 }
 
-/// Parses a `q` value into thousandths: `0.85` and `.85` are 850. The value is clamped to between 0 and 1. A
-/// non-numeric value counts as 1, because a client that sends a malformed weight still accepts the type.
+/// Parses a `q` value into thousandths: `0.85` and `.85` are 850. The value is clamped to between 0
+/// and 1. A non-numeric value counts as 1, because a client that sends a malformed weight still
+/// accepts the type.
 fn parse_weight(text: &str) -> u16 {
     if text.starts_with('-') {
         return 0;

@@ -1,4 +1,5 @@
-//! The syntax of a position in a log: `42`, `earliest`, `latest`, `-10`, `@2026-11-21T08:00:00Z`, `@1790000000000`.
+//! The syntax of a position in a log: `42`, `earliest`, `latest`, `-10`, `@2026-11-21T08:00:00Z`,
+//! `@1790000000000`.
 
 use protocol::timestamp;
 use server_broker::FetchFrom;

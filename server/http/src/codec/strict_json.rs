@@ -1,6 +1,7 @@
-//! Strict JSON deserialization of structs. A derived `Deserialize` also accepts an array for a struct, and assigns its
-//! elements to the fields in order: `[null, "v"]` would be a record, and `{"records": [["k", "v"]]}` a list of records.
-//! This module accepts only an object for a struct, at any depth.
+//! Strict JSON deserialization of structs. A derived `Deserialize` also accepts an array for a
+//! struct, and assigns its elements to the fields in order: `[null, "v"]` would be a record, and
+//! `{"records": [["k", "v"]]}` a list of records. This module accepts only an object for a struct,
+//! at any depth.
 
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error as _, Expected, MapAccess,
@@ -9,7 +10,8 @@ use serde::de::{
 use std::fmt;
 use std::marker::PhantomData;
 
-/// The type name prefix that `serde_json` uses for raw JSON values. These are passed to the parser unwrapped.
+/// The type name prefix that `serde_json` uses for raw JSON values. These are passed to the parser
+/// unwrapped.
 const RAW_VALUE_PREFIX: &str = "$serde_json::private::";
 
 /// Deserializes a complete JSON document, accepting only objects for structs.

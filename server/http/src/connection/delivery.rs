@@ -1,4 +1,5 @@
-//! Delivery tracking for a connection: which responses have been written, and whether the peer is still connected.
+//! Delivery tracking for a connection: which responses have been written, and whether the peer is
+//! still connected.
 //!
 //! ```text
 //!   response ──► tracked body ──► handed over ──flush──► written ──next request──► received
@@ -6,9 +7,10 @@
 //!                    └── dropped ──────┴──── failure ───────┴──► lost
 //! ```
 //!
-//! hyper flushes a connection only after it has passed all earlier data to the kernel, so everything handed to hyper
-//! before a flush has been written. On HTTP/1, a peer sends its next request only after it has received the whole
-//! previous response. A peer that closes with unread data resets the connection.
+//! hyper flushes a connection only after it has passed all earlier data to the kernel, so
+//! everything handed to hyper before a flush has been written. On HTTP/1, a peer sends its next
+//! request only after it has received the whole previous response. A peer that closes with unread
+//! data resets the connection.
 
 use axum::body::{Body, HttpBody};
 use axum::http::{Method, Version};
@@ -30,8 +32,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-/// The maximum number of written responses that are marked as lost if the connection is reset. HTTP/2 has many
-/// responses in flight, and a new request does not show which of them arrived.
+/// The maximum number of written responses that are marked as lost if the connection is reset.
+/// HTTP/2 has many responses in flight, and a new request does not show which of them arrived.
 const WRITTEN_MAX: usize = 128;
 
 /// A shared handle to the delivery state of a connection.
@@ -40,7 +42,8 @@ pub(crate) struct DeliveryTracker(Arc<DeliveryTrackerState>);
 
 #[derive(Debug)]
 struct DeliveryTrackerState {
-    /// The socket, used to check whether the peer is still connected. The check is skipped in a simulation.
+    /// The socket, used to check whether the peer is still connected. The check is skipped in a
+    /// simulation.
     stream: Weak<TcpStream>,
     flushes: AtomicU64,
     receipts: Mutex<Receipts>,
@@ -53,7 +56,8 @@ struct Receipts {
     guards: Vec<FlushGuard>,
 }
 
-/// A value that is dropped once everything handed over before it has been written, or the write has failed.
+/// A value that is dropped once everything handed over before it has been written, or the write has
+/// failed.
 struct FlushGuard(#[expect(dead_code, reason = "held for its drop alone")] Box<dyn Send>);
 
 impl fmt::Debug for FlushGuard {
@@ -63,7 +67,8 @@ impl fmt::Debug for FlushGuard {
 }
 
 impl DeliveryTracker {
-    /// Returns the delivery state for a socket, and the wrapped socket that must be used for all further I/O.
+    /// Returns the delivery state for a socket, and the wrapped socket that must be used for all
+    /// further I/O.
     pub(crate) fn wrap(socket: Socket) -> (Self, TrackedSocket) {
         let (stream, socket) = match socket {
             Socket::Tcp(stream) => {
@@ -83,7 +88,8 @@ impl DeliveryTracker {
         self.0.flushes.load(Ordering::Relaxed)
     }
 
-    /// Records that a complete response, or a complete page of a stream, has been handed to the connection.
+    /// Records that a complete response, or a complete page of a stream, has been handed to the
+    /// connection.
     pub(crate) fn hand_over(&self, receipt: Receipt) {
         self.receipts().buffered.push(receipt);
     }
@@ -123,8 +129,8 @@ impl DeliveryTracker {
         receipts.written.drain(..).for_each(|receipt| receipt.lost());
     }
 
-    /// Tracks the delivery of a response that carries a receipt. A response to `HEAD` has no records, so it is not
-    /// tracked.
+    /// Tracks the delivery of a response that carries a receipt. A response to `HEAD` has no
+    /// records, so it is not tracked.
     pub(crate) fn track(&self, mut response: Response, method: &Method) -> Response {
         let receipt = response.extensions_mut().remove::<Receipt>();
         let Some(receipt) = receipt.filter(|_| *method != Method::HEAD) else { return response };
@@ -164,9 +170,9 @@ fn poll_write_shared(
     }
 }
 
-/// Reads as soon as data is available. A read that does not fill the buffer has drained the socket, so the next read
-/// waits for readiness without a system call. tokio's `poll_read` does the same, but needs exclusive access to the
-/// stream.
+/// Reads as soon as data is available. A read that does not fill the buffer has drained the socket,
+/// so the next read waits for readiness without a system call. tokio's `poll_read` does the same,
+/// but needs exclusive access to the stream.
 fn poll_read_shared(
     stream: &TcpStream,
     cx: &mut Context<'_>,

@@ -1,5 +1,5 @@
-//! A scanner for the incoming bytes of an HTTP/1.1 connection. It detects header lines that do not end in CRLF, and
-//! tracks whether the current request is complete.
+//! A scanner for the incoming bytes of an HTTP/1.1 connection. It detects header lines that do not
+//! end in CRLF, and tracks whether the current request is complete.
 //!
 //! ```text
 //!   Between ── Header ─┬── Body(n) ────────────────────────────────────────────┬── Between
@@ -7,10 +7,10 @@
 //!   Between ── "PRI * HTTP/2.0" ── Http2        input that cannot be parsed ── Invalid
 //! ```
 //!
-//! hyper's header parser accepts a bare LF as a line ending. Input that two parsers interpret differently enables
-//! request smuggling (RFC 9112 §2.2 and §11.2), so such a request is rejected. It is identified by its sequence number
-//! on the connection, because several pipelined requests may arrive at once. Whether a request is complete determines
-//! how the connection is closed.
+//! hyper's header parser accepts a bare LF as a line ending. Input that two parsers interpret
+//! differently enables request smuggling (RFC 9112 §2.2 and §11.2), so such a request is rejected.
+//! It is identified by its sequence number on the connection, because several pipelined requests
+//! may arrive at once. Whether a request is complete determines how the connection is closed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -32,7 +32,8 @@ pub(crate) struct RequestHeaderScanner {
 /// The scanner's findings, shared with the code that serves the connection.
 #[derive(Debug, Default)]
 pub(crate) struct HeaderScanFindings {
-    /// The 1-based number of the first request with a bare LF in its headers, or 0 if there is none.
+    /// The 1-based number of the first request with a bare LF in its headers, or 0 if there is
+    /// none.
     first_malformed: AtomicU64,
     /// Whether a request has been partially received.
     is_partial: AtomicBool,
@@ -67,7 +68,8 @@ enum BodyFraming {
 }
 
 impl HeaderScanFindings {
-    /// Returns whether the request with this 1-based number must be rejected: it or an earlier one had a bare LF.
+    /// Returns whether the request with this 1-based number must be rejected: it or an earlier one
+    /// had a bare LF.
     pub(crate) fn is_malformed(&self, number: u64) -> bool {
         let first_malformed = self.first_malformed.load(Ordering::Acquire);
         first_malformed != 0 && number >= first_malformed
@@ -182,7 +184,8 @@ impl RequestHeaderScanner {
         };
     }
 
-    /// Updates the body framing from a header field. `Transfer-Encoding` takes precedence (RFC 9112 §6.3).
+    /// Updates the body framing from a header field. `Transfer-Encoding` takes precedence (RFC 9112
+    /// §6.3).
     fn update_framing(&mut self, line: &[u8]) {
         let Some(colon) = line.iter().position(|byte| *byte == b':') else { return };
         let (name, value) = line.split_at(colon);

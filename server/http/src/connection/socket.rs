@@ -1,10 +1,12 @@
-//! A socket that times out on a peer that reads too slowly, and closes without losing the last response.
+//! A socket that times out on a peer that reads too slowly, and closes without losing the last
+//! response.
 //!
-//! - An unread response must not hold memory indefinitely. While a write is blocked, the peer must read a minimum
-//!   number of bytes within a time limit.
-//! - Closing a socket with unread input resets the connection, and the peer loses the error response that it was just
-//!   sent. If a request is incomplete, the socket therefore shuts down its write side first and discards further input,
-//!   up to limits (lingering close, RFC 9112 §9.6).
+//! - An unread response must not hold memory indefinitely. While a write is blocked, the peer must
+//!   read a minimum number of bytes within a time limit.
+//! - Closing a socket with unread input resets the connection, and the peer loses the error
+//!   response that it was just sent. If a request is incomplete, the socket therefore shuts down
+//!   its write side first and discards further input, up to limits (lingering close, RFC 9112
+//!   §9.6).
 
 use super::line_endings::{HeaderScanFindings, RequestHeaderScanner};
 use crate::limits::Limits;
@@ -44,8 +46,8 @@ impl From<&Limits> for SocketLimits {
     }
 }
 
-/// A socket with write timeouts and a lingering close. Reads are not limited here; headers and bodies have their own
-/// limits.
+/// A socket with write timeouts and a lingering close. Reads are not limited here; headers and
+/// bodies have their own limits.
 pub(crate) struct Socket<S> {
     stream: S,
     limits: SocketLimits,
@@ -53,7 +55,8 @@ pub(crate) struct Socket<S> {
     findings: Arc<HeaderScanFindings>,
     /// The timer for a blocked write and for the lingering close.
     timer: Pin<Box<Sleep>>,
-    /// While a write is blocked, the number of bytes that the peer must still read before the timer restarts.
+    /// While a write is blocked, the number of bytes that the peer must still read before the timer
+    /// restarts.
     progress_needed: Option<usize>,
     shutdown_state: SocketShutdownState,
 }
@@ -72,7 +75,8 @@ enum SocketShutdownState {
 }
 
 impl<S> Socket<S> {
-    /// Wraps `stream` with the given limits. The findings from scanning its input are published in `findings`.
+    /// Wraps `stream` with the given limits. The findings from scanning its input are published in
+    /// `findings`.
     pub(crate) fn new(stream: S, limits: SocketLimits, findings: Arc<HeaderScanFindings>) -> Self {
         let timer = Box::pin(sleep_until(Instant::now()));
         let scanner = RequestHeaderScanner::new(Arc::clone(&findings));
@@ -87,8 +91,8 @@ impl<S> Socket<S> {
         }
     }
 
-    /// Returns the result of a write, or a timeout error if it has been blocked too long. `bytes_written` extracts the number
-    /// of bytes written.
+    /// Returns the result of a write, or a timeout error if it has been blocked too long.
+    /// `bytes_written` extracts the number of bytes written.
     fn check_progress<T>(
         &mut self,
         written: Poll<io::Result<T>>,
@@ -121,7 +125,8 @@ impl<S> Socket<S> {
 }
 
 impl<S: AsyncRead + Unpin> Socket<S> {
-    /// Discards further input until EOF, an error or a limit. In each case the connection is then closed.
+    /// Discards further input until EOF, an error or a limit. In each case the connection is then
+    /// closed.
     fn linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         const CHUNK_BYTES: usize = 16 * 1024;
         let SocketShutdownState::Lingering { mut bytes_left, deadline } = self.shutdown_state
@@ -254,8 +259,8 @@ mod tests {
         assert_eq!(socket.progress_needed, None);
     }
 
-    /// Shuts a socket down after `request` while the peer keeps sending. Returns how many more bytes the peer could
-    /// send.
+    /// Shuts a socket down after `request` while the peer keeps sending. Returns how many more
+    /// bytes the peer could send.
     async fn bytes_sent_after_shutdown(request: &[u8], limits: SocketLimits) -> usize {
         let (ours, mut theirs) = duplex(8);
         let mut socket = socket(ours, limits);

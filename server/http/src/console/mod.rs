@@ -1,6 +1,8 @@
-//! The web console, served at `/` on every node. It calls the public HTTP API as the logged-in user.
+//! The web console, served at `/` on every node. It calls the public HTTP API as the logged-in
+//! user.
 //!
-//! The sources in `page/` are served unchanged, without a build step. `index.html` references the other files.
+//! The sources in `page/` are served unchanged, without a build step. `index.html` references the
+//! other files.
 //!
 //! | `--console` | `/` in a browser | changes allowed from the console |
 //! |---|---|---|
@@ -31,7 +33,8 @@ use std::sync::LazyLock;
 pub(super) const CONSOLE_HEADER: HeaderName = HeaderName::from_static("x-ottla-console");
 
 const HTML: &str = "text/html; charset=utf-8";
-/// The modules that the start page needs. They are preloaded so that the browser requests them in parallel.
+/// The modules that the start page needs. They are preloaded so that the browser requests them in
+/// parallel.
 const PRELOADED: &[&str] = &[
     "main.js",
     "html.js",
@@ -131,14 +134,16 @@ impl Console {
         Self { access: config.console, index: Asset::new(HTML, index.into()) }
     }
 
-    /// Returns the start page if the console is enabled and the request for `/` accepts HTML, otherwise `None`.
+    /// Returns the start page if the console is enabled and the request for `/` accepts HTML,
+    /// otherwise `None`.
     pub(super) fn index(&self, headers: &HeaderMap) -> Option<Response> {
         let should_serve =
             self.access != ConsoleAccess::Off && media::accepts_explicitly(headers, "text/html");
         should_serve.then(|| self.index.respond(headers))
     }
 
-    /// Rejects requests for the files of a disabled console, and modifying requests from a read-only console.
+    /// Rejects requests for the files of a disabled console, and modifying requests from a
+    /// read-only console.
     pub(super) fn check(&self, request: &Request) -> Result<(), Error> {
         if self.access == ConsoleAccess::Off && request.uri().path().starts_with(CONSOLE_PREFIX) {
             return Err(Error::new(

@@ -1,5 +1,5 @@
-//! Extractor for the JSON body of an admin request. The body is small and is read completely. Errors identify the
-//! invalid part.
+//! Extractor for the JSON body of an admin request. The body is small and is read completely.
+//! Errors identify the invalid part.
 //!
 //! Any content type that REST Proxy clients use is accepted. REST Proxy v2 requests may omit it.
 
@@ -38,11 +38,13 @@ fn is_v2(uri: &Uri) -> bool {
     ["/topics", "/consumers"].iter().any(|prefix| uri.path().starts_with(prefix))
 }
 
-/// Checks that a body is non-empty UTF-8, and returns it without the byte order mark that some editors add.
+/// Checks that a body is non-empty UTF-8, and returns it without the byte order mark that some
+/// editors add.
 pub(crate) fn check_utf8(body: &[u8]) -> Result<&[u8], Error> {
     const UTF8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
     let malformed = |message: String| Err(Error::new(ErrorKind::MalformedJson, message));
-    // JSON starts with two ASCII characters, so a byte order mark or a zero byte there indicates UTF-16 or UTF-32.
+    // JSON starts with two ASCII characters, so a byte order mark or a zero byte there indicates
+    // UTF-16 or UTF-32.
     if matches!(body, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, ..] | [_, 0, ..]) {
         return malformed("the body is UTF-16 or UTF-32; JSON must be UTF-8".to_owned());
     }

@@ -12,7 +12,8 @@ use server_core::coordinator::{GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
 use utoipa::IntoParams;
 
-/// The topic in the request path. Every route with a `{topic}` lists this type among its OpenAPI parameters.
+/// The topic in the request path. Every route with a `{topic}` lists this type among its OpenAPI
+/// parameters.
 #[derive(IntoParams)]
 #[into_params(names("topic"), parameter_in = Path)]
 pub(super) struct TopicPath(

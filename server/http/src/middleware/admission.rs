@@ -1,7 +1,8 @@
 //! Admission of a request: authentication, authorization, quotas and the audit log.
 //!
-//! On a secured node the authorization lasts only as long as the credential and the ACLs behind it. A request body that is
-//! still arriving, a read that is waiting and a response stream all end when either is revoked.
+//! On a secured node the authorization lasts only as long as the credential and the ACLs behind it.
+//! A request body that is still arriving, a read that is waiting and a response stream all end when
+//! either is revoked.
 
 use super::quota_body::charge_to_quota;
 use crate::auth::{RequestPrincipal, authenticate};
@@ -33,7 +34,8 @@ use std::time::Duration;
 use storage::planted;
 use tokio::time::sleep;
 
-/// The longest that a request waits for its quota. Beyond it, the response is 429 with `Retry-After`.
+/// The longest that a request waits for its quota. Beyond it, the response is 429 with
+/// `Retry-After`.
 const THROTTLE_MAX: Duration = Duration::from_secs(1);
 
 /// An admitted request.
@@ -82,7 +84,8 @@ pub(crate) async fn admit(
         Error::new(ErrorKind::Internal, "the request has no connection information")
     })?;
     let action = |parts: &Parts| format!("{} {}", parts.method, parts.uri.path());
-    // Diagnostic requests are allowed with possibly stale ACLs, so that an operator can inspect a failing cluster.
+    // Diagnostic requests are allowed with possibly stale ACLs, so that an operator can inspect a
+    // failing cluster.
     let freshness = access.check_caught_up();
     if !required.is_diagnostic(&parts.method) {
         freshness.clone()?;
@@ -136,8 +139,8 @@ pub(crate) async fn admit(
     Ok((Request::from_parts(parts, body), Some(permit)))
 }
 
-/// Returns how long to throttle a user who exceeded a quota, or an error with a retry delay if that exceeds
-/// `THROTTLE_MAX`.
+/// Returns how long to throttle a user who exceeded a quota, or an error with a retry delay if that
+/// exceeds `THROTTLE_MAX`.
 fn throttle(meter: &Meter) -> Result<Duration, Error> {
     let delay = meter.throttle_time();
     if delay <= THROTTLE_MAX {
@@ -153,7 +156,8 @@ impl Permit {
         &self.grant.principal.identity.user
     }
 
-    /// Runs the request's handler. A read of records, which may wait for them, fails as soon as its access is revoked.
+    /// Runs the request's handler. A read of records, which may wait for them, fails as soon as its
+    /// access is revoked.
     pub(crate) async fn supervise(
         &self,
         method: &Method,
@@ -171,7 +175,8 @@ impl Permit {
         grant.interrupted.get().map_or(response, |error| error.clone().into_response())
     }
 
-    /// Audits the outcome, charges the response to the quotas, and makes a response stream end when its access is revoked.
+    /// Audits the outcome, charges the response to the quotas, and makes a response stream end when
+    /// its access is revoked.
     pub(crate) fn finish(
         self,
         method: &Method,
@@ -199,7 +204,8 @@ impl Permit {
         if !grant.is_revocable() {
             return response;
         }
-        // A cache would serve the response without checking credentials, and cannot even see a client certificate.
+        // A cache would serve the response without checking credentials, and cannot even see a
+        // client certificate.
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         if !is_stream || method == Method::HEAD {
             return response;
@@ -248,7 +254,8 @@ impl Grant {
         Ok(())
     }
 
-    /// Checks that the client may still read the topics of the group member that the path names, if it names one.
+    /// Checks that the client may still read the topics of the group member that the path names, if
+    /// it names one.
     async fn check_member(&self) -> Result<(), Error> {
         let member = self.params.get("member").or_else(|_| self.params.get("instance"));
         let (RequiredPermission::Group(Operation::Read), Ok(member)) = (self.required, member)
@@ -277,8 +284,8 @@ impl Grant {
                     None => pending().await,
                 }
             };
-            // This queries the group's coordinator, so it must not delay the other checks. The handler reports other
-            // errors.
+            // This queries the group's coordinator, so it must not delay the other checks. The
+            // handler reports other errors.
             let member_denied = async {
                 if !Arc::ptr_eq(&table, &self.table)
                     && let Err(error) = Box::pin(self.check_member()).await
@@ -298,7 +305,8 @@ impl Grant {
     }
 }
 
-/// A request body that fails once its client's access is revoked, so that a slow upload cannot outlast it.
+/// A request body that fails once its client's access is revoked, so that a slow upload cannot
+/// outlast it.
 struct RevocableBody {
     body: Body,
     grant: Arc<Grant>,

@@ -1,6 +1,6 @@
-//! Handling of a request body that is still unread when the response is ready. A short remainder is read and discarded.
-//! Otherwise the connection cannot be reused, and the response carries `Connection: close` so that the client does not
-//! send another request on it.
+//! Handling of a request body that is still unread when the response is ready. A short remainder is
+//! read and discarded. Otherwise the connection cannot be reused, and the response carries
+//! `Connection: close` so that the client does not send another request on it.
 
 use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::Request;
@@ -16,7 +16,8 @@ use tokio::time::timeout;
 
 /// The maximum size of a remainder that is drained.
 const DRAIN_BYTES_MAX: u16 = 16 * 1024;
-/// The time allowed for draining. The remainder is usually in transit, perhaps one packet behind the headers.
+/// The time allowed for draining. The remainder is usually in transit, perhaps one packet behind
+/// the headers.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Tracks whether a request's body was read to the end.

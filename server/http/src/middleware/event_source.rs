@@ -1,7 +1,8 @@
 //! Temporary failures of requests for server-sent events.
 //!
-//! An `EventSource` gives up permanently on any status but 200 (HTML, section 9.2.3), and reconnects when a stream ends. A
-//! retriable error therefore becomes a stream that holds one `error` event.
+//! An `EventSource` gives up permanently on any status but 200 (HTML, section 9.2.3), and
+//! reconnects when a stream ends. A retriable error therefore becomes a stream that holds one
+//! `error` event.
 
 use crate::codec::media::{self, MediaType};
 use crate::native::Framing;

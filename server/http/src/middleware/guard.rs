@@ -1,5 +1,6 @@
-//! The middleware around every request: request id, host and origin checks, limits on requests in flight and on their
-//! headers, rendering of errors, latency metrics, and recovery from a handler's panic.
+//! The middleware around every request: request id, host and origin checks, limits on requests in
+//! flight and on their headers, rendering of errors, latency metrics, and recovery from a handler's
+//! panic.
 
 use super::admission;
 use super::body_drain::BodyReadTracker;
@@ -106,7 +107,8 @@ async fn handle_request(
         response = retry;
     }
     context.render(&mut response);
-    // Without this header a cache may store a response for as long as it sees fit (RFC 9111, section 4.2.2).
+    // Without this header a cache may store a response for as long as it sees fit (RFC 9111,
+    // section 4.2.2).
     let cache_control = response.headers_mut().entry(header::CACHE_CONTROL);
     cache_control.or_insert(HeaderValue::from_static("no-store"));
     if is_tls {
@@ -118,7 +120,8 @@ async fn handle_request(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if response.status() == StatusCode::UNAUTHORIZED {
-        // The console has its own login form. A `Basic` challenge would make the browser prompt as well.
+        // The console has its own login form. A `Basic` challenge would make the browser prompt as
+        // well.
         let challenge = if is_console { auth::TOKEN_CHALLENGE } else { auth::CHALLENGE };
         let challenge = HeaderValue::from_static(challenge);
         response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
@@ -143,7 +146,8 @@ async fn run_handler(context: &ErrorRenderContext, request: Request, next: Next)
     })
 }
 
-/// Runs the admission checks for a request, and returns the concurrency permits to hold while it is handled.
+/// Runs the admission checks for a request, and returns the concurrency permits to hold while it is
+/// handled.
 fn admit(
     state: &HttpState,
     browser: &BrowserRequest,
@@ -202,7 +206,8 @@ pub(crate) async fn not_found(request: Request) -> Error {
     Error::new(ErrorKind::NotFound, format!("no route {path}; {hint}"))
 }
 
-/// Returns the error for a method that the path does not support. `Allow` lists the supported methods.
+/// Returns the error for a method that the path does not support. `Allow` lists the supported
+/// methods.
 pub(crate) async fn method_not_allowed(request: Request) -> Error {
     permissions::unsupported_method(request.uri(), request.method())
 }
@@ -246,7 +251,8 @@ mod tests {
         let body = axum::body::to_bytes(response.into_body(), 10_000).await.unwrap();
         let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(body["error_code"], ErrorKind::Internal.row().code);
-        // The panic message goes only to the node's log. The client gets the request id to search for.
+        // The panic message goes only to the node's log. The client gets the request id to search
+        // for.
         assert_eq!(
             body["message"],
             "internal error (a bug in Ottla); search the node's log for this request's id"

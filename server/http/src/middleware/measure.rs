@@ -18,10 +18,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-/// A response up to this size fits into the connection's buffers immediately, however slowly the client reads.
+/// A response up to this size fits into the connection's buffers immediately, however slowly the
+/// client reads.
 const SMALL_RESPONSE_BYTES_MAX: u64 = 64 * 1024;
 
-/// The measurement of a request in flight. It ends on drop, including when the client disconnects before the response.
+/// The measurement of a request in flight. It ends on drop, including when the client disconnects
+/// before the response.
 pub(crate) struct RequestMeasurement {
     state: HttpState,
     stages: Stages,
@@ -68,8 +70,8 @@ impl RequestMeasurement {
         &self.stages
     }
 
-    /// Ends the measurement, or extends it until a large response has been written. For an unbounded stream, the
-    /// measurement ends with the response headers.
+    /// Ends the measurement, or extends it until a large response has been written. For an
+    /// unbounded stream, the measurement ends with the response headers.
     pub(crate) fn end(mut self, user: Option<UserName>, response: Response) -> Response {
         self.user = user;
         self.status = Some(response.status());
@@ -106,7 +108,8 @@ impl Drop for RequestMeasurement {
     }
 }
 
-/// A response body that is measured to its end. Work done while producing it is attributed to the request.
+/// A response body that is measured to its end. Work done while producing it is attributed to the
+/// request.
 struct MeasuredBody {
     body: Body,
     request: Option<RequestMeasurement>,
@@ -140,7 +143,8 @@ impl Drop for MeasuredBody {
     fn drop(&mut self) {
         let Some(mut request) = self.request.take() else { return };
         if let Some(tracker) = request.tracker.take() {
-            // The connection has buffered the whole response, and ends the measurement once it is written.
+            // The connection has buffered the whole response, and ends the measurement once it is
+            // written.
             tracker.keep_until_written(request);
         }
     }

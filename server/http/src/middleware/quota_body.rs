@@ -1,8 +1,9 @@
-//! Bodies that are charged to the user's produce or fetch byte-rate quota. A finite body is transferred without delay,
-//! whatever its size, and the user's next request is throttled instead. A stream is throttled while it runs.
+//! Bodies that are charged to the user's produce or fetch byte-rate quota. A finite body is
+//! transferred without delay, whatever its size, and the user's next request is throttled instead.
+//! A stream is throttled while it runs.
 //!
-//! A body is charged as soon as its length is known. Throttled requests therefore resume one at a time, not in a burst
-//! that would affect other clients.
+//! A body is charged as soon as its length is known. Throttled requests therefore resume one at a
+//! time, not in a burst that would affect other clients.
 
 use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::{Frame, SizeHint};
@@ -11,10 +12,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// The maximum number of bytes charged before they arrive, so that a declared length alone causes little throttling.
+/// The maximum number of bytes charged before they arrive, so that a declared length alone causes
+/// little throttling.
 const PREPAID_BYTES_MAX: usize = 1 << 20;
 
-/// A body that charges its frames to a quota and, if it is a stream, delays them to stay within the quota.
+/// A body that charges its frames to a quota and, if it is a stream, delays them to stay within the
+/// quota.
 struct QuotaChargedBody {
     body: Body,
     meter: Meter,
@@ -24,7 +27,8 @@ struct QuotaChargedBody {
     throttle: Option<Pin<Box<Sleep>>>,
 }
 
-/// Wraps `body` so that it is charged to `meter`. `is_stream` marks a stream, which is throttled between frames.
+/// Wraps `body` so that it is charged to `meter`. `is_stream` marks a stream, which is throttled
+/// between frames.
 pub(crate) fn charge_to_quota(body: Body, meter: Meter, is_stream: bool) -> Body {
     let declared = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let prepaid = declared.min(PREPAID_BYTES_MAX);

@@ -38,8 +38,8 @@ const CLOCK_SKEW_MS_MAX: i64 = 10_000;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct EventsParams {
-    /// Return events from this time on, in milliseconds since the Unix epoch. By default, a JSON response has all
-    /// retained events and a stream has only new events.
+    /// Return events from this time on, in milliseconds since the Unix epoch. By default, a JSON
+    /// response has all retained events and a stream has only new events.
     since_ms: Option<i64>,
     /// Maximum number of events; the newest are returned. Defaults to 1000.
     #[param(minimum = 1, maximum = 10_000)]
@@ -58,8 +58,8 @@ pub(super) struct Events {
 pub(super) struct Activity {
     /// The activity of each node that responded, ordered by node id.
     nodes: Vec<NodeActivity>,
-    /// Samples of the last ten minutes that their node no longer reports, because it is down or has restarted. The
-    /// responding node keeps them from earlier requests for this resource.
+    /// Samples of the last ten minutes that their node no longer reports, because it is down or has
+    /// restarted. The responding node keeps them from earlier requests for this resource.
     earlier_samples: Vec<EarlierSamples>,
     /// The ids of the brokers whose disk is low on space.
     low_disks: Vec<u64>,
@@ -78,8 +78,9 @@ pub(super) struct EarlierSamples {
 
 /// Lists cluster events: changes to leaders, brokers, topics, replica moves and disks.
 ///
-/// Each node keeps its last 10,000 events since it started. With `text/event-stream` or `application/x-ndjson`, the
-/// response is an unbounded stream that delivers events as they occur. Send `Last-Event-ID` to resume it.
+/// Each node keeps its last 10,000 events since it started. With `text/event-stream` or
+/// `application/x-ndjson`, the response is an unbounded stream that delivers events as they occur.
+/// Send `Last-Event-ID` to resume it.
 #[utoipa::path(
     get, path = "/v1/events", tag = "cluster", params(EventsParams),
     responses((status = 200, description = "The events",
@@ -106,7 +107,8 @@ pub(super) async fn events(
     if let Some(id) = headers.get("last-event-id").and_then(|id| id.to_str().ok()) {
         cursor.resume(&state, id).await;
     }
-    // Without `since_ms`, a client that reconnects before its first event needs to know when its stream began.
+    // Without `since_ms`, a client that reconnects before its first event needs to know when its
+    // stream began.
     let begin =
         query.since_ms.is_none().then(|| framing.preamble(&cursor)).filter(|it| !it.is_empty());
     let following =
@@ -121,12 +123,13 @@ pub(super) async fn events(
 /// The position of an event stream: the events that it has already sent.
 struct EventStreamCursor {
     since_ms: i64,
-    /// The time and number of the last event sent for each node. The time is needed because numbers restart with the
-    /// node.
+    /// The time and number of the last event sent for each node. The time is needed because numbers
+    /// restart with the node.
     last: BTreeMap<u64, (i64, u64)>,
 }
 
-/// The position as an event id: `SINCE_MS,NODE:AT_MS:NUMBER,…`. Unlike an event's own id, it survives the restart of a node.
+/// The position as an event id: `SINCE_MS,NODE:AT_MS:NUMBER,…`. Unlike an event's own id, it
+/// survives the restart of a node.
 impl fmt::Display for EventStreamCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.since_ms)?;
@@ -148,7 +151,8 @@ impl EventStreamCursor {
         Some(Self { since_ms, last: last.collect::<Option<_>>()? })
     }
 
-    /// Resumes after a position, or after the event with the id `NODE:NUMBER` if a node still retains it.
+    /// Resumes after a position, or after the event with the id `NODE:NUMBER` if a node still
+    /// retains it.
     async fn resume(&mut self, state: &HttpState, id: &str) {
         if let Some(position) = Self::parse(id) {
             *self = position;
@@ -192,7 +196,8 @@ impl EventStreamCursor {
     }
 }
 
-/// Returns each node's activity: totals for the last ten minutes, traffic by topic, and consumer group lag.
+/// Returns each node's activity: totals for the last ten minutes, traffic by topic, and consumer
+/// group lag.
 #[utoipa::path(
     get, path = "/v1/activity", tag = "cluster",
     responses((status = 200, description = "The activity of each node", body = Activity))

@@ -58,7 +58,8 @@ pub(super) async fn export(
 
 /// Commits offsets of many groups. Each group succeeds or fails as a whole.
 ///
-/// The caller needs `Read` on each group and topic. A partition that a member of the group owns is refused.
+/// The caller needs `Read` on each group and topic. A partition that a member of the group owns is
+/// refused.
 #[utoipa::path(
     put, path = "/v1/offsets", tag = "copies",
     params(TimeParams),
@@ -101,7 +102,8 @@ pub(super) async fn import(
     Ok(Json(OffsetsImported { refused: rejected.collect().await }))
 }
 
-/// Checks that the caller may read the topics. A topic that it may not describe is reported as unknown, without its name.
+/// Checks that the caller may read the topics. A topic that it may not describe is reported as
+/// unknown, without its name.
 fn check_topics(
     principal: &RequestPrincipal,
     image: &Image,

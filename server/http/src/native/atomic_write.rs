@@ -1,4 +1,5 @@
-//! `POST /v1/transactions`: records for several topics and the offsets of a group, committed together or not at all.
+//! `POST /v1/transactions`: records for several topics and the offsets of a group, committed
+//! together or not at all.
 //!
 //! The whole body is parsed and authorized before the transaction begins.
 
@@ -47,7 +48,8 @@ pub(super) struct AtomicWriteParams {
     /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     timeout_ms: Option<u64>,
-    /// The compression codec of the stored batches: `none` (default), `gzip`, `snappy`, `lz4` or `zstd`.
+    /// The compression codec of the stored batches: `none` (default), `gzip`, `snappy`, `lz4` or
+    /// `zstd`.
     #[param(pattern = "^(none|gzip|snappy|lz4|zstd)$", example = "zstd")]
     compression: Option<String>,
 }
@@ -63,7 +65,8 @@ struct NewTransaction<'a> {
     /// The consumer group that `offsets` belong to; created if it does not exist.
     #[serde(default)]
     group: Option<String>,
-    /// The committing member. If omitted, the offsets are accepted only for partitions that are not assigned to a member.
+    /// The committing member. If omitted, the offsets are accepted only for partitions that are not
+    /// assigned to a member.
     #[serde(default)]
     member_id: Option<String>,
     /// The generation that the member has acknowledged. If omitted, the generation is not checked.
@@ -86,11 +89,12 @@ struct TopicAppends<'a, 'p> {
 
 /// Appends records to several topics and commits the offsets of a group, atomically.
 ///
-/// After a 200 response everything is committed. After an error whose `outcome` is `unknown`, either everything or
-/// nothing is committed. After any other error, nothing is.
+/// After a 200 response everything is committed. After an error whose `outcome` is `unknown`,
+/// either everything or nothing is committed. After any other error, nothing is.
 ///
-/// With an `Idempotency-Key`, a retry with the same body commits nothing more, and returns the original batches with
-/// `duplicate: true`. The same key with a different body is rejected with 422. Each user has their own keys.
+/// With an `Idempotency-Key`, a retry with the same body commits nothing more, and returns the
+/// original batches with `duplicate: true`. The same key with a different body is rejected
+/// with 422. Each user has their own keys.
 #[utoipa::path(
     post, path = "/v1/transactions", tag = "transactions",
     params(
@@ -235,7 +239,8 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<Vec<u8>>, Error> {
     }
 }
 
-/// Hashes an idempotency key and its body. The hashes are stored, so every node and version must compute the same ones.
+/// Hashes an idempotency key and its body. The hashes are stored, so every node and version must
+/// compute the same ones.
 fn request_key(user: &str, key: &[u8], body: &[u8]) -> RequestKey {
     // The user's name is hashed first, so that the boundary between it and the key is unambiguous.
     let key = Sha256::new().chain_update(Sha256::digest(user)).chain_update(key).finalize();

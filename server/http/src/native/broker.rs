@@ -19,20 +19,21 @@ use utoipa::ToSchema;
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BrokerChange {
-    /// The new state: `active`, `draining` or `leaving`. A draining broker hands over leadership where possible and
-    /// receives no new replicas. A leaving broker's replicas move to other brokers, and it then leaves the cluster
-    /// permanently.
+    /// The new state: `active`, `draining` or `leaving`. A draining broker hands over leadership
+    /// where possible and receives no new replicas. A leaving broker's replicas move to other
+    /// brokers, and it then leaves the cluster permanently.
     #[schema(value_type = String, example = "draining")]
     state: BrokerState,
-    /// The broker that receives the replicas of a `leaving` broker, where possible. By default they are spread over all
-    /// other brokers.
+    /// The broker that receives the replicas of a `leaving` broker, where possible. By default they
+    /// are spread over all other brokers.
     #[serde(default)]
     successor: Option<u64>,
 }
 
 /// Changes a broker's state.
 ///
-/// `leaving` is rejected with 409 if one of the broker's replicas cannot be placed on any other broker.
+/// `leaving` is rejected with 409 if one of the broker's replicas cannot be placed on any other
+/// broker.
 #[utoipa::path(
     patch, path = "/v1/brokers/{broker}", tag = "cluster",
     params(("broker" = u64, Path, description = "The id of the broker"), TimeParams),
@@ -79,14 +80,16 @@ pub(super) async fn remove(
 pub(super) struct StopCheck {
     #[serde(flatten)]
     view: StopView,
-    /// A summary of `in_the_way`, followed by the causes, such as `broker 3 is down`. Empty if it is safe to stop.
+    /// A summary of `in_the_way`, followed by the causes, such as `broker 3 is down`. Empty if it
+    /// is safe to stop.
     reasons: Vec<String>,
 }
 
 /// Checks whether a broker can be stopped without loss of availability.
 ///
-/// A broker is safe to stop if each of its partitions keeps a majority of in-sync replicas. Only replicas that respond
-/// during this request count. A rolling restart waits for this check before it stops each node.
+/// A broker is safe to stop if each of its partitions keeps a majority of in-sync replicas. Only
+/// replicas that respond during this request count. A rolling restart waits for this check before
+/// it stops each node.
 #[utoipa::path(
     get, path = "/v1/brokers/{broker}/safe-to-stop", tag = "cluster",
     params(("broker" = u64, Path, description = "The id of the broker")),

@@ -47,14 +47,16 @@ pub(super) struct CallerPermissions {
     /// The operations that are allowed on at least one transactional id. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     any_transactional_id: Vec<Operation>,
-    /// The operations that are allowed on the transactional id that the query names. Absent if it names none.
+    /// The operations that are allowed on the transactional id that the query names. Absent if it
+    /// names none.
     #[serde(skip_serializing_if = "Option::is_none")]
     transactional_id: Option<Vec<Operation>>,
 }
 
 /// Lists the operations that the caller may perform.
 ///
-/// The response depends only on the caller's ACLs, so it does not reveal whether a topic or a group exists.
+/// The response depends only on the caller's ACLs, so it does not reveal whether a topic or a group
+/// exists.
 #[utoipa::path(
     get, path = "/v1/permissions", tag = "security", params(PermissionsParams),
     responses((status = 200, description = "The caller's permissions", body = CallerPermissions))

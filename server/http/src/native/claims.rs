@@ -1,4 +1,5 @@
-//! The sessions of mirrors and restores: claims on topics, heartbeats, status and promotion. All require feature level 2.
+//! The sessions of mirrors and restores: claims on topics, heartbeats, status and promotion. All
+//! require feature level 2.
 
 use super::topic::TimeParams;
 use crate::auth::RequestPrincipal;
@@ -42,8 +43,9 @@ pub(super) struct Promotion {
 
 /// Claims a topic for a mirror or a restore, and records its source.
 ///
-/// While the session sends heartbeats, the topic accepts only `copy` requests that name it. If another session holds the
-/// claim, the request waits until that session sends heartbeats (409) or expires.
+/// While the session sends heartbeats, the topic accepts only `copy` requests that name it. If
+/// another session holds the claim, the request waits until that session sends heartbeats (409) or
+/// expires.
 #[utoipa::path(
     put, path = "/v1/topics/{topic}/origin", tag = "copies",
     params(TopicPath, TimeParams),

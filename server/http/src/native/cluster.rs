@@ -22,11 +22,13 @@ pub(super) struct Brokers {
     brokers: Vec<BrokerView>,
 }
 
-/// The query parameters of a health check. Others are ignored, because monitors add their own to defeat caches.
+/// The query parameters of a health check. Others are ignored, because monitors add their own to
+/// defeat caches.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct HealthParams {
-    /// The age from which an open transaction counts as blocking its partitions, in milliseconds. Defaults to 30000.
+    /// The age from which an open transaction counts as blocking its partitions, in milliseconds.
+    /// Defaults to 30000.
     transaction_age_ms: Option<u64>,
 }
 
@@ -47,8 +49,9 @@ pub(super) async fn cluster(State(state): State<HttpState>) -> Json<ClusterView>
 
 /// Finalizes an upgrade.
 ///
-/// Raises the cluster's feature level to the highest level that all brokers support. After that, brokers that run older
-/// versions are rejected. Fails with 409 while a broker runs an older version than the others.
+/// Raises the cluster's feature level to the highest level that all brokers support. After that,
+/// brokers that run older versions are rejected. Fails with 409 while a broker runs an older
+/// version than the others.
 #[utoipa::path(
     post, path = "/v1/cluster/finalize", tag = "cluster", params(TimeParams),
     responses((status = 200, description = "The cluster with its new feature level", body = ClusterView))

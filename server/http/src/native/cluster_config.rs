@@ -1,4 +1,5 @@
-//! `GET` and `PATCH /v1/cluster/config`: cluster-wide broker settings that can be changed at runtime.
+//! `GET` and `PATCH /v1/cluster/config`: cluster-wide broker settings that can be changed at
+//! runtime.
 
 use super::config::Settings;
 use super::topic::{TimeParams, settings_as_strings};

@@ -23,10 +23,11 @@ use uuid::Uuid;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct CopyParams {
-    /// The session that has claimed the topic. The request is rejected (409) if the session no longer holds the claim.
+    /// The session that has claimed the topic. The request is rejected (409) if the session no
+    /// longer holds the claim.
     session: Option<Uuid>,
-    /// Keeps the transactions of batches that were fetched with `markers=true`, and hides each until its marker is appended.
-    /// Needs `session` and feature level 4.
+    /// Keeps the transactions of batches that were fetched with `markers=true`, and hides each
+    /// until its marker is appended. Needs `session` and feature level 4.
     transactions: Option<bool>,
     /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
@@ -35,11 +36,12 @@ pub(super) struct CopyParams {
 
 /// Appends batches from another log, preserving their offsets.
 ///
-/// Intended for backups and mirrors. The body holds batches as a fetch with `application/vnd.kafka.recordbatch.v2`
-/// returns them; their offsets, timestamps and compression are preserved. Batches that the partition already has are
-/// skipped, so the request can be retried. Offset gaps between batches are preserved. A batch that starts before the
-/// end of the partition and ends after it is rejected (412). Claim the topic first, so that no other client writes to
-/// it during the copy.
+/// Intended for backups and mirrors. The body holds batches as a fetch with
+/// `application/vnd.kafka.recordbatch.v2` returns them; their offsets, timestamps and compression
+/// are preserved. Batches that the partition already has are skipped, so the request can be
+/// retried. Offset gaps between batches are preserved. A batch that starts before the end of the
+/// partition and ends after it is rejected (412). Claim the topic first, so that no other client
+/// writes to it during the copy.
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/partitions/{partition}/copy", tag = "records",
     params(
@@ -61,8 +63,8 @@ pub(super) async fn copy(
 ) -> Result<Json<Ends>, Error> {
     let (parts, body) = request.into_parts();
     MediaType::from_content_type(&parts.headers, &[MediaType::Batches, MediaType::Octets])?;
-    // Only validates the timeout. The deadline starts after the body, which has its own time limit and could otherwise
-    // use up the time for the append on a slow link.
+    // Only validates the timeout. The deadline starts after the body, which has its own time limit
+    // and could otherwise use up the time for the append on a slow link.
     state.deadline(query.timeout_ms)?;
     let received = body::receive(&state, &parts, body).await?;
     let deadline = state.deadline(query.timeout_ms)?;
@@ -90,8 +92,8 @@ pub(super) async fn copy(
 pub(super) struct CopyEnd {
     /// The session that has claimed the topic.
     session: Uuid,
-    /// Commits the transactions that began below this offset, because the source no longer has their markers. Without this
-    /// field, all are aborted, and the copy cannot continue.
+    /// Commits the transactions that began below this offset, because the source no longer has
+    /// their markers. Without this field, all are aborted, and the copy cannot continue.
     commit_below: Option<u64>,
 }
 

@@ -22,16 +22,16 @@ const COUNTS_IN_FLIGHT_MAX: usize = 64;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct CountParams {
-    /// The partitions to count, each with its start: an offset, `earliest`, or `-N` for its last N records. By default, all
-    /// partitions are counted from their beginning.
+    /// The partitions to count, each with its start: an offset, `earliest`, or `-N` for its last N
+    /// records. By default, all partitions are counted from their beginning.
     #[param(example = "0:15,1:-100")]
     offsets: Option<String>,
 }
 
 /// Counts the records of a topic.
 ///
-/// Transaction markers, aborted records and records that compaction has removed take offsets, but are not counted. Neither
-/// are the records at or after the first open transaction.
+/// Transaction markers, aborted records and records that compaction has removed take offsets, but
+/// are not counted. Neither are the records at or after the first open transaction.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/counts", tag = "topics",
     params(TopicPath, CountParams),

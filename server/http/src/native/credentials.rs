@@ -1,4 +1,5 @@
-//! `/v1/credentials`: users with their password verifiers and token hashes, for backups and mirrors.
+//! `/v1/credentials`: users with their password verifiers and token hashes, for backups and
+//! mirrors.
 
 use super::topic::TimeParams;
 use super::users::{check_roles, check_token_name};
@@ -57,7 +58,8 @@ pub(super) async fn export(State(state): State<HttpState>) -> Result<Json<Creden
     Ok(Json(Credentials { users }))
 }
 
-/// Creates or replaces a user from exported credentials. Tokens that the request does not list are revoked.
+/// Creates or replaces a user from exported credentials. Tokens that the request does not list are
+/// revoked.
 #[utoipa::path(
     put, path = "/v1/credentials/{user}", tag = "copies",
     params(("user" = String, Path, description = "The name of the user"), TimeParams),

@@ -1,7 +1,8 @@
 //! `GET /v1/topics/{topic}/partitions/{partition}/records`.
 //!
-//! A full page at a fixed offset may be kept by the client's own cache, which must revalidate it by its `ETag`: the topic may
-//! have been trimmed, compacted or recreated since. All other pages are `no-store`.
+//! A full page at a fixed offset may be kept by the client's own cache, which must revalidate it by
+//! its `ETag`: the topic may have been trimmed, compacted or recreated since. All other pages are
+//! `no-store`.
 
 use super::follow::{self, FollowStreamOptions};
 use super::redirect;
@@ -61,10 +62,12 @@ const OFFERED: &[MediaType] = &[
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct FetchParams {
-    /// Where to start: `N`, `earliest` (default), `latest`, `-N` (the last N), `@RFC3339` or `@milliseconds`.
+    /// Where to start: `N`, `earliest` (default), `latest`, `-N` (the last N), `@RFC3339` or
+    /// `@milliseconds`.
     #[param(pattern = "^(earliest|latest|-?[0-9]{1,15}|@.+)$", example = "earliest")]
     pub(super) offset: Option<String>,
-    /// Maximum bytes of batches, measured as stored. At least one batch is returned. Defaults to 1048576.
+    /// Maximum bytes of batches, measured as stored. At least one batch is returned. Defaults
+    /// to 1048576.
     #[param(minimum = 1, maximum = 67_108_864)]
     pub(super) max_bytes: Option<usize>,
     /// Maximum number of records to return.
@@ -76,27 +79,29 @@ pub(super) struct FetchParams {
     /// Minimum number of bytes to wait for. Defaults to 1.
     #[param(minimum = 0)]
     pub(super) min_bytes: Option<usize>,
-    /// Read consistency. `leader` (default) returns the records that the leader knows to be committed. `linearizable`
-    /// includes every record that was acknowledged before the request.
+    /// Read consistency. `leader` (default) returns the records that the leader knows to be
+    /// committed. `linearizable` includes every record that was acknowledged before the request.
     #[param(pattern = "^(leader|linearizable)$", example = "leader")]
     pub(super) read: Option<String>,
-    /// `committed` (default) skips the records of aborted transactions and stops at the first record of an open one.
-    /// `uncommitted` returns both.
+    /// `committed` (default) skips the records of aborted transactions and stops at the first
+    /// record of an open one. `uncommitted` returns both.
     #[param(inline)]
     pub(super) isolation: Option<Isolation>,
-    /// Also returns the commit markers, by which a copy knows where each transaction ends. Only for committed batches,
-    /// without `wait_ms`. Needs feature level 4.
+    /// Also returns the commit markers, by which a copy knows where each transaction ends. Only for
+    /// committed batches, without `wait_ms`. Needs feature level 4.
     pub(super) markers: Option<bool>,
-    /// With NDJSON, keep the response open and stream records as they arrive. `text/event-stream` always streams.
+    /// With NDJSON, keep the response open and stream records as they arrive. `text/event-stream`
+    /// always streams.
     pub(super) follow: Option<bool>,
-    /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
+    /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header
+    /// takes precedence.
     #[param(example = "0:41")]
     pub(super) last_event_id: Option<String>,
-    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may be slightly behind the
-    /// leader. In every other case the leader serves the read.
+    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may
+    /// be slightly behind the leader. In every other case the leader serves the read.
     pub(super) rack: Option<String>,
-    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
-    /// wire format of the node's schema registry.
+    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and
+    /// `value_schema` to records in the wire format of the node's schema registry.
     #[param(inline)]
     pub(super) decode: Option<Decode>,
 }
@@ -167,11 +172,13 @@ impl FetchParams {
 
 /// Reads records from a partition.
 ///
-/// Responds as soon as records are available, or with an empty page after `wait_ms`. Continue from `Next-Offset`.
+/// Responds as soon as records are available, or with an empty page after `wait_ms`. Continue from
+/// `Next-Offset`.
 ///
-/// With `text/event-stream`, the response is an unbounded stream. It has one event per record (`id: partition:offset`,
-/// with the record's JSON in `data:`), a comment as a heartbeat while idle, and a final `event: error` or `event: end`
-/// if it terminates. To resume on any node, send the last received id in `Last-Event-ID`.
+/// With `text/event-stream`, the response is an unbounded stream. It has one event per record
+/// (`id: partition:offset`, with the record's JSON in `data:`), a comment as a heartbeat while
+/// idle, and a final `event: error` or `event: end` if it terminates. To resume on any node, send
+/// the last received id in `Last-Event-ID`.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/partitions/{partition}/records", tag = "records",
     params(
@@ -255,8 +262,8 @@ pub(super) async fn fetch(
     state.add_partition_headers(response_headers, &fetched.tail, last_stable_offset);
     response_headers.extend(nearest.and_then(|node| preferred_replica(&state, node)));
     response_headers.insert(header::VARY, HeaderValue::from_static("accept"));
-    // Pages of a compacted topic are not cacheable, because compaction changes them. Decoded records depend on the
-    // state of the schema registry.
+    // Pages of a compacted topic are not cacheable, because compaction changes them. Decoded
+    // records depend on the state of the schema registry.
     let can_change =
         topic_metadata.settings.cleaning().is_some() || query.decode == Some(Decode::Schema);
     if end.records == 0 || can_change || has_markers {
@@ -285,7 +292,8 @@ fn preferred_replica(state: &HttpState, node: NodeId) -> Option<(HeaderName, Hea
     Some((PREFERRED_REPLICA, HeaderValue::from_str(&address).ok()?))
 }
 
-/// Adds the `ETag` to a page, and turns it into a 304 if the request's `If-None-Match` has that tag.
+/// Adds the `ETag` to a page, and turns it into a 304 if the request's `If-None-Match` has that
+/// tag.
 fn with_etag(mut response: Response, etag: &str, headers: &HeaderMap) -> Response {
     let etag_matches = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok());
     let etag_matches =
@@ -308,7 +316,8 @@ impl FetchParams {
     }
 }
 
-/// Identifies the records of a page that ends before `next`. Offsets alone do not: compaction and recovery change what they hold.
+/// Identifies the records of a page that ends before `next`. Offsets alone do not: compaction and
+/// recovery change what they hold.
 fn digest(fetched: &Fetched, next: u64) -> u64 {
     /// The bytes of a batch header up to and including the CRC of its records.
     const CRC_END: usize = 21;
@@ -415,8 +424,8 @@ fn render_value(
     Ok((end, response))
 }
 
-/// Adds a record's metadata to the response headers: its key as text or base64, its timestamp, and those record headers
-/// whose names and values are valid in HTTP.
+/// Adds a record's metadata to the response headers: its key as text or base64, its timestamp, and
+/// those record headers whose names and values are valid in HTTP.
 fn add_record_headers(headers: &mut HeaderMap, record: &RecordRef<'_>) {
     headers.insert("record-offset", record.offset.into());
     headers.insert("record-timestamp", record.timestamp.into());

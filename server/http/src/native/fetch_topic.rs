@@ -1,4 +1,5 @@
-//! `GET /v1/topics/{topic}/records?offsets=0:12,1:9`: a fetch from several partitions in one request.
+//! `GET /v1/topics/{topic}/records?offsets=0:12,1:9`: a fetch from several partitions in one
+//! request.
 
 use super::fetch::FetchParams;
 use super::follow::{self, FollowStreamOptions};
@@ -40,12 +41,13 @@ const OFFERED: &[MediaType] = &[
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct TopicParams {
-    /// The partitions to read and their start offsets, as `partition:offset,…`. Offsets use the syntax of a partition
-    /// fetch. By default, all partitions are read from `offset`.
+    /// The partitions to read and their start offsets, as `partition:offset,…`. Offsets use the
+    /// syntax of a partition fetch. By default, all partitions are read from `offset`.
     #[param(example = "0:earliest")]
     offsets: Option<String>,
-    /// The start offset of all partitions, or of those that `offsets` lists without one, as in `offsets=0,1:9`.
-    /// Partitions that `offsets` does not list are not read. Defaults to `earliest`.
+    /// The start offset of all partitions, or of those that `offsets` lists without one, as in
+    /// `offsets=0,1:9`. Partitions that `offsets` does not list are not read. Defaults to
+    /// `earliest`.
     #[param(pattern = "^(earliest|latest|-?[0-9]{1,15}|@.+)$", example = "earliest")]
     offset: Option<String>,
     /// Maximum bytes of batches, measured as stored. Defaults to 1048576.
@@ -63,30 +65,32 @@ pub(super) struct TopicParams {
     /// Read consistency: `leader` (default) or `linearizable`.
     #[param(pattern = "^(leader|linearizable)$", example = "leader")]
     read: Option<String>,
-    /// `committed` (default) skips the records of aborted transactions and stops at the first record of an open one.
-    /// `uncommitted` returns both.
+    /// `committed` (default) skips the records of aborted transactions and stops at the first
+    /// record of an open one. `uncommitted` returns both.
     #[param(inline)]
     isolation: Option<Isolation>,
-    /// With NDJSON, keep the response open and stream records as they arrive. `text/event-stream` always streams.
+    /// With NDJSON, keep the response open and stream records as they arrive. `text/event-stream`
+    /// always streams.
     follow: Option<bool>,
-    /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
+    /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header
+    /// takes precedence.
     #[param(example = "0:41,1:7")]
     last_event_id: Option<String>,
-    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may be slightly behind the
-    /// leader. In every other case the leader serves the read.
+    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may
+    /// be slightly behind the leader. In every other case the leader serves the read.
     rack: Option<String>,
-    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
-    /// wire format of the node's schema registry.
+    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and
+    /// `value_schema` to records in the wire format of the node's schema registry.
     #[param(inline)]
     decode: Option<Decode>,
 }
 
 /// Reads records from several partitions of a topic.
 ///
-/// With `text/event-stream`, the response is an unbounded stream with one event per record. The event id holds the last
-/// offset seen in every partition (`0:41,1:7`; -1 if none was seen). To resume on any node, send the last received id
-/// in `Last-Event-ID`. Partitions added to the topic later are followed from their beginning, unless `offsets` selects
-/// specific partitions.
+/// With `text/event-stream`, the response is an unbounded stream with one event per record. The
+/// event id holds the last offset seen in every partition (`0:41,1:7`; -1 if none was seen). To
+/// resume on any node, send the last received id in `Last-Event-ID`. Partitions added to the topic
+/// later are followed from their beginning, unless `offsets` selects specific partitions.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/records", tag = "records",
     params(

@@ -1,12 +1,13 @@
-//! An unbounded stream that delivers the records of one or more partitions of a topic as they arrive.
+//! An unbounded stream that delivers the records of one or more partitions of a topic as they
+//! arrive.
 //!
-//! - The next chunk is fetched only after the connection has accepted the previous one. A slow client therefore holds
-//!   at most one page of memory, and causes no reads in the meantime.
-//! - Partitions with a known backlog are read one after another. Only when none has a backlog does the stream wait on
-//!   all of them.
+//! - The next chunk is fetched only after the connection has accepted the previous one. A slow
+//!   client therefore holds at most one page of memory, and causes no reads in the meantime.
+//! - Partitions with a known backlog are read one after another. Only when none has a backlog does
+//!   the stream wait on all of them.
 //! - Single-partition streams that have caught up share their chunks.
-//! - An idle stream sends periodic heartbeats. A transient failure, such as a leader election, is retried. Any other
-//!   failure, or one that persists, ends the stream with an error.
+//! - An idle stream sends periodic heartbeats. A transient failure, such as a leader election, is
+//!   retried. Any other failure, or one that persists, ends the stream with an error.
 //! - A client can resume on any node from the last event that it received.
 
 use super::framing::{Framing, StreamEndReason};
@@ -35,8 +36,8 @@ use uuid::Uuid;
 
 /// The maximum number of partitions in one stream.
 pub(super) const PARTITIONS_MAX: usize = 256;
-/// The fetch size per partition while waiting on all of them. Only the first result is used; the rest are fetched
-/// again.
+/// The fetch size per partition while waiting on all of them. Only the first result is used; the
+/// rest are fetched again.
 const LONG_POLL_BYTES_MAX: usize = 64 * 1024;
 
 /// The parameters of a follow stream.
@@ -83,15 +84,18 @@ pub(super) struct FollowStream {
 
 /// The read state of one partition in a stream.
 struct FollowedPartition {
-    /// The next fetch. It uses an absolute offset, so that records appended in the meantime are not skipped.
+    /// The next fetch. It uses an absolute offset, so that records appended in the meantime are not
+    /// skipped.
     fetch: Fetch,
     /// The next offset to read.
     next: u64,
-    /// The last known end of the readable offsets: the last stable offset or the high watermark, by the isolation.
+    /// The last known end of the readable offsets: the last stable offset or the high watermark, by
+    /// the isolation.
     end: u64,
 }
 
-/// Everything needed to render one chunk. It does not borrow the stream, because other streams may share the chunk.
+/// Everything needed to render one chunk. It does not borrow the stream, because other streams may
+/// share the chunk.
 struct ChunkRenderer {
     partition: u32,
     /// The parts of an event id before and after the record's offset.
@@ -120,7 +124,8 @@ pub(super) fn requested_framing(
 }
 
 impl FollowStreamOptions {
-    /// Starts the stream. A failure at this point is returned as a normal error response with its status code.
+    /// Starts the stream. A failure at this point is returned as a normal error response with its
+    /// status code.
     pub(super) async fn start(self, state: HttpState) -> Result<Response, Error> {
         let Self {
             framing,
@@ -270,7 +275,8 @@ impl FollowStream {
         Ok(())
     }
 
-    /// Reads a possibly empty page from one of the partitions. Returns `None` if the node is shutting down.
+    /// Reads a possibly empty page from one of the partitions. Returns `None` if the node is
+    /// shutting down.
     async fn read(&mut self) -> Option<Result<(usize, PartitionRead), Error>> {
         let stopping = self.state.stopping.clone();
         let reading = async {
@@ -311,13 +317,15 @@ impl FollowStream {
         let fetch = followed.immediate_fetch();
         let fetched = replicas.read_from(self.source, fetch, self.isolation).await;
         if fetched.is_err() {
-            // The other partitions continue. This one is retried when the stream waits on all partitions.
+            // The other partitions continue. This one is retried when the stream waits on all
+            // partitions.
             followed.end = followed.next;
         }
         Ok((index, fetched?))
     }
 
-    /// Waits for the first partition that has new records. Returns an empty page when a heartbeat is due.
+    /// Waits for the first partition that has new records. Returns an empty page when a heartbeat
+    /// is due.
     async fn wait_for_records(&self) -> Result<(usize, PartitionRead), Error> {
         let mut reads: FuturesUnordered<_> = self
             .partitions
@@ -329,14 +337,16 @@ impl FollowStream {
                 Ok((index, replicas.read_from(self.source, fetch, self.isolation).await?))
             })
             .collect();
-        // All fetches have the same timeout, so the first empty result means that a heartbeat is due.
+        // All fetches have the same timeout, so the first empty result means that a heartbeat is
+        // due.
         let first = reads.next().await;
         first
             .unwrap_or_else(|| Err(Error::new(ErrorKind::Internal, "the stream has no partitions")))
     }
 
-    /// Returns the next chunk for a stream at the end of a single partition, shared with other streams at the same
-    /// position. Returns `None` if no shared chunk is usable, in which case the stream fetches for itself.
+    /// Returns the next chunk for a stream at the end of a single partition, shared with other
+    /// streams at the same position. Returns `None` if no shared chunk is usable, in which case the
+    /// stream fetches for itself.
     async fn shared_chunk(&mut self) -> Option<Bytes> {
         let [followed] = self.partitions.as_slice() else { return None };
         let is_waiting =
@@ -402,7 +412,8 @@ impl FollowStream {
         ChunkRenderer { partition, id_prefix, id_suffix, bounds, framing, page_decoder, budget }
     }
 
-    /// Advances a partition past `chunk`. Returns `bytes`, or a heartbeat if the chunk has no records.
+    /// Advances a partition past `chunk`. Returns `bytes`, or a heartbeat if the chunk has no
+    /// records.
     fn advance(&mut self, index: usize, chunk: &Chunk, bytes: Bytes) -> Bytes {
         let followed = self.partitions.get_mut(index).expect("the chunk belongs to this partition");
         followed.next = chunk.next;

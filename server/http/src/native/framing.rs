@@ -1,5 +1,5 @@
-//! The wire formats of unbounded streams: newline-delimited JSON and server-sent events (the HTML standard, section
-//! 9.2).
+//! The wire formats of unbounded streams: newline-delimited JSON and server-sent events (the HTML
+//! standard, section 9.2).
 //!
 //! | | `application/x-ndjson` | `text/event-stream` |
 //! |---|---|---|
@@ -10,8 +10,8 @@
 //! | other event | | `event: …`, `data: {…}` |
 //! | end | | `event: end`, `data: {"reason": …}` |
 //!
-//! An event's id is the stream's position up to and including that event. A client that sends it in `Last-Event-ID`
-//! resumes with the next record.
+//! An event's id is the stream's position up to and including that event. A client that sends it in
+//! `Last-Event-ID` resumes with the next record.
 
 use crate::codec::media::MediaType;
 use crate::response::{ErrorBody, with_content_type};
@@ -89,8 +89,8 @@ impl Framing {
         response
     }
 
-    /// Returns the preamble with the start position, from which a client resumes if it is disconnected before the first
-    /// record.
+    /// Returns the preamble with the start position, from which a client resumes if it is
+    /// disconnected before the first record.
     pub(super) fn preamble(self, id: impl fmt::Display) -> Bytes {
         match self {
             Self::Lines => Bytes::new(),

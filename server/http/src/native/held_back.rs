@@ -1,4 +1,5 @@
-//! `GET /v1/held-back`, and the field `held_back` of the responses that an open transaction can limit.
+//! `GET /v1/held-back`, and the field `held_back` of the responses that an open transaction can
+//! limit.
 
 use crate::auth::RequestPrincipal;
 use crate::extract::QueryParams;
@@ -37,7 +38,8 @@ pub(super) struct HeldPartitions {
 /// The open transactions that limit a response.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub(super) struct HeldBack {
-    /// Up to 100 of the partitions in which an open transaction hides records. Omitted if there are none.
+    /// Up to 100 of the partitions in which an open transaction hides records. Omitted if there are
+    /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) held_back: Vec<HeldPartition>,
 }
@@ -68,7 +70,8 @@ impl HeldBack {
         Self { held_back }
     }
 
-    /// Describes partitions that were held back earlier, with the transactions that still hold them at the same offset.
+    /// Describes partitions that were held back earlier, with the transactions that still hold them
+    /// at the same offset.
     pub(super) async fn with_causes(
         state: &HttpState,
         principal: &RequestPrincipal,
@@ -89,7 +92,8 @@ impl HeldBack {
         Self { held_back }
     }
 
-    /// Returns the field with a leading comma, for a response that is written by hand. It is empty if nothing is held back.
+    /// Returns the field with a leading comma, for a response that is written by hand. It is empty
+    /// if nothing is held back.
     pub(super) fn to_json_field(&self) -> String {
         if self.held_back.is_empty() {
             return String::new();
@@ -104,7 +108,8 @@ fn parse_distinct<'a>(topics: impl Iterator<Item = &'a str>) -> Vec<TopicName> {
     distinct.into_iter().filter_map(|name| TopicName::new(name).ok()).collect()
 }
 
-/// Returns the held partitions that the caller may describe, without the transactional ids that it may not.
+/// Returns the held partitions that the caller may describe, without the transactional ids that it
+/// may not.
 async fn find_visible(
     state: &HttpState,
     principal: &RequestPrincipal,
@@ -120,7 +125,8 @@ async fn find_visible(
 
 /// Lists the partitions in which an open transaction hides records from committed reads.
 ///
-/// The list has the topics that the caller may describe. It omits partitions whose leader does not respond within a second.
+/// The list has the topics that the caller may describe. It omits partitions whose leader does not
+/// respond within a second.
 #[utoipa::path(
     get, path = "/v1/held-back", tag = "transactions",
     params(HeldBackParams),

@@ -1,4 +1,5 @@
-//! The requests with which backups and mirrors read a cluster: its inventory, and the history of a partition.
+//! The requests with which backups and mirrors read a cluster: its inventory, and the history of a
+//! partition.
 
 use crate::auth::RequestPrincipal;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
@@ -22,8 +23,8 @@ const CHECKS_IN_FLIGHT_MAX: usize = 16;
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct HistoryParams {
-    /// Asks the coordinators of the open transactions, so that `commits_end` also covers commits whose marker is not written
-    /// yet.
+    /// Asks the coordinators of the open transactions, so that `commits_end` also covers commits
+    /// whose marker is not written yet.
     decided: Option<bool>,
 }
 
@@ -72,8 +73,8 @@ pub(super) async fn inventory(
 
 /// Returns the leader epochs, the compaction and the transactions of a partition.
 ///
-/// Within one topic id, an offset and its leader epoch identify a record. A reader that has stored both can tell whether the
-/// log still has the records that it has read. Requires feature level 2.
+/// Within one topic id, an offset and its leader epoch identify a record. A reader that has stored
+/// both can tell whether the log still has the records that it has read. Requires feature level 2.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/partitions/{partition}/history", tag = "copies",
     params(
@@ -97,7 +98,8 @@ pub(super) async fn history(
         replicas.transaction_history(&topic, partition, query.decided.unwrap_or(false)).await?;
     if !found.open.is_empty() {
         let is_committing = may_be_committing(&state, found.open).await;
-        // A commit that the coordinator has completed in the meantime has its marker in the log now.
+        // A commit that the coordinator has completed in the meantime has its marker in the log
+        // now.
         found = replicas.transaction_history(&topic, partition, false).await?;
         if is_committing {
             found.transactions.commits_end = found.history.ends.high_watermark;

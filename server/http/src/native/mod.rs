@@ -1,4 +1,5 @@
-//! The native API, under `/v1`. It is stateless, any node can serve it, and its errors report the outcome of a write.
+//! The native API, under `/v1`. It is stateless, any node can serve it, and its errors report the
+//! outcome of a write.
 
 mod activity;
 mod all_offsets;

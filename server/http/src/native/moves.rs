@@ -17,8 +17,8 @@ use server_core::metadata::MoveCause;
 use std::collections::BTreeSet;
 use utoipa::{IntoParams, ToSchema};
 
-/// A reassignment request. It moves specific partitions, moves all replicas off some brokers, or changes a topic's
-/// replication factor.
+/// A reassignment request. It moves specific partitions, moves all replicas off some brokers, or
+/// changes a topic's replication factor.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct MovesWanted {
@@ -56,8 +56,8 @@ struct PartitionWanted {
     partition: u32,
     /// The ids of 1, 3 or 5 brokers, with the preferred leader first.
     replicas: Vec<u64>,
-    /// The log directories in a plan written by Kafka's reassignment tool. Ignored, because a node has one data
-    /// directory.
+    /// The log directories in a plan written by Kafka's reassignment tool. Ignored, because a node
+    /// has one data directory.
     #[serde(default)]
     log_dirs: Option<Vec<String>>,
 }
@@ -81,7 +81,8 @@ pub(super) struct Moves {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct CancelMovesParams {
-    /// The topic whose move is cancelled, together with `partition`. If both are omitted, all moves are cancelled.
+    /// The topic whose move is cancelled, together with `partition`. If both are omitted, all moves
+    /// are cancelled.
     topic: Option<String>,
     /// The partition whose move is cancelled.
     partition: Option<u32>,
@@ -101,9 +102,9 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Moves> {
 
 /// Starts moving partitions to other brokers.
 ///
-/// Responds once the reassignment is recorded; `GET /v1/moves` reports its progress. During the move, a partition stays
-/// available for produce and fetch, and keeps at least as many replicas as it had. Repeating the request has no effect.
-/// A different target replaces the previous one.
+/// Responds once the reassignment is recorded; `GET /v1/moves` reports its progress. During the
+/// move, a partition stays available for produce and fetch, and keeps at least as many replicas as
+/// it had. Repeating the request has no effect. A different target replaces the previous one.
 #[utoipa::path(
     post, path = "/v1/moves", tag = "cluster", params(TimeParams), request_body = MovesWanted,
     responses((status = 200, description = "The moves that were started, or would be in a dry run", body = Planned))
@@ -165,7 +166,8 @@ fn move_request(body: MovesWanted) -> Result<MoveRequest, Error> {
 
 /// Moves replicas to less loaded brokers.
 ///
-/// The cluster also does this automatically while all brokers are up and no other move is in progress.
+/// The cluster also does this automatically while all brokers are up and no other move is in
+/// progress.
 #[utoipa::path(
     post, path = "/v1/cluster/balance", tag = "cluster", params(TimeParams), request_body = BalanceWanted,
     responses((status = 200, description = "The moves that were started, or would be in a dry run", body = Planned))

@@ -6,11 +6,12 @@
 //! | `leader` (`1`) | in the leader's log | 200 |
 //! | `none` (`0`) | submitted for appending | 202 |
 //!
-//! Headers may identify the producer (see `idempotence`). A repeated request is then appended only once, and gets the
-//! same response as the first, with `Duplicate: true`.
+//! Headers may identify the producer (see `idempotence`). A repeated request is then appended only
+//! once, and gets the same response as the first, with `Duplicate: true`.
 //!
-//! The status is 200 if all records were appended, the error's status if all failed with the same error, and otherwise
-//! 207 with a result per record. A request that cannot be parsed completely appends nothing.
+//! The status is 200 if all records were appended, the error's status if all failed with the same
+//! error, and otherwise 207 with a result per record. A request that cannot be parsed completely
+//! appends nothing.
 
 use super::redirect;
 use crate::auth::RequestPrincipal;
@@ -71,7 +72,8 @@ pub(crate) struct ProduceParams {
     /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     pub(crate) timeout_ms: Option<u64>,
-    /// The compression codec of the stored batches: `none` (default), `gzip`, `snappy`, `lz4` or `zstd`.
+    /// The compression codec of the stored batches: `none` (default), `gzip`, `snappy`, `lz4` or
+    /// `zstd`.
     #[param(pattern = "^(none|gzip|snappy|lz4|zstd)$", example = "zstd")]
     pub(crate) compression: Option<String>,
     /// The target partition, if the path does not specify one.
@@ -80,13 +82,15 @@ pub(crate) struct ProduceParams {
 
 /// Appends records to a topic.
 ///
-/// A record goes to the partition that it or `?partition=` specifies. Otherwise its key is hashed with murmur2, as in
-/// Kafka's own clients. Records with neither stay together: those of one request go to one partition, and those of the
-/// next request to the next partition. Concurrent small requests share a partition, up to 16 KiB.
+/// A record goes to the partition that it or `?partition=` specifies. Otherwise its key is hashed
+/// with murmur2, as in Kafka's own clients. Records with neither stay together: those of one
+/// request go to one partition, and those of the next request to the next partition. Concurrent
+/// small requests share a partition, up to 16 KiB.
 ///
-/// With an `Idempotency-Key`, a retried request appends nothing. The response has the original offsets and `Duplicate:
-/// true`. Records without a key go to a partition derived from the idempotency key. The request is limited to one batch
-/// per partition. A partition remembers an idempotency key until it has received 8192 newer ones.
+/// With an `Idempotency-Key`, a retried request appends nothing. The response has the original
+/// offsets and `Duplicate: true`. Records without a key go to a partition derived from the
+/// idempotency key. The request is limited to one batch per partition. A partition remembers an
+/// idempotency key until it has received 8192 newer ones.
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/records", tag = "records",
     params(
@@ -125,18 +129,19 @@ pub(super) async fn to_topic(
 
 /// Appends records to a partition.
 ///
-/// With `If-Match: "N"`, the records are appended only if N is the offset of the partition's last record ("-1" if it
-/// has never had one).
+/// With `If-Match: "N"`, the records are appended only if N is the offset of the partition's last
+/// record ("-1" if it has never had one).
 ///
-/// `Producer-Id` and `Producer-Seq` identify an idempotent producer, which numbers its records in each partition from 0.
-/// Any of its last five batches may be retried, and gets the original response with `Duplicate: true`. A sequence
-/// gap is rejected with 409, and `Producer-Expected-Seq` gives the expected number. An epoch below the latest is
-/// rejected with 403, and `Producer-Epoch` gives the latest. A higher epoch restarts the sequence at 0.
+/// `Producer-Id` and `Producer-Seq` identify an idempotent producer, which numbers its records in
+/// each partition from 0. Any of its last five batches may be retried, and gets the original
+/// response with `Duplicate: true`. A sequence gap is rejected with 409, and
+/// `Producer-Expected-Seq` gives the expected number. An epoch below the latest is rejected with
+/// 403, and `Producer-Epoch` gives the latest. A higher epoch restarts the sequence at 0.
 ///
-/// Several requests may be in flight; they are appended in sequence order. If the outcome of a request is unknown,
-/// retry it until the outcome is known. `Idempotency-Key` gives the same guarantee for a single request. Both
-/// mechanisms require `acks=quorum` and are limited to one batch. Pre-built record batches may instead carry the
-/// producer in their batch headers.
+/// Several requests may be in flight; they are appended in sequence order. If the outcome of a
+/// request is unknown, retry it until the outcome is known. `Idempotency-Key` gives the same
+/// guarantee for a single request. Both mechanisms require `acks=quorum` and are limited to one
+/// batch. Pre-built record batches may instead carry the producer in their batch headers.
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/partitions/{partition}/records", tag = "records",
     params(
@@ -229,7 +234,8 @@ async fn produce(
     build_response(state, &result, acks, &counts)
 }
 
-/// Builds the produce response. For pre-built batches, `counts` holds the number of records in each batch.
+/// Builds the produce response. For pre-built batches, `counts` holds the number of records in each
+/// batch.
 fn build_response(
     state: &HttpState,
     result: &AppendResult,
@@ -319,7 +325,8 @@ pub(super) fn parse_compression(name: Option<&str>) -> Result<Compression, Error
     })
 }
 
-/// Parses `If-Match` into the expected end offset. `If-Match: "41"` appends only if the next record gets offset 42.
+/// Parses `If-Match` into the expected end offset. `If-Match: "41"` appends only if the next record
+/// gets offset 42.
 fn expected_end(headers: &HeaderMap) -> Result<Option<Offset>, Error> {
     let Some(value) = headers.get(header::IF_MATCH) else { return Ok(None) };
     let text = value.to_str().unwrap_or("").trim();

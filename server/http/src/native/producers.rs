@@ -23,8 +23,8 @@ pub(super) struct Producer {
 
 /// Allocates an id for an idempotent producer.
 ///
-/// Use the id in the `Producer-Id` header, or in record batches that the client builds itself. A producer that
-/// identifies itself by name does not need an id.
+/// Use the id in the `Producer-Id` header, or in record batches that the client builds itself. A
+/// producer that identifies itself by name does not need an id.
 #[utoipa::path(
     post, path = "/v1/producers", tag = "records",
     params(TimeParams),

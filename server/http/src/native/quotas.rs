@@ -12,7 +12,8 @@ use server_core::security::quota::{Quota, QuotaOwner};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// A quota and the entity that it applies to. An entity without limits of its own falls back to a more general quota.
+/// A quota and the entity that it applies to. An entity without limits of its own falls back to a
+/// more general quota.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub(super) struct OwnedQuota {

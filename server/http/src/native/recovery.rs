@@ -21,16 +21,18 @@ pub(super) struct Losses {
     /// The ids of the lost brokers.
     #[serde(default)]
     lost: Vec<u64>,
-    /// The cluster id, as confirmation. If omitted, the request is a dry run that only reports the plan.
+    /// The cluster id, as confirmation. If omitted, the request is a dry run that only reports the
+    /// plan.
     #[serde(default)]
     cluster_id: Option<Uuid>,
 }
 
 /// Recovers partitions that have permanently lost their quorum.
 ///
-/// Each affected partition continues from its most up-to-date surviving replica, and other replicas then join it.
-/// Records that existed only on the lost brokers are lost. The lost brokers are removed from the cluster, so that they
-/// cannot return and elect a leader among themselves. Fails with 409 if any of them responds.
+/// Each affected partition continues from its most up-to-date surviving replica, and other replicas
+/// then join it. Records that existed only on the lost brokers are lost. The lost brokers are
+/// removed from the cluster, so that they cannot return and elect a leader among themselves. Fails
+/// with 409 if any of them responds.
 #[utoipa::path(
     post, path = "/v1/cluster/recovery", tag = "cluster", params(TimeParams), request_body = Losses,
     responses((status = 200, description = "The partitions that were recovered, or would be in a dry run", body = RecoveryView))

@@ -1,5 +1,5 @@
-//! `Prefer: redirect`: the client asks to be redirected to the partition's leader, or to the replica in its rack, instead
-//! of being served by this node.
+//! `Prefer: redirect`: the client asks to be redirected to the partition's leader, or to the
+//! replica in its rack, instead of being served by this node.
 
 use crate::connection::attributes::ConnectionInfo;
 use crate::state::HttpState;
@@ -15,7 +15,8 @@ use server_core::error::Error;
 const PREFER: HeaderName = HeaderName::from_static("prefer");
 const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-applied");
 
-/// Returns a redirect to the partition's leader if the client prefers one and another node is the leader.
+/// Returns a redirect to the partition's leader if the client prefers one and another node is the
+/// leader.
 pub(super) async fn to_leader(
     state: &HttpState,
     parts: &Parts,

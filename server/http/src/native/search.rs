@@ -1,7 +1,8 @@
-//! `GET /v1/topics/{topic}/search`: a server-side scan of a topic that returns the matching records.
+//! `GET /v1/topics/{topic}/search`: a server-side scan of a topic that returns the matching
+//! records.
 //!
-//! The response is a finite stream. Each page that is read adds its matching records and a progress line. The search
-//! stops when the client stops reading.
+//! The response is a finite stream. Each page that is read adds its matching records and a progress
+//! line. The search stops when the client stops reading.
 
 use super::fetch_topic::start_positions;
 use super::framing::Framing;
@@ -47,26 +48,29 @@ pub(super) struct SearchParams {
     /// Match records with this header: `name=value`, or only a name to match any value.
     #[param(example = "source=web")]
     header: Option<String>,
-    /// Match a field of a JSON value, given as a JSON pointer (RFC 6901) and the expected value: `/customer/id=17`.
+    /// Match a field of a JSON value, given as a JSON pointer (RFC 6901) and the expected value:
+    /// `/customer/id=17`.
     #[param(example = "/customer/id=17")]
     json: Option<String>,
-    /// Match records with this timestamp or a later one: RFC 3339, or milliseconds since the Unix epoch.
+    /// Match records with this timestamp or a later one: RFC 3339, or milliseconds since the Unix
+    /// epoch.
     since: Option<String>,
     /// Stop before the first record with this timestamp or a later one.
     until: Option<String>,
-    /// The partitions to search and their start offsets, as `partition:offset,…`. By default, all partitions are
-    /// searched from the beginning.
+    /// The partitions to search and their start offsets, as `partition:offset,…`. By default, all
+    /// partitions are searched from the beginning.
     #[param(example = "0:earliest")]
     offsets: Option<String>,
     /// The number of matches after which the search ends. Defaults to 500.
     #[param(minimum = 1, maximum = 100_000)]
     max_found: Option<u64>,
-    /// `committed` (default) skips the records of aborted transactions and stops at the first record of an open one.
-    /// `uncommitted` returns both.
+    /// `committed` (default) skips the records of aborted transactions and stops at the first
+    /// record of an open one. `uncommitted` returns both.
     #[param(inline)]
     isolation: Option<Isolation>,
-    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
-    /// wire format of the node's schema registry, and applies `contains`, `key` and `json` to the decoded JSON.
+    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and
+    /// `value_schema` to records in the wire format of the node's schema registry, and applies
+    /// `contains`, `key` and `json` to the decoded JSON.
     #[param(inline)]
     decode: Option<Decode>,
 }
@@ -80,18 +84,21 @@ struct Progress<'a> {
     scanned_bytes: u64,
     /// The number of matching records.
     found: u64,
-    /// The number of scanned records that `decode=schema` could not decode, and that were matched as bytes. Omitted if 0.
+    /// The number of scanned records that `decode=schema` could not decode, and that were matched
+    /// as bytes. Omitted if 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     undecoded_records: Option<u64>,
     /// The approximate number of records left to scan.
     left_records: u64,
     /// The position to resume from, in the syntax of the `offsets` parameter.
     offsets: String,
-    /// Why the search ended; present only in the last line. `all` means that all records were scanned, `found` that
-    /// `max_found` was reached, and `shutting_down` that the node is shutting down.
+    /// Why the search ended; present only in the last line. `all` means that all records were
+    /// scanned, `found` that `max_found` was reached, and `shutting_down` that the node is shutting
+    /// down.
     #[serde(skip_serializing_if = "Option::is_none")]
     end: Option<&'static str>,
-    /// The partitions in which the search stops at an open transaction; present only in the last line.
+    /// The partitions in which the search stops at an open transaction; present only in the last
+    /// line.
     #[serde(flatten)]
     held_back: Option<&'a HeldBack>,
 }
@@ -109,10 +116,11 @@ struct SearchStream {
 
 /// Searches a topic for records.
 ///
-/// The response has one line per matching record, in the same format as a fetch. After each scanned page, a line
-/// reports the progress: `{"scanned_records", "scanned_bytes", "found", "left_records", "offsets"}`. The last line also
-/// has an `end` field, and `held_back` lists the partitions in which an open transaction kept records from the search.
-/// Records appended during the search are not scanned.
+/// The response has one line per matching record, in the same format as a fetch. After each scanned
+/// page, a line reports the progress: `{"scanned_records", "scanned_bytes", "found",
+/// "left_records", "offsets"}`. The last line also has an `end` field, and `held_back` lists the
+/// partitions in which an open transaction kept records from the search. Records appended during
+/// the search are not scanned.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/search", tag = "records",
     params(
@@ -247,7 +255,8 @@ impl SearchStream {
     }
 }
 
-/// Writes a line for each matching record of a page, and returns the offset after the last record that was read.
+/// Writes a line for each matching record of a page, and returns the offset after the last record
+/// that was read.
 fn write_matches(
     to: &mut ResponseBuffer,
     fetched: &Fetched,

@@ -32,8 +32,8 @@ impl<P> Default for StreamPosition<P> {
 }
 
 impl<P: Ord + fmt::Display + FromStr> StreamPosition<P> {
-    /// Parses the position that a request resumes from. The header takes precedence over the query, because a
-    /// reconnecting client sends the header with its original URL.
+    /// Parses the position that a request resumes from. The header takes precedence over the query,
+    /// because a reconnecting client sends the header with its original URL.
     pub(super) fn from_request(
         headers: &HeaderMap,
         query: Option<&str>,
@@ -61,8 +61,8 @@ impl<P: Ord + fmt::Display + FromStr> StreamPosition<P> {
         Ok(Self(offsets))
     }
 
-    /// Returns the text before and after the offset of `partition` in an event id. Together they form the ids of that
-    /// partition's next records, with all other partitions unchanged.
+    /// Returns the text before and after the offset of `partition` in an event id. Together they
+    /// form the ids of that partition's next records, with all other partitions unchanged.
     pub(super) fn id_affixes(&self, partition: &P) -> (String, String) {
         let pair = |(key, next): (&P, &u64)| format!("{key}:{}", EventIdOffset(*next));
         let before = self.0.range((Bound::Unbounded, Bound::Excluded(partition))).map(pair);

@@ -1,5 +1,5 @@
-//! The retry policy of streams. A transient failure, such as a leader election, is retried. Any other failure, or one
-//! that persists, ends the stream.
+//! The retry policy of streams. A transient failure, such as a leader election, is retried. Any
+//! other failure, or one that persists, ends the stream.
 
 use server_core::error::Error;
 use std::time::Duration;
@@ -28,7 +28,8 @@ impl StreamRetry {
         matches!(self, Self::Ended)
     }
 
-    /// Waits briefly and returns true if `error` should be retried. Otherwise ends the stream and returns false.
+    /// Waits briefly and returns true if `error` should be retried. Otherwise ends the stream and
+    /// returns false.
     pub(super) async fn back_off(&mut self, error: &Error) -> bool {
         *self = self.after_error(error, Instant::now());
         if self.is_ended() {

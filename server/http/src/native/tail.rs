@@ -1,4 +1,5 @@
-//! `HEAD /v1/topics/{topic}/partitions/{partition}`: a partition's start and end offsets, in response headers.
+//! `HEAD /v1/topics/{topic}/partitions/{partition}`: a partition's start and end offsets, in
+//! response headers.
 
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::state::HttpState;
@@ -20,16 +21,18 @@ pub(super) struct TailParams {
     /// Read consistency: `leader` (default) or `linearizable`.
     #[param(pattern = "^(leader|linearizable)$", example = "leader")]
     read: Option<String>,
-    /// Selects `Next-Offset`: the last stable offset for `committed` (default), the high watermark for `uncommitted`.
+    /// Selects `Next-Offset`: the last stable offset for `committed` (default), the high watermark
+    /// for `uncommitted`.
     #[param(inline)]
     isolation: Option<Isolation>,
 }
 
 /// Returns a partition's log start offset, last stable offset and high watermark.
 ///
-/// `ETag` is the last record's offset in quotes ("-1" if there has never been one). Send it as `If-Match` in a produce
-/// request to append only if no other record has been appended since. Here, the records of open and
-/// aborted transactions count, and so does the marker that ends a transaction.
+/// `ETag` is the last record's offset in quotes ("-1" if there has never been one). Send it as
+/// `If-Match` in a produce request to append only if no other record has been appended since. Here,
+/// the records of open and aborted transactions count, and so does the marker that ends a
+/// transaction.
 #[utoipa::path(
     head, path = "/v1/topics/{topic}/partitions/{partition}", tag = "records",
     params(

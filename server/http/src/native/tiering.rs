@@ -33,7 +33,8 @@ pub(super) struct TieringView {
     nodes: Vec<NodeTiering>,
 }
 
-/// The state of tiered storage on one broker. The counters start with the broker, and require Describe on the cluster.
+/// The state of tiered storage on one broker. The counters start with the broker, and require
+/// Describe on the cluster.
 #[derive(Debug, Serialize, ToSchema)]
 struct NodeTiering {
     /// The id of the broker.
@@ -69,8 +70,8 @@ pub(super) struct Discarded {
 
 /// Returns the state of tiered storage.
 ///
-/// Queries every broker, and lists the partitions of the topics that the caller may describe. Without Describe on the
-/// cluster, only the leaders of those partitions are listed.
+/// Queries every broker, and lists the partitions of the topics that the caller may describe.
+/// Without Describe on the cluster, only the leaders of those partitions are listed.
 #[utoipa::path(
     get, path = "/v1/tiering", tag = "cluster", params(TieringParams),
     responses((status = 200, description = "The tiered partitions, by leader", body = TieringView))
@@ -112,8 +113,8 @@ pub(super) async fn status(
 
 /// Gives up tiered records that are missing or damaged, so that readers skip them.
 ///
-/// Discards the whole block, object or gap that has the offset. This cannot be undone. Fails with 409 if the offset is
-/// readable.
+/// Discards the whole block, object or gap that has the offset. This cannot be undone. Fails with
+/// 409 if the offset is readable.
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/partitions/{partition}/discard", tag = "records",
     params(

@@ -24,8 +24,8 @@ pub(super) struct TopicToMake {
     /// The number of partitions, from 1 to 4000. Defaults to 1.
     #[schema(minimum = 1, maximum = 4000, example = 6)]
     partitions: Option<u32>,
-    /// The number of replicas per partition: 1, 3 or 5, with at most one per broker. Defaults to 3, or to 1 if the
-    /// cluster has fewer than three brokers.
+    /// The number of replicas per partition: 1, 3 or 5, with at most one per broker. Defaults to 3,
+    /// or to 1 if the cluster has fewer than three brokers.
     #[schema(minimum = 1, maximum = 5, example = 1)]
     replication_factor: Option<u32>,
     /// Settings that override the defaults. A value may be a string, a number or a boolean.
@@ -42,7 +42,8 @@ pub(super) struct TopicChange {
     /// The new number of partitions, which must be greater than the current number.
     #[schema(minimum = 1, maximum = 4000)]
     partitions: Option<u32>,
-    /// The new number of replicas per partition: 1, 3 or 5. `GET /v1/moves` reports the progress of the change.
+    /// The new number of replicas per partition: 1, 3 or 5. `GET /v1/moves` reports the progress of
+    /// the change.
     #[schema(minimum = 1, maximum = 5)]
     replication_factor: Option<u32>,
     /// Settings to change; `null` resets one to its default.
@@ -78,7 +79,8 @@ pub(super) async fn describe(
 
 /// Creates a topic.
 ///
-/// The request is idempotent: it returns 200 if the topic already exists with exactly these settings.
+/// The request is idempotent: it returns 200 if the topic already exists with exactly these
+/// settings.
 #[utoipa::path(
     put, path = "/v1/topics/{topic}", tag = "topics",
     params(TopicPath, TimeParams),

@@ -1,4 +1,5 @@
-//! `GET /v1/cluster/health/topics`: the unhealthy partitions of the topics that the caller may describe.
+//! `GET /v1/cluster/health/topics`: the unhealthy partitions of the topics that the caller may
+//! describe.
 
 use super::cluster::HealthParams;
 use crate::auth::RequestPrincipal;
@@ -21,7 +22,8 @@ pub(super) struct UnhealthyTopics {
     topics: Vec<TopicHealth>,
 }
 
-/// The unhealthy partitions of a topic. Each partition is listed under the most severe problem of its replicas.
+/// The unhealthy partitions of a topic. Each partition is listed under the most severe problem of
+/// its replicas.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub(super) struct TopicHealth {
     /// The name of the topic.
@@ -32,8 +34,8 @@ pub(super) struct TopicHealth {
     without_quorum: Vec<u32>,
     /// The partitions that have fewer in-sync replicas than replicas.
     under_replicated: Vec<u32>,
-    /// The partitions in which an old open transaction holds back the readers of committed records. Absent if there are
-    /// none.
+    /// The partitions in which an old open transaction holds back the readers of committed records.
+    /// Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     blocked: Vec<BlockedByTransaction>,
 }
@@ -51,7 +53,8 @@ struct BlockedByTransaction {
 
 /// Lists the topics that have unhealthy partitions.
 ///
-/// Queries every broker. Unlike the cluster's health report, it requires no permission on the cluster.
+/// Queries every broker. Unlike the cluster's health report, it requires no permission on the
+/// cluster.
 #[utoipa::path(
     get, path = "/v1/cluster/health/topics", tag = "cluster", params(HealthParams),
     responses((status = 200, description = "The unhealthy topics that the caller may describe", body = UnhealthyTopics))

@@ -1,5 +1,5 @@
-//! `GET /v1/transactions`, `GET /v1/transactions/{id}` and `POST /v1/transactions/{id}/abort`: the state of
-//! transactional ids.
+//! `GET /v1/transactions`, `GET /v1/transactions/{id}` and `POST /v1/transactions/{id}/abort`: the
+//! state of transactional ids.
 
 use crate::auth::RequestPrincipal;
 use crate::extract::{NamedPathParams, QueryParams};
@@ -14,13 +14,14 @@ use server_core::security::ResourceKind;
 use server_core::transaction::TransactionalId;
 use utoipa::IntoParams;
 
-/// The query parameters of a list of transactional ids. An id is listed if it meets all given conditions.
+/// The query parameters of a list of transactional ids. An id is listed if it meets all given
+/// conditions.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct TransactionListParams {
-    /// The states to list, separated by commas: `empty`, `open`, `committing`, `aborting`, `committed` or `aborted`.
-    /// Defaults to all.
+    /// The states to list, separated by commas: `empty`, `open`, `committing`, `aborting`,
+    /// `committed` or `aborted`. Defaults to all.
     #[param(example = "open,committing")]
     state: Option<String>,
     /// List only the ids that begin with this text.

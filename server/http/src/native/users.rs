@@ -36,7 +36,8 @@ pub(super) struct UserWanted {
     admin: Option<bool>,
     /// The complete set of the user's roles. ACLs refer to a role as `Role:NAME`.
     roles: Option<BTreeSet<String>>,
-    /// Leaves the user without a password, for clients that authenticate by a certificate or a token.
+    /// Leaves the user without a password, for clients that authenticate by a certificate or a
+    /// token.
     no_password: bool,
 }
 
@@ -103,8 +104,8 @@ pub(super) struct CheckParams {
 pub(super) struct Checked {
     /// Whether the operation is allowed.
     allowed: bool,
-    /// The reason for the decision: `administrator` (the user has every permission), `rules` (the listed ACLs), or
-    /// `default` (no ACL matches, so the operation is denied).
+    /// The reason for the decision: `administrator` (the user has every permission), `rules` (the
+    /// listed ACLs), or `default` (no ACL matches, so the operation is denied).
     by: &'static str,
     /// The ACLs that determine the decision.
     rules: Vec<Rule>,
@@ -247,7 +248,8 @@ fn token_view(token: &Token) -> TokenView {
     TokenView { name: token.name.clone(), expires: expires.map(|it| it.to_string()) }
 }
 
-/// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The last administrator cannot be deleted.
+/// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The last
+/// administrator cannot be deleted.
 #[utoipa::path(
     delete, path = "/v1/users/{user}", tag = "security",
     params(("user" = String, Path, description = "The user name"), TimeParams),

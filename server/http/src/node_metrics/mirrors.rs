@@ -1,4 +1,5 @@
-//! The metrics of mirrored topics. Only the controller reports them, because it receives the mirrors' heartbeats.
+//! The metrics of mirrored topics. Only the controller reports them, because it receives the
+//! mirrors' heartbeats.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -8,7 +9,8 @@ use protocol::api::MirrorView;
 use server_broker::Broker;
 use std::fmt;
 
-/// The number of topics that have series. Beyond it, those that are healthy and lag least are left out.
+/// The number of topics that have series. Beyond it, those that are healthy and lag least are left
+/// out.
 const MIRROR_SERIES_MAX: usize = 1000;
 
 /// A gauge: its name, its help, and how it is read.

@@ -1,5 +1,5 @@
-//! The Prometheus metrics of a node. The collectors read their values at each scrape and store nothing. Each front end
-//! keeps its own request counters and adds them to the registry.
+//! The Prometheus metrics of a node. The collectors read their values at each scrape and store
+//! nothing. Each front end keeps its own request counters and adds them to the registry.
 //!
 //! ```text
 //!   node         the cluster, Raft groups, storage and peer connections
@@ -43,8 +43,8 @@ use transactions::TransactionMetrics;
 pub(crate) use memory::MemoryReporter;
 pub(crate) use partitions::encode_partitions;
 
-/// Creates the registry of a node. The front ends report their memory usage through `reporters`, and add their own
-/// metrics in `register`, under the prefix `ottla`.
+/// Creates the registry of a node. The front ends report their memory usage through `reporters`,
+/// and add their own metrics in `register`, under the prefix `ottla`.
 pub(crate) fn registry(
     broker: &Broker,
     tls: Option<Arc<Tls>>,

@@ -88,8 +88,8 @@ fn cluster(
     gauge(out, "fetches", help, to_u64(metrics.fetches))
 }
 
-/// Encodes the cluster's health. Only the controller reports it, so that it appears once across all nodes. While there
-/// is no controller, every remaining node reports it.
+/// Encodes the cluster's health. Only the controller reports it, so that it appears once across all
+/// nodes. While there is no controller, every remaining node reports it.
 fn health(out: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt::Error> {
     let Some(health) = monitor.health_report() else { return Ok(()) };
     let help = "Whether the cluster is healthy, apart from tiered storage";

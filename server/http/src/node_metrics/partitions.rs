@@ -1,4 +1,5 @@
-//! The per-partition series of `/metrics/partitions`. They have their own endpoint to keep scrapes of `/metrics` small.
+//! The per-partition series of `/metrics/partitions`. They have their own endpoint to keep scrapes
+//! of `/metrics` small.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, text};

@@ -1,5 +1,5 @@
-//! The metrics of queues. Each node reports the partitions that it leads. The totals are replicated and move with the
-//! leadership, so they are gauges: only their sum over all nodes keeps rising.
+//! The metrics of queues. Each node reports the partitions that it leads. The totals are replicated
+//! and move with the leadership, so they are gauges: only their sum over all nodes keeps rising.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -120,7 +120,8 @@ impl Collector for QueueMetrics {
     }
 }
 
-/// Keeps the queues that can raise an alert, then those with the largest backlog. Returns the number of the others.
+/// Keeps the queues that can raise an alert, then those with the largest backlog. Returns the
+/// number of the others.
 fn limit_series(queues: &mut Vec<LocalQueue<'_>>) -> usize {
     let left_out = queues.len().saturating_sub(QUEUE_SERIES_MAX);
     queues.sort_by_key(|it| {

@@ -113,7 +113,8 @@ fn topics_by_urgency(partitions: &[PartitionTierStatus]) -> Vec<(&str, TieredTop
             ranges.map(|it| it.last_offset.saturating_sub(it.first_offset) + 1).sum::<u64>();
     }
     let mut topics = Vec::from_iter(topics);
-    // Whole minutes, so that the ordinary wait for the next upload does not change which topics have series.
+    // Whole minutes, so that the ordinary wait for the next upload does not change which topics
+    // have series.
     topics.sort_by_key(|(_, it)| Reverse((it.unreadable > 0, it.lag_ms / 60_000, it.remote_bytes)));
     topics
 }

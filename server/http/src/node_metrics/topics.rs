@@ -1,5 +1,6 @@
-//! Per-topic and per-consumer-group metrics. The number of series is bounded to keep scrapes small: above the limit,
-//! the topics with the most traffic keep their own series and the rest are aggregated into one.
+//! Per-topic and per-consumer-group metrics. The number of series is bounded to keep scrapes small:
+//! above the limit, the topics with the most traffic keep their own series and the rest are
+//! aggregated into one.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};

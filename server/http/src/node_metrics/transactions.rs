@@ -1,5 +1,5 @@
-//! The metrics of transactions. Each node reports the coordinators and partitions that it leads. Transactional ids are
-//! never labels, because clients choose them and their number is unbounded.
+//! The metrics of transactions. Each node reports the coordinators and partitions that it leads.
+//! Transactional ids are never labels, because clients choose them and their number is unbounded.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// The number of topics that have series. Beyond it, those with the youngest transactions are left out.
+/// The number of topics that have series. Beyond it, those with the youngest transactions are left
+/// out.
 const BLOCKED_SERIES_MAX: usize = 1000;
 
 /// Reads the transaction statistics of a node at each scrape.

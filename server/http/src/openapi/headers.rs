@@ -1,6 +1,8 @@
-//! The headers in the OpenAPI description: all those of responses, and the request headers that several routes share.
+//! The headers in the OpenAPI description: all those of responses, and the request headers that
+//! several routes share.
 //!
-//! Headers that only concern the connection or a browser's security, such as those of CORS, are left out.
+//! Headers that only concern the connection or a browser's security, such as those of CORS, are
+//! left out.
 
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::{HeaderBuilder, ObjectBuilder, RefOr, Required, Response, Type};
@@ -117,7 +119,8 @@ fn of_request(route: &str) -> Headers {
     }
 }
 
-/// Adds the headers of the request and of each response to the operation of a route, such as `GET /v1/events`.
+/// Adds the headers of the request and of each response to the operation of a route, such as
+/// `GET /v1/events`.
 pub(super) fn describe(operation: &mut Operation, route: &str) {
     for Header(name, kind, description) in of_request(route).iter().copied().flatten() {
         let parameter = ParameterBuilder::new()

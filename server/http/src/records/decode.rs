@@ -1,8 +1,9 @@
 //! The decoding of fetched records that the `decode` parameter asks for.
 //!
-//! With `decode=schema`, fetched pages are decoded before they are rendered. Records are decoded on a blocking thread,
-//! which stops at each schema that is not cached until it has been looked up. Decoding ends early at the limits below,
-//! and the response then ends at the same record. It always covers at least one record, so that readers make progress.
+//! With `decode=schema`, fetched pages are decoded before they are rendered. Records are decoded on
+//! a blocking thread, which stops at each schema that is not cached until it has been looked up.
+//! Decoding ends early at the limits below, and the response then ends at the same record. It
+//! always covers at least one record, so that readers make progress.
 
 use super::page::{PageBounds, PageEnd, fill_page_before};
 use crate::codec::decompress::{self, RecordDecodeError};
@@ -104,7 +105,8 @@ impl SchemaDecoder {
                         job.schemas.insert(frame.id, lookup);
                     }
                     if job.is_rest_proxy {
-                        // These clients do not expect an error per record, and would commit past it.
+                        // These clients do not expect an error per record, and would commit past
+                        // it.
                         job.source.check_available()?;
                     }
                     job.time_left = job.time_left.saturating_sub(started.elapsed());
@@ -146,8 +148,8 @@ impl PageDecoder {
             && (names_schema(record.key, KEY_HEADER) || names_schema(record.value, VALUE_HEADER))
     }
 
-    /// Decodes the pages of a response, in order. `bounds` apply to the whole response, and `page_records_max` to each
-    /// page. The decoded text is charged to `budget`.
+    /// Decodes the pages of a response, in order. `bounds` apply to the whole response, and
+    /// `page_records_max` to each page. The decoded text is charged to `budget`.
     pub(crate) fn decode<'a>(
         &self,
         pages: impl IntoIterator<Item = &'a Fetched>,
@@ -186,7 +188,8 @@ impl PageDecoder {
 }
 
 impl Job {
-    /// Continues decoding where it stopped. The time since `started` counts against the response's time.
+    /// Continues decoding where it stopped. The time since `started` counts against the response's
+    /// time.
     fn decode_pages(&mut self, started: Instant) -> Result<(), Stop> {
         let fetched = std::mem::take(&mut self.fetched);
         let mut pages = std::mem::take(&mut self.pages);

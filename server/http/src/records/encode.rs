@@ -1,7 +1,7 @@
 //! Encodes the JSON of a produce request with schemas of the built-in registry.
 //!
-//! A request is first parsed without the registry, and most never need it. At the first record that must be encoded, the
-//! parse is abandoned, the catalog is read, and the body is parsed again.
+//! A request is first parsed without the registry, and most never need it. At the first record that
+//! must be encoded, the parse is abandoned, the catalog is read, and the body is parsed again.
 
 use crate::auth::RequestPrincipal;
 use crate::codec::record::IncomingRecord;
@@ -28,7 +28,8 @@ pub(crate) struct Encoder<'a> {
     catalog: Option<Arc<Catalog>>,
     /// Whether a parse has failed because the catalog was not read.
     lacks_catalog: bool,
-    /// The total size of the encoded keys and values. Default values can make it far larger than the body.
+    /// The total size of the encoded keys and values. Default values can make it far larger than
+    /// the body.
     bytes: usize,
     budget: &'a Budget,
     reservation: Option<MemoryReservation>,
@@ -103,7 +104,8 @@ impl<'a> Encoder<'a> {
             .ok_or_else(|| Error::new(ErrorKind::Internal, "the schemas were not read"))
     }
 
-    /// Adds a record to an append, and encodes its key and value if it has only their decoded forms.
+    /// Adds a record to an append, and encodes its key and value if it has only their decoded
+    /// forms.
     pub(crate) fn push(
         &mut self,
         record: &IncomingRecord<'_>,
@@ -134,7 +136,8 @@ impl<'a> Encoder<'a> {
         })
     }
 
-    /// Returns the version that has an id, or else the version of a subject, which is the latest by default.
+    /// Returns the version that has an id, or else the version of a subject, which is the latest by
+    /// default.
     fn select(
         &mut self,
         subject: &str,
@@ -226,8 +229,8 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// Adds a record with an encoded key or value in place of its own. These start with their schema id, so a header that
-/// names one is dropped: readers would prefer it, and take the id for data.
+/// Adds a record with an encoded key or value in place of its own. These start with their schema
+/// id, so a header that names one is dropped: readers would prefer it, and take the id for data.
 pub(crate) fn push_encoded(
     record: &IncomingRecord<'_>,
     key: Option<&[u8]>,

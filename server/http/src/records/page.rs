@@ -1,5 +1,6 @@
-//! One page of records. Batches are decoded directly into the response until the page limits or the memory budget are
-//! reached. If the budget cannot hold the first record, the request fails. At any later record, the page ends instead.
+//! One page of records. Batches are decoded directly into the response until the page limits or the
+//! memory budget are reached. If the budget cannot hold the first record, the request fails. At any
+//! later record, the page ends instead.
 
 use crate::codec::decompress::{self, RecordDecodeError};
 use bytes::{BufMut, BytesMut};
@@ -30,7 +31,8 @@ pub(crate) struct PageEnd {
 }
 
 impl PageEnd {
-    /// Converts an exhausted budget into an empty page if the response already has records from other partitions.
+    /// Converts an exhausted budget into an empty page if the response already has records from
+    /// other partitions.
     pub(crate) fn empty_if_busy(
         filled: Result<Self, Error>,
         from: u64,
@@ -45,7 +47,8 @@ impl PageEnd {
     }
 }
 
-/// The factor by which a typical record grows at most when rendered as JSON, allowing for base64 and some escapes.
+/// The factor by which a typical record grows at most when rendered as JSON, allowing for base64
+/// and some escapes.
 const JSON_GROWTH_FACTOR: usize = 2;
 
 /// Renders fetched records into a response with `render`, within `bounds` and the memory budget.

@@ -1,5 +1,5 @@
-//! The response to a poll: records of several topics, in any format. Each partition contributes as many records as fit.
-//! The rest do not count as delivered, and are returned by the next poll.
+//! The response to a poll: records of several topics, in any format. Each partition contributes as
+//! many records as fit. The rest do not count as delivered, and are returned by the next poll.
 
 use super::decode::{Decoded, DecodedPage, PageDecoder};
 use super::page::{PageBounds, PageEnd, write_separator};
@@ -55,8 +55,8 @@ pub(crate) struct GroupPage {
 }
 
 impl GroupPage {
-    /// Renders as many records as fit. Returns the page and the next offset of each partition, in the order of
-    /// `polled`.
+    /// Renders as many records as fit. Returns the page and the next offset of each partition, in
+    /// the order of `polled`.
     pub(crate) fn fill(
         polled: &Polled,
         decoded: &Decoded,

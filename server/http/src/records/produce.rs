@@ -1,4 +1,5 @@
-//! Parsing of a produce request's body into an append. The body is JSON, one raw value, or record batches.
+//! Parsing of a produce request's body into an append. The body is JSON, one raw value, or record
+//! batches.
 
 use super::encode::Encoder;
 use crate::codec::decompress::{self, RecordDecodeError};
@@ -22,7 +23,8 @@ const RECORD_KEY_ENCODING: HeaderName = HeaderName::from_static("record-key-enco
 const RECORD_TIMESTAMP: HeaderName = HeaderName::from_static("record-timestamp");
 const RECORD_HEADER_PREFIX: &str = "record-header-";
 
-/// Parses the records of a body into `append`. For pre-built batches, also returns the number of records in each.
+/// Parses the records of a body into `append`. For pre-built batches, also returns the number of
+/// records in each.
 pub(crate) async fn read_records<'a>(
     state: &HttpState,
     encoder: &mut Encoder<'_>,
@@ -129,8 +131,8 @@ fn parse_raw_record(
     })
 }
 
-/// Splits a body into pre-built batches and validates every record, because all nodes must be able to read what one
-/// accepts.
+/// Splits a body into pre-built batches and validates every record, because all nodes must be able
+/// to read what one accepts.
 fn parse_batches(
     body: Bytes,
     decompressed_bytes_max: usize,

@@ -6,7 +6,8 @@ use server_core::coordinator::limits::SUBSCRIBED_MAX;
 use server_core::coordinator::{Subscription, TopicPattern};
 use server_core::error::{Error, ErrorKind};
 
-/// Builds a subscription from topics, a pattern or partitions. Returns `None` if none of them is given.
+/// Builds a subscription from topics, a pattern or partitions. Returns `None` if none of them is
+/// given.
 pub(crate) fn subscription(
     topics: Option<&[String]>,
     pattern: Option<&str>,
@@ -50,7 +51,8 @@ pub(crate) fn apply_exclusion(
     }
 }
 
-/// Rejects a request that names too many topics or partitions, because each may require a call to its leader.
+/// Rejects a request that names too many topics or partitions, because each may require a call to
+/// its leader.
 pub(crate) fn check_selection_size(count: usize) -> Result<(), Error> {
     if count <= SUBSCRIBED_MAX {
         return Ok(());

@@ -153,7 +153,8 @@ impl NewSchema {
     }
 }
 
-/// Returns false for the nulls and empty values that clients send for the features that they do not use.
+/// Returns false for the nulls and empty values that clients send for the features that they do not
+/// use.
 pub(super) fn has_content(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => false,
@@ -194,7 +195,8 @@ impl<'a> RegisteredSchema<'a> {
             subject: Some(&version.subject),
             version: Some(version.number),
             id: Some(version.schema.id),
-            // Without a GUID, Confluent's Java serializers make one up, and their records cannot be decoded.
+            // Without a GUID, Confluent's Java serializers make one up, and their records cannot be
+            // decoded.
             guid: Some(version.schema.guid),
             ..Self::of_schema(request, catalog, &version.schema)
         }
@@ -215,7 +217,8 @@ pub(super) enum Detail {
     Version,
 }
 
-/// Responds with a version. With `format=serialized`, a Protobuf schema is sent as a file descriptor.
+/// Responds with a version. With `format=serialized`, a Protobuf schema is sent as a file
+/// descriptor.
 pub(super) async fn respond_version(
     request: RegistryRequest,
     catalog: &Catalog,

@@ -9,7 +9,8 @@
 //!   documents      the JSON bodies
 //! ```
 //!
-//! Unlike the native API, this one ignores unknown fields and parameters, because every client release adds some.
+//! Unlike the native API, this one ignores unknown fields and parameters, because every client
+//! release adds some.
 
 mod compatibility;
 mod documents;

@@ -180,7 +180,8 @@ impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let (code, message) = match self.0 {
             RegistryError::Refused(code, message) => (code, message),
-            // Clients take 404 for a missing schema and 409 for an incompatible one, whatever the message says.
+            // Clients take 404 for a missing schema and 409 for an incompatible one, whatever the
+            // message says.
             RegistryError::Cluster(error) => match error.row().status {
                 404 => return Error { kind: ErrorKind::NotReady, ..error }.into_response(),
                 409 => (RegistryErrorCode::NotPermitted, error.message),

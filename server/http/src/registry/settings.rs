@@ -11,7 +11,8 @@ use server_core::registry::{Change, Config, Level, Mode, RegistryErrorCode};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// The settings of Confluent's registry that change verdicts or stored schemas, so they must not be ignored.
+/// The settings of Confluent's registry that change verdicts or stored schemas, so they must not be
+/// ignored.
 const UNSUPPORTED: [&str; 9] = [
     "alias",
     "compatibilityGroup",

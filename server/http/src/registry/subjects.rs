@@ -57,9 +57,11 @@ pub(super) async fn versions(request: RegistryRequest) -> Reply {
     request.respond_list(versions.filter(|it| it.is_deleted || shows_live).map(|it| it.number))
 }
 
-/// Registers a schema as the next version of a subject, or returns the id of the version that has it.
+/// Registers a schema as the next version of a subject, or returns the id of the version that has
+/// it.
 ///
-/// An incompatible schema is refused with 409. The message names the version, the field and the rule.
+/// An incompatible schema is refused with 409. The message names the version, the field and the
+/// rule.
 #[utoipa::path(
     post, path = "/subjects/{subject}/versions", tag = "schemas",
     params(
@@ -76,7 +78,8 @@ pub(super) async fn register(
     // Clients send 0 or -1 for a number that they do not set.
     let id = body.id.filter(|id| *id > 0);
     if id.is_some() {
-        // All subjects share the ids, and an import of the highest one would leave none for the others.
+        // All subjects share the ids, and an import of the highest one would leave none for the
+        // others.
         request.principal.check_cluster(Operation::Alter)?;
     }
     let guid = body.guid.as_deref().filter(|guid| !guid.is_empty()).map(str::parse).transpose();

@@ -1,5 +1,5 @@
-//! `GET /topics/{topic}/partitions/{partition}/records`: Redpanda's stateless fetch, which Confluent's
-//! v1 had and v2 dropped.
+//! `GET /topics/{topic}/partitions/{partition}/records`: Redpanda's stateless fetch, which
+//! Confluent's v1 had and v2 dropped.
 
 use super::fetch_limits;
 use crate::codec::media::MediaType;
@@ -19,13 +19,13 @@ use server_core::client_limits::ResponseBuffer;
 use server_core::error::Error;
 use utoipa::IntoParams;
 
-/// The available types. Base64 is the default, as in the Confluent REST Proxy. `application/json` selects the v2 JSON
-/// format.
+/// The available types. Base64 is the default, as in the Confluent REST Proxy. `application/json`
+/// selects the v2 JSON format.
 const OFFERED: &[MediaType] =
     &[MediaType::V2Binary, MediaType::V2Json, MediaType::V2Text, MediaType::Json];
 
-/// The query parameters of a fetch. Values above the node's limits are clamped, because existing clients send very
-/// large ones.
+/// The query parameters of a fetch. Values above the node's limits are clamped, because existing
+/// clients send very large ones.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct FetchParams {

@@ -1,4 +1,5 @@
-//! The query parameters `timeout` and `max_bytes`. As in Confluent's REST Proxy, a negative value selects the default.
+//! The query parameters `timeout` and `max_bytes`. As in Confluent's REST Proxy, a negative value
+//! selects the default.
 
 use crate::state::HttpState;
 use std::time::Duration;
@@ -6,7 +7,8 @@ use std::time::Duration;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 const DEFAULT_FETCH_BYTES: usize = 1024 * 1024;
 
-/// Returns how long to wait for a record: the first non-negative value in `timeouts_ms`, up to the node's limit.
+/// Returns how long to wait for a record: the first non-negative value in `timeouts_ms`, up to the
+/// node's limit.
 pub(super) fn wait(state: &HttpState, timeouts_ms: &[Option<i64>]) -> Duration {
     let ms = timeouts_ms.iter().flatten().find_map(|ms| u64::try_from(*ms).ok());
     ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis).min(state.limits.wait_max)

@@ -1,6 +1,7 @@
-//! The Confluent REST Proxy v2 API, plus Redpanda's stateless fetch. Existing clients work unchanged.
-//! Ottla adds three extensions: `application/json` is treated as `json.v2`, fetched records include their timestamp and
-//! headers, and a poll returns as soon as one record is available.
+//! The Confluent REST Proxy v2 API, plus Redpanda's stateless fetch. Existing clients work
+//! unchanged. Ottla adds three extensions: `application/json` is treated as `json.v2`, fetched
+//! records include their timestamp and headers, and a poll returns as soon as one record is
+//! available.
 
 mod brokers;
 mod consumers;

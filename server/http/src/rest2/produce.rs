@@ -1,7 +1,8 @@
 //! `POST /topics/{topic}` and `POST /topics/{topic}/partitions/{partition}`.
 //!
-//! As in the Confluent REST Proxy, the status is 200 even if records failed, and each record carries its own error. An
-//! error that rejects the whole request, such as an unknown topic or invalid JSON, has its own status.
+//! As in the Confluent REST Proxy, the status is 200 even if records failed, and each record
+//! carries its own error. An error that rejects the whole request, such as an unknown topic or
+//! invalid JSON, has its own status.
 
 use super::negotiate;
 use super::schema_formats::{SchemaFormat, UsedSchemas};
@@ -22,8 +23,8 @@ use serde::Serialize;
 use server_broker::{AppendOptions, Idempotence};
 use server_core::error::Error;
 
-/// The accepted content types. They include `application/json`, which many clients send and the Confluent REST Proxy
-/// rejects.
+/// The accepted content types. They include `application/json`, which many clients send and the
+/// Confluent REST Proxy rejects.
 const CONTENT_TYPES: &[MediaType] =
     &[MediaType::V2Json, MediaType::V2Binary, MediaType::V2Text, MediaType::Json];
 /// The v2 code of a non-retriable Kafka error. It applies to a record, not to a request.

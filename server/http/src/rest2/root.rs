@@ -15,7 +15,8 @@ use utoipa::ToSchema;
 #[derive(Serialize, ToSchema)]
 pub(super) struct Nothing {}
 
-/// Returns an empty object as a connectivity check, or the console if the client accepts `text/html`.
+/// Returns an empty object as a connectivity check, or the console if the client accepts
+/// `text/html`.
 #[utoipa::path(
     get, path = "/", tag = "v2",
     responses((status = 200, description = "The server is reachable", content(

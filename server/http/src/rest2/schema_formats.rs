@@ -1,4 +1,5 @@
-//! The embedded formats `avro`, `protobuf` and `jsonschema`, whose records the node encodes and decodes.
+//! The embedded formats `avro`, `protobuf` and `jsonschema`, whose records the node encodes and
+//! decodes.
 
 use crate::codec::media;
 use crate::codec::record::{IncomingRecord, JsonRecordFormat, RecordParser};

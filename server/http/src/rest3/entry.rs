@@ -1,5 +1,5 @@
-//! Records in REST Proxy v3: the request document that appends a record, and the response document that reports the
-//! result.
+//! Records in REST Proxy v3: the request document that appends a record, and the response document
+//! that reports the result.
 
 use super::entry_data::EntryData;
 use crate::codec::record::{BASE64, HEADERS_MAX, Headers, IncomingRecord};
@@ -21,7 +21,8 @@ pub(super) struct Entry {
     /// The id under which the record's result is reported. Required and unique in a batch request.
     #[schema(max_length = 80)]
     pub(super) id: Option<String>,
-    /// The target partition. By default it is derived from the key, or chosen round-robin without a key.
+    /// The target partition. By default it is derived from the key, or chosen round-robin without a
+    /// key.
     partition_id: Option<u32>,
     /// The headers, in order; duplicate names are allowed.
     #[serde(deserialize_with = "strict_json::at_most::<HEADERS_MAX, _, _>")]
@@ -30,7 +31,8 @@ pub(super) struct Entry {
     key: Option<EntryData>,
     /// The value of the record. If omitted, the record is a tombstone.
     value: Option<EntryData>,
-    /// An RFC 3339 timestamp, or milliseconds since the Unix epoch. Defaults to the time of arrival.
+    /// An RFC 3339 timestamp, or milliseconds since the Unix epoch. Defaults to the time of
+    /// arrival.
     #[schema(value_type = Option<String>, example = "2026-11-21T08:00:00Z")]
     timestamp: Option<Value>,
     /// The resolved timestamp and sizes, set once the record is accepted.

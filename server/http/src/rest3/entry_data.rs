@@ -7,8 +7,8 @@
 //! | `JSON` | any JSON, stored as its source text |
 //! | `AVRO`, `JSONSCHEMA`, `PROTOBUF` | JSON, which is encoded with a schema |
 //!
-//! Data without a type is also encoded if a field names its schema, or if it is not a string. If `data` is `null`, the
-//! key or value is null.
+//! Data without a type is also encoded if a field names its schema, or if it is not a string. If
+//! `data` is `null`, the key or value is null.
 
 use crate::codec::record::{BASE64, json_bytes};
 use crate::records::{Encoder, ProxySchema};
@@ -146,7 +146,8 @@ impl EntryData {
         BASE64.decode(text).map(Some).map_err(|_invalid| invalid())
     }
 
-    /// Returns the description of this key or value for the response, such as `{"type":"JSON","size":15}`.
+    /// Returns the description of this key or value for the response, such as
+    /// `{"type":"JSON","size":15}`.
     pub(super) fn summary(&self, size: usize) -> Value {
         if let Some(Version { subject, number, schema, .. }) = &self.resolved {
             let name = match schema.content.schema_type {

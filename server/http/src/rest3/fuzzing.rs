@@ -4,8 +4,8 @@ use super::documents::DocumentSplitter;
 use super::entry::Entry;
 use crate::codec::strict_json;
 
-/// Parses the records of a body in chunks of `step` bytes. Returns the number of records parsed, and the error that
-/// stopped parsing, if any.
+/// Parses the records of a body in chunks of `step` bytes. Returns the number of records parsed,
+/// and the error that stopped parsing, if any.
 pub fn entries(body: &[u8], step: usize) -> (usize, Option<String>) {
     let mut splitter = DocumentSplitter::default();
     let mut count = 0;

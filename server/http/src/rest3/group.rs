@@ -1,5 +1,5 @@
-//! `GET /v3/clusters/{cluster}/consumer-groups`, `…/consumer-groups/{group}`, its `consumers` and their
-//! `assignments`.
+//! `GET /v3/clusters/{cluster}/consumer-groups`, `…/consumer-groups/{group}`, its `consumers` and
+//! their `assignments`.
 
 use super::link::Links;
 use crate::auth::RequestPrincipal;

@@ -1,4 +1,5 @@
-//! Links to v3 resources, based on the URL that the client used, and the envelope of every resource and list.
+//! Links to v3 resources, based on the URL that the client used, and the envelope of every resource
+//! and list.
 
 use crate::extract::NamedPathParams;
 use crate::origin::BaseUrl;

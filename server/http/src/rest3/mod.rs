@@ -1,6 +1,6 @@
-//! The Confluent REST Proxy v3 API: clusters, brokers, topics, configs, partitions, producing records, consumer groups,
-//! lags and ACLs. Every resource has a kind, a link to itself and links to related resources. Links to unsupported
-//! resources return 404.
+//! The Confluent REST Proxy v3 API: clusters, brokers, topics, configs, partitions, producing
+//! records, consumer groups, lags and ACLs. Every resource has a kind, a link to itself and links
+//! to related resources. Links to unsupported resources return 404.
 
 mod acl;
 mod broker;

@@ -1,16 +1,17 @@
 //! `POST /v3/clusters/{cluster}/topics/{topic}/records` and `…/records:batch`.
 //!
-//! `records` accepts an unbounded stream of JSON documents, one per record, optionally separated by whitespace. It
-//! responds with one document per record, in the same order:
+//! `records` accepts an unbounded stream of JSON documents, one per record, optionally separated by
+//! whitespace. It responds with one document per record, in the same order:
 //!
 //! ```text
 //!   request   {"value":{"type":"STRING","data":"a"}} {"value":{"type":"JSON","data":1}} …
 //!   response  {"error_code":200,"partition_id":0,"offset":0,…}\r\n{"error_code":200,…}\r\n…
 //! ```
 //!
-//! The status is 200 once the topic is known to exist. Each record's result is in its own document, and a rejected
-//! record does not affect the others. Records that arrive together are appended together. Input that is not a JSON
-//! object ends the stream, because the start of the next record cannot be found.
+//! The status is 200 once the topic is known to exist. Each record's result is in its own document,
+//! and a rejected record does not affect the others. Records that arrive together are appended
+//! together. Input that is not a JSON object ends the stream, because the start of the next record
+//! cannot be found.
 
 use super::documents::DocumentSplitter;
 use super::entry::{Entry, RecordDeliveryReport};
@@ -152,7 +153,8 @@ pub(super) async fn batch(
     Ok(response)
 }
 
-/// Appends records and returns one report per entry, in order, including the entries that failed to parse.
+/// Appends records and returns one report per entry, in order, including the entries that failed to
+/// parse.
 async fn append(
     state: &HttpState,
     principal: &RequestPrincipal,

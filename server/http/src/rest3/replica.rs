@@ -1,4 +1,5 @@
-//! `GET /v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas` and `…/replicas/{broker}`.
+//! `GET /v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas` and
+//! `…/replicas/{broker}`.
 
 use super::link::Links;
 use super::partition::find_partition;

@@ -32,8 +32,8 @@ pub(super) struct CreateTopicRequest {
     /// The number of replicas per partition: 1, 3 or 5.
     #[schema(minimum = 1, maximum = 5)]
     replication_factor: Option<u32>,
-    /// The brokers of each partition, starting with partition 0: 1, 3 or 5 brokers, with the preferred leader first. If
-    /// this is empty or omitted, the cluster places the replicas.
+    /// The brokers of each partition, starting with partition 0: 1, 3 or 5 brokers, with the
+    /// preferred leader first. If this is empty or omitted, the cluster places the replicas.
     #[serde(default)]
     replicas_assignments: Vec<ReplicaAssignment>,
     #[serde(default)]

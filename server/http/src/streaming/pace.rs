@@ -1,8 +1,8 @@
 //! Rate limiting that keeps many streams on a busy log from using all of a node's CPU time.
 //!
-//! A chunk costs about the same for one record as for twenty: a fetch, a system call and a packet. Above a certain rate
-//! of chunks, a stream that has caught up therefore pauses briefly and then sends more records in one chunk. Below that
-//! rate, no stream pauses.
+//! A chunk costs about the same for one record as for twenty: a fetch, a system call and a packet.
+//! Above a certain rate of chunks, a stream that has caught up therefore pauses briefly and then
+//! sends more records in one chunk. Below that rate, no stream pauses.
 
 use parking_lot::Mutex;
 use std::thread::available_parallelism;
@@ -11,7 +11,8 @@ use tokio::time::{Instant, sleep_until};
 
 /// The chunk rate limit per second and core. It corresponds to about a tenth of a core.
 const CHUNKS_PER_CORE: u32 = 1000;
-/// The longest pause. It is also the burst size: this much time's worth of chunks may be sent without a pause.
+/// The longest pause. It is also the burst size: this much time's worth of chunks may be sent
+/// without a pause.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Pauses end at multiples of this interval.
 const ALIGNMENT: Duration = Duration::from_millis(25);
@@ -35,8 +36,8 @@ impl StreamPace {
         }
     }
 
-    /// Counts a chunk and returns the pause before it. Pauses are aligned, so that streams reach the same offset and
-    /// share chunks.
+    /// Counts a chunk and returns the pause before it. Pauses are aligned, so that streams reach
+    /// the same offset and share chunks.
     pub(crate) fn next_chunk(&self) -> impl Future<Output = ()> + use<> {
         let now = Instant::now();
         let align = |until: Instant| {

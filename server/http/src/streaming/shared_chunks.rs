@@ -1,5 +1,5 @@
-//! Streams that wait at the same offset of a partition share their next chunk, so that it is fetched and rendered only
-//! once.
+//! Streams that wait at the same offset of a partition share their next chunk, so that it is
+//! fetched and rendered only once.
 
 use crate::decoding::Decode;
 use bytes::Bytes;
@@ -35,7 +35,8 @@ pub(crate) struct Chunk {
     /// The offset after the chunk's last record.
     pub(crate) next: u64,
     pub(crate) fetched: PartitionRead,
-    /// Whether a stream has already sent the chunk. The leader's fetch metrics count only that first reader.
+    /// Whether a stream has already sent the chunk. The leader's fetch metrics count only that
+    /// first reader.
     pub(crate) is_sent: AtomicBool,
 }
 
@@ -50,8 +51,8 @@ pub(crate) struct SharedChunks(Arc<Mutex<HashMap<ChunkKey, WeakShared<ChunkFutur
 struct PendingChunkGuard(SharedChunks, ChunkKey);
 
 impl SharedChunks {
-    /// Returns the pending chunk for `key`, or starts one with `build`. Any waiting stream can drive the future, so a
-    /// slow stream does not delay the others.
+    /// Returns the pending chunk for `key`, or starts one with `build`. Any waiting stream can
+    /// drive the future, so a slow stream does not delay the others.
     pub(crate) fn get_or_start(
         &self,
         key: ChunkKey,

@@ -197,8 +197,8 @@ pub(crate) async fn describe_users(
     request: describe::Request,
 ) -> describe::Response {
     use describe::{CredentialInfo, DescribeUserScramCredentialsResult as Row};
-    // Unsecured clusters serve this too, because `kafka-configs` requests credentials whenever it describes user
-    // quotas.
+    // Unsecured clusters serve this too, because `kafka-configs` requests credentials whenever it
+    // describes user quotas.
     if let Err(error) = client.check_cluster(Operation::Describe) {
         return describe::Response {
             error_code: error.0,
@@ -236,8 +236,8 @@ pub(crate) async fn describe_users(
     }
 }
 
-/// Checks a credential change on an unsecured node. Passwords can be stored in preparation for securing the cluster,
-/// except those of administrators.
+/// Checks a credential change on an unsecured node. Passwords can be stored in preparation for
+/// securing the cluster, except those of administrators.
 fn check_unsecured_change(client: &Client, user: &UserName) -> Result<(), TopicRequestError> {
     if client.broker().access().policy() != LoginPolicy::Open {
         return Ok(());
@@ -254,7 +254,8 @@ fn check_unsecured_change(client: &Client, user: &UserName) -> Result<(), TopicR
     Ok(())
 }
 
-/// Handles an `AlterUserScramCredentials` request. It carries a salted hash, so the node never sees the password.
+/// Handles an `AlterUserScramCredentials` request. It carries a salted hash, so the node never sees
+/// the password.
 pub(crate) async fn alter_users(
     client: &Client,
     _: i16,

@@ -66,7 +66,8 @@ pub(crate) async fn describe(
     }
 }
 
-/// Handles a `DescribeLogDirs` request, which reports the replicas on this node and their disk usage.
+/// Handles a `DescribeLogDirs` request, which reports the replicas on this node and their disk
+/// usage.
 pub(crate) async fn log_dirs(
     client: &Client,
     _: i16,
@@ -118,7 +119,8 @@ pub(crate) async fn log_dirs(
     describe_log_dirs::Response { results: vec![result], ..Default::default() }
 }
 
-/// Handles `AlterReplicaLogDirs`. A broker has one log directory, so the only valid target is where a replica already is.
+/// Handles `AlterReplicaLogDirs`. A broker has one log directory, so the only valid target is where
+/// a replica already is.
 pub(crate) async fn alter_log_dirs(
     client: &Client,
     _: i16,
@@ -208,7 +210,8 @@ pub(crate) async fn describe_quorum(
     }
 }
 
-/// Returns the response to a `DescribeQuorum` request for anything other than the single partition of the metadata log.
+/// Returns the response to a `DescribeQuorum` request for anything other than the single partition
+/// of the metadata log.
 fn unknown_quorum_response(request: describe_quorum::Request) -> describe_quorum::Response {
     use describe_quorum::{PartitionData, Response, ResponsePartitionData, ResponseTopicData};
     let partition = |partition: PartitionData| ResponsePartitionData {
@@ -223,8 +226,8 @@ fn unknown_quorum_response(request: describe_quorum::Request) -> describe_quorum
     Response { topics: topics.collect(), ..Response::default() }
 }
 
-/// Handles an `ElectLeaders` request. Leadership returns to the preferred replicas automatically, so the handler only
-/// waits for that.
+/// Handles an `ElectLeaders` request. Leadership returns to the preferred replicas automatically,
+/// so the handler only waits for that.
 pub(crate) async fn elect_leaders(
     client: &Client,
     _: i16,

@@ -35,7 +35,8 @@ const LONG: i8 = 5;
 const DOUBLE: i8 = 6;
 pub(crate) const LIST: i8 = 7;
 
-/// The broker settings that hold the defaults of new topics, each with the name of its topic setting.
+/// The broker settings that hold the defaults of new topics, each with the name of its topic
+/// setting.
 const TOPIC_DEFAULTS: &[(&str, &str)] = &[
     ("compression.type", "compression.type"),
     ("log.cleaner.delete.retention.ms", "delete.retention.ms"),
@@ -155,7 +156,8 @@ pub(crate) fn setting_type(name: &str, value: &str) -> i8 {
     }
 }
 
-/// Returns the read-only settings of this broker, or for an empty name those that all brokers share.
+/// Returns the read-only settings of this broker, or for an empty name those that all brokers
+/// share.
 fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, TopicRequestError> {
     if let Err(error) = client.check_cluster(Operation::DescribeConfigs) {
         return Err((error, "not allowed to describe broker settings".to_owned()));
@@ -209,8 +211,8 @@ fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, T
     Ok(rows.into_iter().map(to_result).collect())
 }
 
-/// Returns the settings of a group, which need not exist: the read-only ones for `group.protocol=consumer`, and those of
-/// a share group.
+/// Returns the settings of a group, which need not exist: the read-only ones for
+/// `group.protocol=consumer`, and those of a share group.
 fn group_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, TopicRequestError> {
     if name.is_empty() {
         return Err((ErrorCode::INVALID_REQUEST, "the group name is empty".to_owned()));

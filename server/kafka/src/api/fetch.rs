@@ -1,8 +1,9 @@
-//! `Fetch`: returns record batches as they are stored in the log. With a [session](crate::fetch_session), it reads only the
-//! partitions that may have changed.
+//! `Fetch`: returns record batches as they are stored in the log. With a
+//! [session](crate::fetch_session), it reads only the partitions that may have changed.
 //!
-//! A leader redirects a client with a rack to an in-sync follower in that rack (KIP-392). A follower that cannot serve a
-//! read sends the client back. It never reports `OFFSET_OUT_OF_RANGE`, on which sarama stops consuming.
+//! A leader redirects a client with a rack to an in-sync follower in that rack (KIP-392). A
+//! follower that cannot serve a read sends the client back. It never reports `OFFSET_OUT_OF_RANGE`,
+//! on which sarama stops consuming.
 
 use crate::errors;
 use crate::fetch_session::{FetchSession, Watcher};
@@ -38,7 +39,8 @@ enum PartitionValidation {
     Valid(usize),
     /// The client should read from this follower. The offsets are those of the leader.
     Redirected(NodeId, StableEnds),
-    /// The partition has an error. The partition handle, if any, is used to report the current leader.
+    /// The partition has an error. The partition handle, if any, is used to report the current
+    /// leader.
     Invalid(ErrorCode, Option<LocalPartition>),
 }
 
@@ -49,8 +51,9 @@ struct FetchReadResults {
     results: Vec<Result<PartitionRead, NotServed>>,
 }
 
-/// Reads the requested partitions, or those that the session selects. Returns `None` if the read must start again, because
-/// the client has lost a permission or a parked partition has changed during the wait.
+/// Reads the requested partitions, or those that the session selects. Returns `None` if the read
+/// must start again, because the client has lost a permission or a parked partition has changed
+/// during the wait.
 async fn read_partitions(
     client: &Client,
     request: &mut Request,
@@ -143,7 +146,8 @@ pub(crate) async fn fetch(client: &Client, version: i16, mut request: Request) -
     response
 }
 
-/// Returns a watcher for each requested partition that this node leads and that has nothing more to read.
+/// Returns a watcher for each requested partition that this node leads and that has nothing more to
+/// read.
 fn watch_caught_up(
     client: &Client,
     request: &Request,
@@ -302,8 +306,9 @@ fn partition_data(read: Result<PartitionRead, NotServed>, isolation: Isolation) 
 
 /// Fills in the current leader of each partition that this node no longer leads (KIP-951).
 ///
-/// A client that may have been redirected here also gets the leader as its preferred replica. After the error alone,
-/// franz-go and older versions of librdkafka stay with the follower for as long as the leader is unchanged.
+/// A client that may have been redirected here also gets the leader as its preferred replica. After
+/// the error alone, franz-go and older versions of librdkafka stay with the follower for as long as
+/// the leader is unchanged.
 async fn set_current_leaders(
     client: &Client,
     source: ReadSource,
@@ -318,7 +323,8 @@ async fn set_current_leaders(
     for (handle, data) in moved {
         let current = leaders.get(&handle.placement().group).copied();
         data.current_leader = current.map(|(leader, term)| leader_id_and_epoch(leader, term));
-        // A follower that is cut off cannot confirm any leader, so it names the last one that it knew.
+        // A follower that is cut off cannot confirm any leader, so it names the last one that it
+        // knew.
         if source == ReadSource::LocalRack
             && let Some((leader, _)) =
                 current.or_else(|| client.broker().replicas().leader_of(handle))

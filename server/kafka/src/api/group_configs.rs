@@ -1,4 +1,5 @@
-//! The settings of groups, which are those of queues. The first setting of an unused name creates a queue without topics.
+//! The settings of groups, which are those of queues. The first setting of an unused name creates a
+//! queue without topics.
 
 use super::share::authorize;
 use super::topics::{TopicRequestError, admin_error};
@@ -64,7 +65,8 @@ pub(super) async fn alter(
     result.map(drop).map_err(|error| admin_error(&error))
 }
 
-/// Checks that the client could itself copy records from the queue's topics to its dead-letter topic.
+/// Checks that the client could itself copy records from the queue's topics to its dead-letter
+/// topic.
 fn authorize_topics(
     client: &Client,
     image: &Image,

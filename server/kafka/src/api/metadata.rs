@@ -1,5 +1,5 @@
-//! `Metadata` and `DescribeTopicPartitions`: brokers, topics and partition leaders. `DescribeTopicPartitions` queries
-//! the leaders.
+//! `Metadata` and `DescribeTopicPartitions`: brokers, topics and partition leaders.
+//! `DescribeTopicPartitions` queries the leaders.
 
 use super::topics::distinct;
 use crate::errors;
@@ -49,7 +49,8 @@ pub(crate) async fn metadata(client: &Client, version: i16, request: Request) ->
             };
             lookups.extend(image.topics().filter(is_visible).map(resolved).map(Ok));
         }
-        // Versions 10 and 11 have a field for topic ids, but Kafka implements them from version 12 on.
+        // Versions 10 and 11 have a field for topic ids, but Kafka implements them from version 12
+        // on.
         Some(requested)
             if version < 12
                 && requested.iter().any(|it| it.name.is_none() || !it.topic_id.is_nil()) =>
@@ -79,7 +80,8 @@ pub(crate) async fn metadata(client: &Client, version: i16, request: Request) ->
     Response {
         brokers: brokers.collect(),
         cluster_id: Some(image.cluster().to_string()),
-        // Every broker serves admin requests, so report this one as the controller: it is known to be reachable.
+        // Every broker serves admin requests, so report this one as the controller: it is known to
+        // be reachable.
         controller_id: lookup::node_id(client.id()),
         topics,
         cluster_authorized_operations: client
@@ -88,7 +90,8 @@ pub(crate) async fn metadata(client: &Client, version: i16, request: Request) ->
     }
 }
 
-/// Returns the response to a request that identifies topics in a way that its version does not support.
+/// Returns the response to a request that identifies topics in a way that its version does not
+/// support.
 fn invalid_request(topics: Vec<RequestTopic>) -> Response {
     let topic = |RequestTopic { topic_id, name }| ResponseTopic {
         error_code: ErrorCode::INVALID_REQUEST.0,
@@ -205,15 +208,16 @@ fn topic_metadata(
     }
 }
 
-/// Returns the replicas whose brokers are down. One that is in sync with its leader is up, even if this node cannot reach it.
+/// Returns the replicas whose brokers are down. One that is in sync with its leader is up, even if
+/// this node cannot reach it.
 fn offline_replicas(client: &Client, replicas: &[NodeId], in_sync: &[NodeId]) -> Vec<i32> {
     let is_down =
         |node: &NodeId| !in_sync.contains(node) && !client.broker().cluster().is_responsive(*node);
     replicas.iter().copied().filter(is_down).map(lookup::node_id).collect()
 }
 
-/// Returns a partition's leader id, leader epoch and error code. The id is -1 if there is no leader on the client's
-/// listener.
+/// Returns a partition's leader id, leader epoch and error code. The id is -1 if there is no leader
+/// on the client's listener.
 fn leader_info(listening: &[NodeId], leadership: Option<&(NodeId, u64)>) -> (i32, i32, ErrorCode) {
     let Some((leader, term)) = leadership else {
         return (-1, -1, ErrorCode::LEADER_NOT_AVAILABLE);
@@ -225,8 +229,8 @@ fn leader_info(listening: &[NodeId], leadership: Option<&(NodeId, u64)>) -> (i32
     (lookup::node_id(*leader), epoch, ErrorCode::NONE)
 }
 
-/// Handles a `DescribeTopicPartitions` request. The response is paginated and reflects the view of each partition's
-/// leader.
+/// Handles a `DescribeTopicPartitions` request. The response is paginated and reflects the view of
+/// each partition's leader.
 pub(crate) async fn describe_partitions(
     client: &Client,
     _: i16,

@@ -1,5 +1,5 @@
-//! `Produce`, `InitProducerId` and `DescribeProducers`. This module never decodes records: the partition leader
-//! validates a batch and appends the bytes as they were received.
+//! `Produce`, `InitProducerId` and `DescribeProducers`. This module never decodes records: the
+//! partition leader validates a batch and appends the bytes as they were received.
 
 use super::record_errors::record_errors;
 use super::transactions;
@@ -34,8 +34,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The channels that order the produce requests of a connection: one to wait for the previous request, and one to
-/// release the next.
+/// The channels that order the produce requests of a connection: one to wait for the previous
+/// request, and one to release the next.
 pub(crate) type ProduceOrdering = (Option<oneshot::Receiver<()>>, oneshot::Sender<()>);
 
 /// The upper bound on a request's timeout.
@@ -60,7 +60,8 @@ pub(crate) async fn produce(
     (previous, release_next): ProduceOrdering,
 ) -> Result<Option<Response>, CloseReason> {
     if let Some(previous) = previous {
-        // The previous request signals by dropping its sender, so a receive error is the expected result.
+        // The previous request signals by dropping its sender, so a receive error is the expected
+        // result.
         let _queue_stage = stages::begin(Stage::Turn, None);
         drop(previous.await);
     }
@@ -82,7 +83,8 @@ pub(crate) async fn produce(
         transaction: write.as_ref(),
     });
     let release_next = Arc::new(release_next);
-    // The next request waits for a transactional one, or else both would enlist the same partitions with the coordinator.
+    // The next request waits for a transactional one, or else both would enlist the same partitions
+    // with the coordinator.
     let held_back = request.transactional_id.is_some().then_some(&release_next);
     client.produce_order.prune();
     let topics = topics.into_iter().map(|(topic, resolved)| {
@@ -111,7 +113,8 @@ pub(crate) async fn produce(
     Ok(Some(response))
 }
 
-/// Checks the fields that apply to the whole request. Returns the acknowledgement level and the transactional id.
+/// Checks the fields that apply to the whole request. Returns the acknowledgement level and the
+/// transactional id.
 fn admit(client: &Client, request: &Request) -> Result<(Acks, Option<TransactionalId>), ErrorCode> {
     let acks = match request.acks {
         -1 => Acks::Quorum,
@@ -160,7 +163,8 @@ fn leader_endpoints(client: &Client, response: &Response) -> Vec<NodeEndpoint> {
         .collect()
 }
 
-/// Gives each batch its place in the order of its partition, and returns the future that appends them.
+/// Gives each batch its place in the order of its partition, and returns the future that appends
+/// them.
 fn produce_to_topic<'a>(
     client: &'a Client,
     topic: TopicProduceData,
@@ -175,7 +179,8 @@ fn produce_to_topic<'a>(
                 .map_err(|error| code_and_message(&error.into(), *options)),
             Err(error) => Err((*error, None)),
         };
-        // The future takes kilobytes, and would otherwise be copied several times before it is polled.
+        // The future takes kilobytes, and would otherwise be copied several times before it is
+        // polled.
         Box::pin(async move {
             let response = match queued {
                 Ok(batch) => produce_to_partition(client, batch).await,
@@ -307,7 +312,8 @@ fn success_response(
 
 fn code_and_message(failure: &NotServed, options: WriteOptions<'_>) -> (ErrorCode, Option<String>) {
     let NotServed::Failed(error) = failure else { return (errors::of_produce(failure), None) };
-    // Kafka reports a batch that cannot be parsed as `INVALID_RECORD`, unless its checksum shows corruption.
+    // Kafka reports a batch that cannot be parsed as `INVALID_RECORD`, unless its checksum shows
+    // corruption.
     let code = if error.kind == ErrorKind::CorruptBatch && !error.message.contains("CRC") {
         ErrorCode::INVALID_RECORD
     } else if options.transaction.is_some() {
@@ -330,7 +336,8 @@ async fn current_leader_of(client: &Client, handle: &LocalPartition) -> Option<L
     })
 }
 
-/// Handles an `InitProducerId` request. A producer that sends its current id gets the next epoch (KIP-360).
+/// Handles an `InitProducerId` request. A producer that sends its current id gets the next epoch
+/// (KIP-360).
 pub(crate) async fn init_producer(
     client: &Client,
     version: i16,
@@ -423,7 +430,8 @@ fn active_producers(
             producer_id: producer.id.get(),
             producer_epoch: producer.epoch.into(),
             last_sequence: producer.last_sequence,
-            // Partitions keep no time for a producer's last batch. Tools use this field for the age of a transaction.
+            // Partitions keep no time for a producer's last batch. Tools use this field for the age
+            // of a transaction.
             last_timestamp: transaction.map_or(-1, |it| it.opened_at_ms),
             // Markers are fenced by the transaction that they name, so coordinators have no epoch.
             coordinator_epoch: -1,

@@ -1,5 +1,6 @@
-//! Client quotas and the APIs through which `kafka-configs` manages them (KIP-546, KIP-599, KIP-612). A client that
-//! exceeds a quota gets its response immediately with a throttle time, and its next request is delayed (KIP-219).
+//! Client quotas and the APIs through which `kafka-configs` manages them (KIP-546, KIP-599,
+//! KIP-612). A client that exceeds a quota gets its response immediately with a throttle time, and
+//! its next request is delayed (KIP-219).
 
 use super::topics::{TopicRequestError, admin_error};
 use crate::state::Client;
@@ -17,13 +18,14 @@ const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
 /// The supported quota entity types.
 const ENTITY_TYPES: [&str; 3] = [USER, CLIENT_ID, IP];
-/// The match types of a filter component: an exact name, or the default entity. Any other value matches any entity of
-/// the type.
+/// The match types of a filter component: an exact name, or the default entity. Any other value
+/// matches any entity of the type.
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
 /// The timeout for changing a quota.
 const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum throttle time. After it, the next request is processed and the quota is checked again.
+/// The maximum throttle time. After it, the next request is processed and the quota is checked
+/// again.
 const THROTTLE_MAX: Duration = Duration::from_secs(30);
 
 impl Client {
@@ -47,7 +49,8 @@ impl Client {
         i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Charges a request's thread time to the client's quota and returns the throttle time in milliseconds.
+    /// Charges a request's thread time to the client's quota and returns the throttle time in
+    /// milliseconds.
     pub(crate) fn charge_time(&self, busy: Duration) -> i32 {
         self.charge(QuotaKind::Busy, usize::try_from(busy.as_micros()).unwrap_or(usize::MAX))
     }

@@ -65,8 +65,8 @@ pub(crate) async fn list(
     Response { topics: topics.into_iter().map(topic).collect(), ..Response::default() }
 }
 
-/// Handles an `AlterPartitionReassignments` request. Partitions are validated individually, and the valid ones are
-/// submitted together.
+/// Handles an `AlterPartitionReassignments` request. Partitions are validated individually, and the
+/// valid ones are submitted together.
 pub(crate) async fn alter(
     client: &Client,
     _: i16,

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use protocol::kafka::produce::BatchIndexAndErrorMessage;
 use server_broker::{LocalPartition, NotServed};
 
-/// Returns the invalid records of `batch`, which failed with `failure`. It is empty if no particular record was at fault.
+/// Returns the invalid records of `batch`, which failed with `failure`. It is empty if no
+/// particular record was at fault.
 pub(crate) async fn record_errors(
     client: &Client,
     handle: &LocalPartition,

@@ -1,9 +1,10 @@
-//! SASL authentication. `SaslHandshake` selects the mechanism, and `SaslAuthenticate` carries its messages. Until
-//! authentication completes, the only other request served is `ApiVersions`. The reason for a failure is logged but not
-//! sent to the client.
+//! SASL authentication. `SaslHandshake` selects the mechanism, and `SaslAuthenticate` carries its
+//! messages. Until authentication completes, the only other request served is `ApiVersions`. The
+//! reason for a failure is logged but not sent to the client.
 //!
-//! Clients treat `SASL_AUTHENTICATION_FAILED` as fatal, so only wrong credentials get it. A login that is throttled, or whose
-//! identity provider is unavailable, waits; if that takes too long, the connection closes and the client retries.
+//! Clients treat `SASL_AUTHENTICATION_FAILED` as fatal, so only wrong credentials get it. A login
+//! that is throttled, or whose identity provider is unavailable, waits; if that takes too long, the
+//! connection closes and the client retries.
 
 use crate::close_reason::CloseReason;
 use crate::login::SaslStep;
@@ -22,16 +23,19 @@ const PLAIN: &str = "PLAIN";
 const BEARER: &str = "OAUTHBEARER";
 /// The delay before responding to a failed login, which slows down password guessing.
 const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(100);
-/// The time for which a login is retried after temporary errors. Java clients allow 10 s to set up a connection.
+/// The time for which a login is retried after temporary errors. Java clients allow 10 s to set up
+/// a connection.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
-/// The maximum backoff between retries. The backoff is random, so that waiting logins do not retry in lockstep.
+/// The maximum backoff between retries. The backoff is random, so that waiting logins do not retry
+/// in lockstep.
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
 impl Client {
-    /// Rejects requests that require authentication before the client has logged in, and all requests after a failed
-    /// login.
+    /// Rejects requests that require authentication before the client has logged in, and all
+    /// requests after a failed login.
     ///
-    /// A client whose session has expired may still re-authenticate: Java clients do so only when they next send (KIP-368).
+    /// A client whose session has expired may still re-authenticate: Java clients do so only when
+    /// they next send (KIP-368).
     pub(crate) fn check_login(&self, api: i16) -> Result<(), CloseReason> {
         const PRE_LOGIN_APIS: [i16; 3] = [
             api_versions::Request::KEY,
@@ -75,8 +79,8 @@ impl Client {
         self.login.with_identity(|identity| identity.expires_in(&self.broker().access().table()))?
     }
 
-    /// Returns the offered mechanisms. Those that send a password or token in plain text are offered only on a
-    /// confidential connection.
+    /// Returns the offered mechanisms. Those that send a password or token in plain text are
+    /// offered only on a confidential connection.
     fn mechanisms(&self) -> Vec<String> {
         let plain: &[&str] = if self.is_private { &[PLAIN, BEARER] } else { &[] };
         let scram = Mechanism::ALL.map(Mechanism::name);
@@ -124,14 +128,16 @@ pub(crate) async fn authenticate(
     let Some(auth_bytes) = exchange(client, step, &request.auth_bytes).await else {
         return error_response(ErrorCode::SASL_AUTHENTICATION_FAILED, "authentication failed");
     };
-    // The client re-authenticates before the session expires (KIP-368). Zero would mean that it never expires.
+    // The client re-authenticates before the session expires (KIP-368). Zero would mean that it
+    // never expires.
     let session_lifetime_ms = client
         .session_remaining()
         .map_or(0, |remaining| i64::try_from(remaining.as_millis()).unwrap_or(i64::MAX).max(1));
     sasl_authenticate::Response { auth_bytes, session_lifetime_ms, ..Default::default() }
 }
 
-/// Handles a SASL message that follows `SaslHandshake` version 0, and returns the length-prefixed response.
+/// Handles a SASL message that follows `SaslHandshake` version 0, and returns the length-prefixed
+/// response.
 ///
 /// This format has no error codes, so a failure closes the connection.
 pub(crate) async fn authenticate_unframed(
@@ -148,7 +154,8 @@ pub(crate) async fn authenticate_unframed(
     Ok(vec![Bytes::copy_from_slice(&length.to_be_bytes()), response])
 }
 
-/// Advances the SASL exchange by one client message. Returns the server's message, or `None` if the login cannot continue.
+/// Advances the SASL exchange by one client message. Returns the server's message, or `None` if the
+/// login cannot continue.
 async fn exchange(client: &Client, step: SaslStep, message: &[u8]) -> Option<Bytes> {
     let access = client.broker().access();
     let verified = match step {
@@ -230,7 +237,8 @@ async fn verify_plain(client: &Client, message: &[u8]) -> Result<Identity, Error
     client.broker().access().log_in(name, password.to_owned(), client.ip).await
 }
 
-/// Parses `[authzid] NUL name NUL password` (RFC 4616) into name and password. Impersonation is rejected.
+/// Parses `[authzid] NUL name NUL password` (RFC 4616) into name and password. Impersonation is
+/// rejected.
 pub(crate) fn read_plain(message: &[u8]) -> Option<(&str, &str)> {
     let mut fields = std::str::from_utf8(message).ok()?.split('\0');
     let authzid = fields.next()?;
@@ -250,8 +258,8 @@ async fn verify_bearer(client: &Client, message: &[u8]) -> Result<Identity, Erro
     Err(reject_login(client, "the authorization id is not the token's user"))
 }
 
-/// Parses an `OAUTHBEARER` message (RFC 7628) into authorization id and token. The format is `n,[a=authzid],` followed
-/// by `key=value` fields delimited by the byte `0x01`.
+/// Parses an `OAUTHBEARER` message (RFC 7628) into authorization id and token. The format is
+/// `n,[a=authzid],` followed by `key=value` fields delimited by the byte `0x01`.
 pub(crate) fn read_bearer(message: &[u8]) -> Option<(&str, &str)> {
     let (gs2_header, fields) = std::str::from_utf8(message).ok()?.split_once('\u{1}')?;
     let authzid = gs2_header.strip_prefix("n,")?.strip_suffix(',')?;
@@ -261,7 +269,8 @@ pub(crate) fn read_bearer(message: &[u8]) -> Option<(&str, &str)> {
     scheme.eq_ignore_ascii_case("bearer").then(|| (authzid, token.trim()))
 }
 
-/// Starts a SCRAM exchange. The session is bound to the password as it is now, in case it changes before the exchange ends.
+/// Starts a SCRAM exchange. The session is bound to the password as it is now, in case it changes
+/// before the exchange ends.
 fn begin_scram(
     client: &Client,
     mechanism: Mechanism,

@@ -135,7 +135,8 @@ async fn create_one(
                 i16::try_from(summary.replication_factor).unwrap_or(i16::MAX);
             let name = TopicName::new(&summary.name).ok();
             let settings = name.and_then(|name| cluster.settings(&name).ok());
-            // With `validate_only` the topic does not exist, so compute the settings that it would have.
+            // With `validate_only` the topic does not exist, so compute the settings that it would
+            // have.
             let settings =
                 settings.or_else(|| cluster.new_topic_settings(&config).ok()).unwrap_or_default();
             let to_config =
@@ -285,7 +286,8 @@ pub(crate) async fn delete(
     delete_topics::Response { responses, throttle_time_ms }
 }
 
-/// Handles a `CreatePartitions` request, which increases each topic to the requested partition count.
+/// Handles a `CreatePartitions` request, which increases each topic to the requested partition
+/// count.
 pub(crate) async fn create_partitions(
     client: &Client,
     version: i16,

@@ -20,8 +20,8 @@ const TRANSACTION_FEATURE_LEVEL: i16 = 2;
 /// The Kafka feature whose level 1 enables share groups.
 const SHARE_FEATURE: &str = "share.version";
 
-/// Handles an `ApiVersions` request of any version. For an unsupported version, the response uses version 0 and lists
-/// the supported `ApiVersions` range, so that the client can retry (KIP-511).
+/// Handles an `ApiVersions` request of any version. For an unsupported version, the response uses
+/// version 0 and lists the supported `ApiVersions` range, so that the client can retry (KIP-511).
 pub(crate) fn versions(
     client: &Client,
     header: &RequestHeader,
@@ -72,7 +72,8 @@ fn announce(response: &mut api_versions::Response, version: i16, name: &str, lev
         min_version: i16::from(version < 4),
         max_version: level,
     });
-    // Clients ignore the list unless its epoch is above the last one that they saw. Features are only ever added.
+    // Clients ignore the list unless its epoch is above the last one that they saw. Features are
+    // only ever added.
     *response.finalized_features_epoch.get_or_insert(0) += 1;
     response.finalized_features.get_or_insert_default().push(api_versions::FinalizedFeatureKey {
         name: name.to_owned(),
@@ -81,8 +82,8 @@ fn announce(response: &mut api_versions::Response, version: i16, name: &str, lev
     });
 }
 
-/// Returns whether a client software name or version is valid: ASCII letters and digits, with dots and hyphens only
-/// between them.
+/// Returns whether a client software name or version is valid: ASCII letters and digits, with dots
+/// and hyphens only between them.
 fn is_valid_software_name(name: &str) -> bool {
     let is_alphanumeric = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     is_alphanumeric(name.chars().next())

@@ -1,4 +1,5 @@
-//! Accepts connections up to a limit and serves each until the client disconnects or the node stops.
+//! Accepts connections up to a limit and serves each until the client disconnects or the node
+//! stops.
 
 use crate::close_reason::CloseReason;
 use crate::login::Login;
@@ -20,15 +21,16 @@ use tokio::time::{sleep, timeout};
 
 /// The backoff after `accept` fails with a system error, such as running out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-/// The maximum delay before closing a connection that exceeds a quota. The delay keeps the client from reconnecting
-/// immediately.
+/// The maximum delay before closing a connection that exceeds a quota. The delay keeps the client
+/// from reconnecting immediately.
 const REJECT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The timeout for protocol detection and the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that in-flight requests get to complete during shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 
-/// Serves a listener until the node stops, then waits for in-flight requests until the grace period ends.
+/// Serves a listener until the node stops, then waits for in-flight requests until the grace period
+/// ends.
 pub(crate) async fn listen(listener: Endpoint, name: Arc<str>, state: KafkaState) {
     let mut connections = JoinSet::new();
     loop {

@@ -1,13 +1,15 @@
-//! The request loop of one connection. Requests are processed and responded to in arrival order, which clients rely on:
+//! The request loop of one connection. Requests are processed and responded to in arrival order,
+//! which clients rely on:
 //!
-//! - Produce requests are pipelined. A batch starts once the previous batch for its partition is in the log, without waiting
-//!   for its acknowledgement.
-//! - Any other request starts after all earlier responses are complete, and completes before the next request starts.
+//! - Produce requests are pipelined. A batch starts once the previous batch for its partition is in
+//!   the log, without waiting for its acknowledgement.
+//! - Any other request starts after all earlier responses are complete, and completes before the
+//!   next request starts.
 //!
 //! One request is read ahead, so that a disconnect is noticed even while a request is waiting.
 //!
-//! When the client's credentials are revoked, the connection closes at once if it is idle or waiting. Other requests in
-//! flight get their responses first, because they may have taken effect.
+//! When the client's credentials are revoked, the connection closes at once if it is idle or
+//! waiting. Other requests in flight get their responses first, because they may have taken effect.
 
 pub(super) mod listener;
 
@@ -37,7 +39,8 @@ const PRODUCES_IN_FLIGHT_MAX: usize = 32;
 
 /// During shutdown, a connection is closed once its client has been idle for this long.
 const SHUTDOWN_IDLE: Duration = Duration::from_millis(250);
-/// After this grace period during shutdown, a connection is closed as soon as it has no request in flight.
+/// After this grace period during shutdown, a connection is closed as soon as it has no request in
+/// flight.
 const DRAIN_GRACE: Duration = Duration::from_secs(1);
 
 /// The requests that wait for records or for other clients.
@@ -59,7 +62,8 @@ pub(super) async fn serve(
     let bytes_max = client.state.options.request_bytes_max;
     let mut frames = RequestFrameReader::new(reader, client.request_budget(), bytes_max);
     let mut pending: PendingResponses<'_> = FuturesOrdered::new();
-    // The next request, which waits for earlier ones, and whether the request in flight must run alone.
+    // The next request, which waits for earlier ones, and whether the request in flight must run
+    // alone.
     let mut next: Option<(RequestHeader, Bytes, Frame)> = None;
     let mut is_exclusive = false;
     // Resolves once the previous produce request lets the next one start.
@@ -128,8 +132,9 @@ pub(super) async fn serve(
     }
 }
 
-/// Waits until the node is shutting down and the client has gone idle, which it does after responses have pointed it to
-/// the new leaders. Closing the connection during a request would leave the client unsure of the outcome.
+/// Waits until the node is shutting down and the client has gone idle, which it does after
+/// responses have pointed it to the new leaders. Closing the connection during a request would
+/// leave the client unsure of the outcome.
 async fn until_idle_at_shutdown(stopping: &CancellationToken, deadline: &mut Option<Instant>) {
     stopping.cancelled().await;
     let deadline = *deadline.get_or_insert_with(|| Instant::now() + DRAIN_GRACE);

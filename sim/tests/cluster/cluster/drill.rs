@@ -1,5 +1,5 @@
-//! Drills: checks of guarantees that client histories cannot show. One drill runs after each round, on a cluster that
-//! has recovered but still carries the state from all earlier faults.
+//! Drills: checks of guarantees that client histories cannot show. One drill runs after each round,
+//! on a cluster that has recovered but still carries the state from all earlier faults.
 
 use super::{CHANGE_TIMEOUT, Cluster};
 use crate::faults::State;
@@ -36,11 +36,13 @@ const FIRST_PARTITION: PartitionId = PartitionId(0);
 /// The guarantee that a drill checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Drill {
-    /// A secured cluster rejects unauthorized clients, and an unsecured one rejects a non-member on the peer port.
+    /// A secured cluster rejects unauthorized clients, and an unsecured one rejects a non-member on
+    /// the peer port.
     Attack,
     /// A chunk of a copy that is sent twice concurrently is appended once.
     Copy,
-    /// A claimed topic keeps its origin and rejects other writers across a power cut, until its session expires.
+    /// A claimed topic keeps its origin and rejects other writers across a power cut, until its
+    /// session expires.
     Claim,
     /// Idle partitions keep their leaders.
     Idle,
@@ -54,7 +56,8 @@ enum Drill {
     BitRot,
     /// Scrubbing detects a corrupted record on a follower's disk, which no client reads.
     Scrub,
-    /// Records that a disk falsely reported as flushed, and lost in a power cut, are restored from the other replicas.
+    /// Records that a disk falsely reported as flushed, and lost in a power cut, are restored from
+    /// the other replicas.
     LyingDisk,
 }
 
@@ -177,7 +180,8 @@ impl Cluster {
         };
         let cluster = self.broker(node).cluster();
         cluster.claim_topic(topic, claim, deadline()).await.unwrap();
-        // These updates fill several segments of the metadata log, so the origin must be restored from a checkpoint.
+        // These updates fill several segments of the metadata log, so the origin must be restored
+        // from a checkpoint.
         let mut epochs = BTreeMap::new();
         for round in 0..8 {
             let starts =
@@ -276,7 +280,8 @@ impl Cluster {
         assert_eq!(ready, Ok(()), "node {follower} did not recover from the descriptor shortage");
     }
 
-    /// Fills several segments, then corrupts the first record on one replica. Replica 0 is the preferred leader.
+    /// Fills several segments, then corrupts the first record on one replica. Replica 0 is the
+    /// preferred leader.
     async fn damage(&mut self, node: NodeId, topic: &TopicName, replica: usize) {
         self.produce(node, topic, 8).await.unwrap();
         sleep(DETECTION_TIME).await;
@@ -311,8 +316,8 @@ impl Cluster {
         self.assert_intact(node, topic, 0).await;
     }
 
-    /// Cuts the power of a replica whose disk ignores syncs. The other replicas catch up first, because the faulty one
-    /// might otherwise be needed for a record's majority.
+    /// Cuts the power of a replica whose disk ignores syncs. The other replicas catch up first,
+    /// because the faulty one might otherwise be needed for a record's majority.
     async fn lose_flushed_records(&mut self, node: NodeId, topic: &TopicName) {
         let faulty = *self.placement(node, topic).1.choose(&mut self.rng).unwrap();
         let before = self.rng.random_range(0..4);

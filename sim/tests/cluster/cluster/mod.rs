@@ -1,4 +1,5 @@
-//! The simulated cluster: runs the nodes, injects and repairs faults, and checks that the cluster recovers.
+//! The simulated cluster: runs the nodes, injects and repairs faults, and checks that the cluster
+//! recovers.
 
 mod drill;
 mod operation;
@@ -67,7 +68,8 @@ pub struct Cluster {
     memberships: Memberships,
     /// The time since which each node has had stopped or damaged replicas.
     stopped: BTreeMap<NodeId, Instant>,
-    /// The only node whose clock is skewed in this round, because a majority must have the correct time.
+    /// The only node whose clock is skewed in this round, because a majority must have the correct
+    /// time.
     skewed: Option<NodeId>,
     /// An upper bound of the largest shift of a wall clock in this round.
     pub clock_shift_ms: u64,
@@ -236,8 +238,8 @@ impl Cluster {
         self.clock_shift_ms = self.clock_shift_ms.max(2 * 600_000);
     }
 
-    /// Skews the clock of one process: up to ten minutes back, or up to a month ahead, which exceeds every retention
-    /// time.
+    /// Skews the clock of one process: up to ten minutes back, or up to a month ahead, which
+    /// exceeds every retention time.
     fn skew_clock(&mut self, node: NodeId) {
         let Some(process) = &self.members[self.skewed.get_or_insert(node)].process else { return };
         let skew_max = [600_000, 30 * 86_400_000][self.rng.random_range(0..2)];
@@ -255,7 +257,8 @@ impl Cluster {
         self.schedule(Repair::Mend(repair), within);
     }
 
-    /// Reassigns a random partition to one, three or five random nodes, even if it is already moving.
+    /// Reassigns a random partition to one, three or five random nodes, even if it is already
+    /// moving.
     fn begin_move(&mut self) {
         let brokers: Vec<Broker> = self.brokers().map(|(_, broker)| broker).collect();
         let Some(broker) = brokers.into_iter().choose(&mut self.rng) else { return };
@@ -374,8 +377,8 @@ impl Cluster {
         }
     }
 
-    /// Acts as the operator: restarts nodes that have exited on their own, and nodes with replicas that a disk failure
-    /// has stopped.
+    /// Acts as the operator: restarts nodes that have exited on their own, and nodes with replicas
+    /// that a disk failure has stopped.
     async fn supervise(&mut self) {
         for (_, broker) in self.brokers().collect::<Vec<_>>() {
             self.memberships.check(&broker);

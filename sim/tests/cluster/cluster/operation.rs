@@ -30,7 +30,8 @@ pub enum Operation {
     LostDisk,
     /// An empty node joins, and another one leaves permanently.
     Decommission,
-    /// Each node is drained and upgraded, one is rolled back in between, and the upgrade is finalized.
+    /// Each node is drained and upgraded, one is rolled back in between, and the upgrade is
+    /// finalized.
     Upgrade,
     /// All nodes stop, and start at other addresses.
     NewAddresses,
@@ -59,7 +60,8 @@ pub enum Step {
     Begin(Operation),
     Join,
     Vanish,
-    /// Removes the broker. This is rejected until the cluster has replaced the broker's replicas automatically.
+    /// Removes the broker. This is rejected until the cluster has replaced the broker's replicas
+    /// automatically.
     Remove,
     Become(BrokerState),
     Install {
@@ -88,8 +90,8 @@ impl Agenda {
         self.steps.front().copied().filter(|_| start <= Instant::now())
     }
 
-    /// Returns the replica counts that a move may choose during this operation. A sole replica must not be lost, and
-    /// one of five replicas would have no node to move to.
+    /// Returns the replica counts that a move may choose during this operation. A sole replica must
+    /// not be lost, and one of five replicas would have no node to move to.
     pub fn replica_counts(&self) -> &'static [usize] {
         match self.operation {
             Some((Operation::LostDisk, _)) => &[3],
@@ -101,7 +103,8 @@ impl Agenda {
 }
 
 impl Cluster {
-    /// Schedules an operation to start after `after`. Returns the current nodes, plus the node that will join, if any.
+    /// Schedules an operation to start after `after`. Returns the current nodes, plus the node that
+    /// will join, if any.
     pub fn plan(&mut self, operation: Option<Operation>, after: Duration) -> Vec<NodeId> {
         let mut nodes = self.nodes().to_vec();
         let old = *nodes.choose(&mut self.rng).unwrap();
@@ -134,15 +137,16 @@ impl Cluster {
         nodes
     }
 
-    /// Returns whether `node` hosts the only replica of a partition. A topic can outlive the round in which it was
-    /// moved.
+    /// Returns whether `node` hosts the only replica of a partition. A topic can outlive the round
+    /// in which it was moved.
     fn hosts_sole_replica(&self, node: NodeId) -> bool {
         self.brokers().any(|(_, broker)| {
             broker.cluster().metadata().hosted_by(node).any(|(_, it)| it.replicas == [node])
         })
     }
 
-    /// Restarts the node that left in this round with its old disk, and asserts that it exits on its own.
+    /// Restarts the node that left in this round with its old disk, and asserts that it exits on
+    /// its own.
     pub async fn assert_removed_node_rejected(&mut self) {
         let Some(node) = self.agenda.departed else { return };
         let member = self.members.get_mut(&node).unwrap();
@@ -238,7 +242,8 @@ impl Cluster {
         });
     }
 
-    /// Corrupts a segment header of one of the node's replicated logs, so that the node detects it at its next start.
+    /// Corrupts a segment header of one of the node's replicated logs, so that the node detects it
+    /// at its next start.
     fn flip_bit(&mut self, node: NodeId, image: &Image) {
         self.end_process(node, Termination::Killed);
         let machine = &self.members[&node].machine;
@@ -255,7 +260,8 @@ impl Cluster {
     }
 }
 
-/// Returns the steps of a rolling upgrade. It begins with one node that is upgraded and then rolled back.
+/// Returns the steps of a rolling upgrade. It begins with one node that is upgraded and then rolled
+/// back.
 fn upgrade(nodes: &[NodeId], first: NodeId, level: u32) -> Vec<(NodeId, Step)> {
     let trial = [level, level - 1].map(|level| (first, level));
     let installs = trial.into_iter().chain(nodes.iter().map(|node| (*node, level)));

@@ -1,7 +1,7 @@
 //! Queue drills: a failure at the moment at which a record is in a particular state.
 //!
-//! A drill only arranges the interleaving. It then drains the queue, and the checker of the `queues` workload judges the
-//! history, so an unplanned election cannot fail a drill.
+//! A drill only arranges the interleaving. It then drains the queue, and the checker of the
+//! `queues` workload judges the history, so an unplanned election cannot fail a drill.
 
 use super::{CHANGE_TIMEOUT, Cluster};
 use crate::faults::State;
@@ -23,9 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The environment variable that replaces the rounds of a run by one queue drill, or by `all` in turn.
+/// The environment variable that replaces the rounds of a run by one queue drill, or by `all` in
+/// turn.
 const DRILL_VARIABLE: &str = "SIM_QUEUE_DRILL";
-/// Two jobs with the same key. A drill starts with a long lock on the first, which holds back the second.
+/// Two jobs with the same key. A drill starts with a long lock on the first, which holds back the
+/// second.
 const JOBS: [u64; 2] = [1, 11];
 /// Enough time for an election, or for an attempt to write a dead letter.
 const BACKGROUND_TIME: Duration = Duration::from_secs(2);

@@ -1,6 +1,7 @@
 //! Tiering drills: failures at particular points between the upload of a record and its download.
 //!
-//! Every drill ends with a power cut of all machines, which empties the caches, and reads the whole partition.
+//! Every drill ends with a power cut of all machines, which empties the caches, and reads the whole
+//! partition.
 
 use super::{CHANGE_TIMEOUT, Cluster};
 use crate::bucket::BucketFault;
@@ -20,7 +21,8 @@ use server::error::ErrorKind;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The environment variable that replaces the rounds of a run by one tiering drill, or by `all` in turn.
+/// The environment variable that replaces the rounds of a run by one tiering drill, or by `all` in
+/// turn.
 const DRILL_VARIABLE: &str = "SIM_TIER_DRILL";
 const PARTITION: Key = INPUTS[0];
 /// A duration that no drill reaches.

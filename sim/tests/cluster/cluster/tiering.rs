@@ -52,8 +52,9 @@ impl Cluster {
         starts.collect()
     }
 
-    /// Waits until every sealed segment is evicted, so that later reads need the bucket. After a fault of a clock it waits
-    /// only for the uploads, because a segment whose append time is in the future is not due.
+    /// Waits until every sealed segment is evicted, so that later reads need the bucket. After a
+    /// fault of a clock it waits only for the uploads, because a segment whose append time is in
+    /// the future is not due.
     pub async fn wait_evicted(&mut self) {
         let is_due = self.clock_shift_ms == 0;
         let deadline = Instant::now() + TIERING_TIMEOUT;
@@ -97,7 +98,8 @@ impl Cluster {
         }
     }
 
-    /// Checks that the run has used the bucket and left nothing in it, and returns the figures for its summary.
+    /// Checks that the run has used the bucket and left nothing in it, and returns the figures for
+    /// its summary.
     pub async fn finish_tiering(&self) -> [(&'static str, u64); 4] {
         self.wait_swept().await;
         let requests = self.bucket().requests();

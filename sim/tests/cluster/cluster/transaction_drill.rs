@@ -1,8 +1,8 @@
 //! Transaction drills: interleavings that random faults almost never produce.
 //!
-//! A drill has two partitions with one replica each, so that it knows which link every message takes. [`LOCAL`] is on
-//! the node that leads the transaction's coordinator, and [`REMOTE`] is on another. The checks also hold if an election
-//! moves the coordinator in the meantime.
+//! A drill has two partitions with one replica each, so that it knows which link every message
+//! takes. [`LOCAL`] is on the node that leads the transaction's coordinator, and [`REMOTE`] is on
+//! another. The checks also hold if an election moves the coordinator in the meantime.
 
 use super::{CHANGE_TIMEOUT, Cluster};
 use crate::faults::State;
@@ -22,7 +22,8 @@ use simulation::Termination;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The environment variable that replaces the rounds of a run by one transaction drill, or by `all` in turn.
+/// The environment variable that replaces the rounds of a run by one transaction drill, or by `all`
+/// in turn.
 const DRILL_VARIABLE: &str = "SIM_TRANSACTION_DRILL";
 const LOCAL: Key = INPUTS[0];
 const REMOTE: Key = INPUTS[1];
@@ -37,7 +38,8 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_mins(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Enough attempts for a request to outlast a failover.
 const ATTEMPTS_MAX: u32 = 1000;
-/// Enough time for a few rounds of replication, but too little for an election or for the sweep of orphans.
+/// Enough time for a few rounds of replication, but too little for an election or for the sweep of
+/// orphans.
 const DELIVERY_TIME: Duration = Duration::from_millis(200);
 /// Enough time for an attempt to write a marker to fail, or for a compaction.
 const BACKGROUND_TIME: Duration = Duration::from_secs(4);
@@ -191,7 +193,8 @@ impl Cluster {
         client.with_kafka(nodes().map(|(number, node)| (number, kafka_of(node))).collect())
     }
 
-    /// Places the partitions and commits [`INITIAL`], which also opens the connections that a drill uses.
+    /// Places the partitions and commits [`INITIAL`], which also opens the connections that a drill
+    /// uses.
     async fn set_scene(&mut self, client: &Client, topic: &TopicName) -> Scene {
         let connect = || client.transaction_client(None).unwrap().with_attempts(ATTEMPTS_MAX);
         let mut producer = connect();
@@ -238,7 +241,8 @@ impl Cluster {
         assert_eq!(scene.committed(REMOTE).await, [INITIAL]);
     }
 
-    /// Holds back a commit marker until another leader has repeated it and the next transaction is open.
+    /// Holds back a commit marker until another leader has repeated it and the next transaction is
+    /// open.
     async fn delay_marker(&self, scene: &mut Scene) {
         scene.write(&[REMOTE], FIRST).await;
         self.wires.cut(scene.coordinator, scene.remote, true);
@@ -253,7 +257,8 @@ impl Cluster {
         assert_eq!(records, [INITIAL, FIRST], "a late marker committed the next transaction");
     }
 
-    /// Commits two transactions while the coordinator and a partition can reach each other only through a third node.
+    /// Commits two transactions while the coordinator and a partition can reach each other only
+    /// through a third node.
     async fn commit_across_cut(&self, scene: &mut Scene) {
         let (_, broker) = self.brokers().next().unwrap();
         if !broker.cluster().metadata().has_level(RELAY_LEVEL) {
@@ -315,7 +320,8 @@ impl Cluster {
         }
     }
 
-    /// Cuts the coordinator's power when only one marker can have arrived, and then aborts whatever is undecided.
+    /// Cuts the coordinator's power when only one marker can have arrived, and then aborts whatever
+    /// is undecided.
     async fn fail_between_markers(&mut self, scene: &mut Scene) {
         scene.write(&[LOCAL, REMOTE], FIRST).await;
         self.wires.cut(scene.coordinator, scene.remote, true);
@@ -331,8 +337,8 @@ impl Cluster {
         assert!(records.contains(&FIRST) || !is_acknowledged, "an acknowledged commit is lost");
     }
 
-    /// Commits while a partition is offline, and tries to run another transaction. That one would replace the decision
-    /// from which the sweep of orphans could repair a missing marker.
+    /// Commits while a partition is offline, and tries to run another transaction. That one would
+    /// replace the decision from which the sweep of orphans could repair a missing marker.
     async fn miss_marker(&mut self, scene: &mut Scene) {
         scene.write(&[LOCAL, REMOTE], FIRST).await;
         self.end_process(scene.remote, Termination::PowerCut);
@@ -353,7 +359,8 @@ impl Cluster {
     }
 }
 
-/// Starts a session of the drill's transactional id, which ends the transactions of earlier sessions.
+/// Starts a session of the drill's transactional id, which ends the transactions of earlier
+/// sessions.
 async fn init(client: &mut TransactionClient, is_v2: bool) -> Session {
     client.init("producer", TRANSACTION_TIMEOUT, is_v2).await.unwrap()
 }

@@ -1,4 +1,5 @@
-//! The simulated cluster: runs its nodes, injects and repairs faults, and checks that the replicas converge.
+//! The simulated cluster: runs its nodes, injects and repairs faults, and checks that the replicas
+//! converge.
 
 mod pipeline;
 
@@ -23,7 +24,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// The time allowed after all faults are repaired for the cluster to serve again with every replica up to date.
+/// The time allowed after all faults are repaired for the cluster to serve again with every replica
+/// up to date.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_mins(5);
 /// The timeout for one reassignment step, kept short so that other maintenance is not delayed.
 const REASSIGN_STEP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -47,7 +49,8 @@ pub struct Cluster {
     pub coverage: Coverage,
 }
 
-/// Creates `count` groups, numbered from 1, with `voters` voters each and preferred leaders rotating over the nodes.
+/// Creates `count` groups, numbered from 1, with `voters` voters each and preferred leaders
+/// rotating over the nodes.
 pub fn groups(nodes: &[NodeId], count: u64, voters: usize) -> Vec<Placement> {
     let placement = |id: u64| {
         let first = usize::try_from(id).unwrap() % nodes.len();
@@ -92,8 +95,8 @@ impl Cluster {
         }
     }
 
-    /// Runs clients and injects faults for `duration`, then repairs all faults, waits for the replicas to converge, and
-    /// checks them.
+    /// Runs clients and injects faults for `duration`, then repairs all faults, waits for the
+    /// replicas to converge, and checks them.
     pub async fn run_round(&mut self, number: u64, duration: Duration) {
         self.rng = StdRng::seed_from_u64(self.schedule.begin_round());
         // In some rounds clients are so rare that groups become quiescent between them.
@@ -116,8 +119,8 @@ impl Cluster {
         self.check().await;
     }
 
-    /// Leaves a healthy cluster idle until its groups are quiescent, then cuts the link between two nodes. No group may
-    /// change its leader, because each leader still reaches a quorum.
+    /// Leaves a healthy cluster idle until its groups are quiescent, then cuts the link between two
+    /// nodes. No group may change its leader, because each leader still reaches a quorum.
     pub async fn check_idle(&mut self) {
         sleep(IDLE_PERIOD).await;
         let roles = |cluster: &Self| -> Vec<_> {
@@ -207,7 +210,8 @@ impl Cluster {
         });
     }
 
-    /// Reassigns a random group to one, three or five random nodes, even if it is already being reassigned.
+    /// Reassigns a random group to one, three or five random nodes, even if it is already being
+    /// reassigned.
     fn start_reassignment(&mut self) {
         let mut nodes = self.env.nodes.clone();
         nodes.shuffle(&mut self.rng);
@@ -245,8 +249,8 @@ impl Cluster {
         }
     }
 
-    /// Opens and removes a node's replicas to match the placement. A node that cannot reach a majority of the nodes
-    /// does not learn of placement changes.
+    /// Opens and removes a node's replicas to match the placement. A node that cannot reach a
+    /// majority of the nodes does not learn of placement changes.
     async fn reconcile_replicas(&mut self, node: NodeId) {
         let is_reachable = |other: &&NodeId| {
             let wires = &self.env.wires;
@@ -349,8 +353,8 @@ impl Cluster {
         }
     }
 
-    /// Performs the maintenance that a broker's upper layers would: reopens groups that stopped because of a resource
-    /// shortage, and restarts nodes whose disk failed.
+    /// Performs the maintenance that a broker's upper layers would: reopens groups that stopped
+    /// because of a resource shortage, and restarts nodes whose disk failed.
     async fn maintain(&mut self) {
         for node in self.env.nodes.clone() {
             let Some(process) = &self.members[&node].process else { continue };

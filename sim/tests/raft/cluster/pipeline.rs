@@ -1,4 +1,5 @@
-//! The faults and checks of pipelined replication, which needs long links and more load than the regular clients offer.
+//! The faults and checks of pipelined replication, which needs long links and more load than the
+//! regular clients offer.
 
 use super::Cluster;
 use crate::clients::Client;
@@ -21,7 +22,8 @@ const WARM_UP: Duration = Duration::from_millis(2300);
 const WARM_UP_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between the proposals of a burst.
 const BURST_INTERVAL: Duration = Duration::from_millis(2);
-/// The time in which a subscribed follower must learn of a commit. Without a subscription, it takes up to 100 ms.
+/// The time in which a subscribed follower must learn of a commit. Without a subscription, it takes
+/// up to 100 ms.
 const PROMPT_COMMIT_TIME: Duration = Duration::from_millis(60);
 /// The number of commits that must be prompt. A single one could be carried by a heartbeat.
 const PROMPT_COMMITS: usize = 5;
@@ -37,7 +39,8 @@ impl Cluster {
         let Some((node, group)) = self.pick_leader() else { return };
         let latency = Duration::from_millis(self.rng.random_range(LATENCY_MS));
         let links = self.links_of(node);
-        // The directions differ, so that responses are also disturbed while all requests arrive in order.
+        // The directions differ, so that responses are also disturbed while all requests arrive in
+        // order.
         for direction in &links {
             let (late_permille, lost_permille) =
                 *[(0, 0), (50, 0), (300, 0), (50, 20)].choose(&mut self.rng).unwrap();
@@ -48,7 +51,8 @@ impl Cluster {
         self.schedule(Repair::Mend(RepairAction::Speed(links.concat())), 3000..6000);
     }
 
-    /// Cuts a leader's links in one direction during a burst, so that its windows fill, and then replaces the leader.
+    /// Cuts a leader's links in one direction during a burst, so that its windows fill, and then
+    /// replaces the leader.
     pub(super) async fn fail_with_full_window(&mut self) {
         let Some((node, group)) = self.pick_leader() else { return };
         let latency = Duration::from_millis(self.rng.random_range(LATENCY_MS));
@@ -59,7 +63,8 @@ impl Cluster {
         self.offer_load(node, group, Duration::ZERO..WARM_UP, WARM_UP_INTERVAL);
         self.offer_load(node, group, WARM_UP..before_cut + after_cut, BURST_INTERVAL);
         sleep(before_cut).await;
-        // Usually the head of the window is acknowledged and its tail never arrives. Otherwise, only responses are lost.
+        // Usually the head of the window is acknowledged and its tail never arrives. Otherwise,
+        // only responses are lost.
         let [outgoing, incoming] = links.clone();
         let cut = if self.rng.random_ratio(3, 4) { outgoing } else { incoming };
         for (from, to) in &cut {
@@ -75,7 +80,8 @@ impl Cluster {
         self.schedule(Repair::Mend(RepairAction::Speed(links.concat())), 0..5000);
     }
 
-    /// Checks that the followers of a healthy group learn of commits promptly once they have asked for it.
+    /// Checks that the followers of a healthy group learn of commits promptly once they have asked
+    /// for it.
     pub async fn check_prompt_commits(&self) {
         let id = self.groups[0].id();
         let leader = self.leader(id).unwrap();
@@ -119,7 +125,8 @@ impl Cluster {
         }
     }
 
-    /// Proposes at a fixed interval, without waiting for outcomes, during a period that is measured from now.
+    /// Proposes at a fixed interval, without waiting for outcomes, during a period that is measured
+    /// from now.
     fn offer_load(
         &mut self,
         node: NodeId,

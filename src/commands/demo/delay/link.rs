@@ -1,5 +1,6 @@
-//! One delayed connection. Each direction has a thread that reads and timestamps bytes, and one that writes them when
-//! they are due. Tasks cannot do this, because tokio rounds every timer up to a millisecond.
+//! One delayed connection. Each direction has a thread that reads and timestamps bytes, and one
+//! that writes them when they are due. Tasks cannot do this, because tokio rounds every timer up to
+//! a millisecond.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -10,10 +11,12 @@ use std::time::{Duration, Instant};
 
 /// The maximum size of one read.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
-/// The maximum number of reads in transit in one direction. Beyond it, TCP flow control slows the sender down.
+/// The maximum number of reads in transit in one direction. Beyond it, TCP flow control slows the
+/// sender down.
 const CHUNKS_MAX: usize = 1024;
 
-/// A connection between a peer and a node. Dropping it shuts the sockets down, which ends the threads that own them.
+/// A connection between a peer and a node. Dropping it shuts the sockets down, which ends the
+/// threads that own them.
 pub(super) struct Link {
     sockets: [Weak<TcpStream>; 2],
 }
@@ -25,7 +28,8 @@ struct Chunk {
 }
 
 impl Link {
-    /// Forwards both directions with `delay`. Calls `before_close` before the peer sees the end of the node's stream.
+    /// Forwards both directions with `delay`. Calls `before_close` before the peer sees the end of
+    /// the node's stream.
     pub(super) fn start(
         peer: tokio::net::TcpStream,
         node: tokio::net::TcpStream,

@@ -1,7 +1,9 @@
 //! A TCP proxy that adds network delay in front of a node's peer port.
 //!
-//! - Bytes and the end of a stream arrive in order, half a round trip after they were sent. Connecting is not delayed.
-//! - The proxy refuses connections while the node does, because that is how its peers learn that it has exited.
+//! - Bytes and the end of a stream arrive in order, half a round trip after they were sent.
+//!   Connecting is not delayed.
+//! - The proxy refuses connections while the node does, because that is how its peers learn that it
+//!   has exited.
 
 mod link;
 
@@ -60,8 +62,9 @@ async fn serve(listener: TcpListener, node: SocketAddr, delay: Duration, links: 
                     drop(listener);
                     return;
                 };
-                // A peer reconnects as soon as it sees the end of a stream. If the node has exited, the port must be
-                // closed by then, so the link waits until this task has checked the node and dropped the sender.
+                // A peer reconnects as soon as it sees the end of a stream. If the node has exited,
+                // the port must be closed by then, so the link waits until this task has checked
+                // the node and dropped the sender.
                 let closing = closing_tx.clone();
                 let before_close = move || {
                     let (checked_tx, checked_rx) = oneshot::channel();

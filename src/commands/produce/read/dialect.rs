@@ -19,7 +19,8 @@ pub(super) enum Quotes {
     Literal,
 }
 
-/// Returns the delimiter that a line such as `sep=;` declares, which Excel reads at the start of a file.
+/// Returns the delimiter that a line such as `sep=;` declares, which Excel reads at the start of a
+/// file.
 pub(super) fn declared_delimiter(line: &[u8]) -> Option<u8> {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     let line = line.strip_suffix(b"\r").unwrap_or(line);
@@ -87,10 +88,12 @@ pub(super) fn has_spaced_header(start: &[u8], delimiter: u8, quotes: Quotes) -> 
     names.len() > 1 && names.iter().skip(1).all(|name| name.starts_with(b" "))
 }
 
-/// Checks quotes and the size of rows before the parser sees them, and ends the last row with a line feed.
+/// Checks quotes and the size of rows before the parser sees them, and ends the last row with a
+/// line feed.
 ///
-/// The `csv` crate accepts any input, so a quote that is never closed would silently merge rows. A byte order mark
-/// at the start of a row begins another file. It would hide a quote after it, so it is moved to a line of its own.
+/// The `csv` crate accepts any input, so a quote that is never closed would silently merge rows. A
+/// byte order mark at the start of a row begins another file. It would hide a quote after it, so it
+/// is moved to a line of its own.
 pub(super) struct QuoteCheck {
     delimiter: u8,
     quotes: Quotes,
@@ -128,7 +131,8 @@ impl QuoteCheck {
         }
     }
 
-    /// Copies `input` to `output` up to the first problem, and returns that problem. Empty input is the end.
+    /// Copies `input` to `output` up to the first problem, and returns that problem. Empty input is
+    /// the end.
     pub(super) fn copy(&mut self, input: &[u8], output: &mut Vec<u8>) -> Option<String> {
         if input.is_empty() {
             if self.state == State::Quoted {

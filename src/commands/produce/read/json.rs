@@ -1,7 +1,8 @@
-//! Splits JSON into values, however it is laid out. If the input consists of arrays, their elements are the values.
+//! Splits JSON into values, however it is laid out. If the input consists of arrays, their elements
+//! are the values.
 //!
-//! Only one value is in memory at a time. It loses its whitespace, and keeps the order of its fields and the digits of
-//! its numbers.
+//! Only one value is in memory at a time. It loses its whitespace, and keeps the order of its
+//! fields and the digits of its numbers.
 
 use super::{ITEM_BYTES_MAX, Sink, Unit, invalid, marks, too_large};
 use crate::cli::failure::Failure;
@@ -25,8 +26,8 @@ pub(super) fn is_json(start: &[u8]) -> bool {
 
 /// Returns whether `start` begins with an array or object that continues past its first line.
 ///
-/// Two valid lines are enough. A later mistake, such as a trailing comma, is then an error instead of a reason to send
-/// the document line by line.
+/// Two valid lines are enough. A later mistake, such as a trailing comma, is then an error instead
+/// of a reason to send the document line by line.
 pub(super) fn spans_lines(start: &[u8]) -> bool {
     let mut lines = start.trim_ascii_start().split_inclusive(|byte| *byte == b'\n');
     let Some(first) = lines.next().filter(|line| line.ends_with(b"\n")) else { return false };
@@ -60,7 +61,8 @@ pub(super) fn read(stream: Stream, sink: &Sink) -> Result<(), Failure> {
     let reader = BufReader::with_capacity(PEEK_BYTES_MAX, sink.feed(stream));
     let mut parser = Deserializer::from_reader(Bounded { reader, values: &values });
     let mut parse = || {
-        // `end` fails with a syntax error if another value follows, and does not consume that value.
+        // `end` fails with a syntax error if another value follows, and does not consume that
+        // value.
         while let Err(error) = parser.end() {
             if error.is_io() {
                 return Err(error);

@@ -11,7 +11,8 @@ use textfile::stream::{PEEK_BYTES_MAX, Stream};
 pub(super) enum Content {
     /// Nothing is removed.
     Binary,
-    /// A carriage return at the end is removed, and so are byte order marks at the start, where joined files have them.
+    /// A carriage return at the end is removed, and so are byte order marks at the start, where
+    /// joined files have them.
     Text,
     /// The same is removed as from text.
     Json,

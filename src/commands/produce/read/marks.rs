@@ -1,4 +1,5 @@
-//! Finds the byte order marks that joined files have in their middle, however the input is split into reads.
+//! Finds the byte order marks that joined files have in their middle, however the input is split
+//! into reads.
 
 /// The byte order mark in UTF-8.
 pub(super) const MARK: &str = "\u{feff}";
@@ -36,8 +37,8 @@ impl MarkMatcher {
     }
 }
 
-/// Returns a conversion for [`Stream::convert`](textfile::stream::Stream::convert) that removes the marks outside of JSON
-/// strings.
+/// Returns a conversion for [`Stream::convert`](textfile::stream::Stream::convert) that removes the
+/// marks outside of JSON strings.
 pub(super) fn remove_from_json() -> impl FnMut(&[u8], &mut Vec<u8>) -> Option<String> {
     let mut marks = MarkMatcher::default();
     let mut in_string = false;

@@ -1,10 +1,13 @@
-//! Splits the input of `ottla produce` into items: lines, JSON values or CSV rows. Each item becomes one record.
+//! Splits the input of `ottla produce` into items: lines, JSON values or CSV rows. Each item
+//! becomes one record.
 //!
-//! The decoders and parsers block, so they run on their own thread and hand over [chunks](Chunk) of items.
+//! The decoders and parsers block, so they run on their own thread and hand over [chunks](Chunk) of
+//! items.
 //!
 //! Invariants:
 //! - The thread hands over its items before every read, so an item never waits for later input.
-//! - The thread reads only while its next chunk has room in the queue, so it is at most one chunk ahead.
+//! - The thread reads only while its next chunk has room in the queue, so it is at most one chunk
+//!   ahead.
 //! - The last chunk says how the input ended. All items before an error are delivered.
 
 mod dialect;
@@ -30,7 +33,8 @@ use tokio::sync::mpsc;
 
 /// The maximum size of a line, a JSON value or a CSV row. No topic accepts a record of this size.
 const ITEM_BYTES_MAX: usize = 64 << 20;
-/// The size at which a chunk is handed over before the next read. Rows grow when they become JSON objects.
+/// The size at which a chunk is handed over before the next read. Rows grow when they become JSON
+/// objects.
 const CHUNK_BYTES_MAX: usize = 4 * PEEK_BYTES_MAX;
 
 /// How the input is split into items.
@@ -100,7 +104,8 @@ pub(super) struct Reader {
 impl Reader {
     /// Starts reading `source`, which is called `name` in errors.
     ///
-    /// The thread is not joined, because a read from a pipe cannot be cancelled. It ends when that read returns.
+    /// The thread is not joined, because a read from a pipe cannot be cancelled. It ends when that
+    /// read returns.
     pub(super) fn start(
         source: Source,
         name: PathBuf,
@@ -196,7 +201,8 @@ impl Sink {
         let failure = |error| self.failure(&error);
         let is_text = matches!(framing, Framing::Detect | Framing::Text);
         let mut stream = stream.decompress().map_err(failure)?;
-        // Conversion waits for the first line ending. An array may have none, and in UTF-8 it needs no conversion.
+        // Conversion waits for the first line ending. An array may have none, and in UTF-8 it needs
+        // no conversion.
         let is_utf8_array = matches!(framing, Framing::JsonValues)
             && encoding.is_none()
             && matches!(

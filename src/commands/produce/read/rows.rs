@@ -1,6 +1,7 @@
 //! Turns the rows of a CSV file into JSON objects, whose field names come from the header.
 //!
-//! A cell is never dropped or moved to another column: a row that does not fit the header is an error.
+//! A cell is never dropped or moved to another column: a row that does not fit the header is an
+//! error.
 
 use super::dialect::{self, QuoteCheck, Quotes};
 use super::marks::MARK;
@@ -25,10 +26,12 @@ const PREAMBLE_BYTES_MAX: u64 = 64 << 10;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "CSV options")]
 pub(in crate::commands::produce) struct CsvArgs {
-    /// The character between fields; \t is a tab [default: a comma, semicolon, tab or |, whichever the file uses]
+    /// The character between fields; \t is a tab [default: a comma, semicolon, tab or |, whichever
+    /// the file uses]
     #[arg(long, value_name = "CHAR", value_parser = parse_delimiter)]
     delimiter: Option<u8>,
-    /// The meaning of quotes [default: csv, with an error if a tab-separated file can be read both ways]
+    /// The meaning of quotes [default: csv, with an error if a tab-separated file can be read both
+    /// ways]
     #[arg(long, value_enum, value_name = "MEANING")]
     quotes: Option<Quotes>,
     /// The column names, comma-separated, for a file without a header
@@ -37,7 +40,8 @@ pub(in crate::commands::produce) struct CsvArgs {
     /// Ignore this many lines at the start, such as a title
     #[arg(long, value_name = "N")]
     skip_lines: Option<u64>,
-    /// Convert these columns from strings to number, boolean or json, as in price=number,paid=boolean
+    /// Convert these columns from strings to number, boolean or json, as in
+    /// price=number,paid=boolean
     #[arg(long, value_name = "NAME=TYPE", value_delimiter = ',', value_parser = parse_column_type)]
     types: Vec<(String, ColumnType)>,
     /// Read the columns of type number with a decimal comma, as in 1,5
@@ -200,7 +204,8 @@ fn reject_other_syntax(start: &[u8], sink: &Sink) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the cells of a row without the carriage return of its line ending, or `None` if they are not UTF-8.
+/// Returns the cells of a row without the carriage return of its line ending, or `None` if they are
+/// not UTF-8.
 fn cells(row: &ByteRecord) -> Option<Vec<&str>> {
     let mut cells: Vec<&str> = row.iter().map(str::from_utf8).collect::<Result<_, _>>().ok()?;
     if let Some(last) = cells.last_mut() {
@@ -211,7 +216,8 @@ fn cells(row: &ByteRecord) -> Option<Vec<&str>> {
 
 /// The columns of a file.
 struct Table<'a> {
-    /// The columns up to the last one with a name. Spreadsheets often add empty columns on the right.
+    /// The columns up to the last one with a name. Spreadsheets often add empty columns on the
+    /// right.
     columns: Vec<Column>,
     args: &'a CsvArgs,
 }
@@ -220,7 +226,8 @@ struct Column {
     /// The name of the column. If it is empty, all cells of the column must be empty.
     name: String,
     json_type: ColumnType,
-    /// Whether the header has no name for the column, because it holds the row labels that pandas and R write first.
+    /// Whether the header has no name for the column, because it holds the row labels that pandas
+    /// and R write first.
     is_index: bool,
 }
 
@@ -284,8 +291,8 @@ impl<'a> Table<'a> {
             .hint("produce the files one at a time"))
     }
 
-    /// Rejects a row whose quotes may have merged several rows. Files with commas or semicolons follow RFC 4180, but many
-    /// programs that write other delimiters do not quote.
+    /// Rejects a row whose quotes may have merged several rows. Files with commas or semicolons
+    /// follow RFC 4180, but many programs that write other delimiters do not quote.
     fn check_one_row(&self, line: u64, cells: &[&str], delimiter: u8) -> Result<(), Failure> {
         let separator = char::from(delimiter);
         let spans_rows = |cell: &&str| cell.contains('\n') && cell.contains(separator);
@@ -362,7 +369,8 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// Returns the JSON text of a cell, or a description of what was expected. A number keeps its digits.
+    /// Returns the JSON text of a cell, or a description of what was expected. A number keeps its
+    /// digits.
     fn convert<'c>(&self, cell: &'c str, to: ColumnType) -> Result<Cow<'c, str>, &'static str> {
         let is_json = |text: &str| serde_json::from_str::<&RawValue>(text).is_ok();
         let is_number = |text: &str| text.starts_with(|it: char| it == '-' || it.is_ascii_digit());
@@ -387,8 +395,8 @@ impl<'a> Table<'a> {
     }
 }
 
-/// Returns names for the unnamed columns at the start of a header, as `reset_index` in pandas does. Returns none if a
-/// column already has one of them.
+/// Returns names for the unnamed columns at the start of a header, as `reset_index` in pandas does.
+/// Returns none if a column already has one of them.
 fn index_names(header: &[&str]) -> Vec<String> {
     let names: Vec<String> = match header.iter().take_while(|name| name.is_empty()).count() {
         1 if !header.contains(&"index") => vec!["index".to_owned()],

@@ -1,4 +1,5 @@
-//! The contents of one file: the page cache's view, the medium's view, and the unsynced changes between them.
+//! The contents of one file: the page cache's view, the medium's view, and the unsynced changes
+//! between them.
 
 use super::chance::SeededRng;
 
@@ -65,8 +66,8 @@ impl FileState {
         self.pending.push(FileChange::SetLen(len));
     }
 
-    /// Applies the pending changes to the medium. A failed sync discards the pending sector writes, but keeps the
-    /// length changes pending, as a file system journal would.
+    /// Applies the pending changes to the medium. A failed sync discards the pending sector writes,
+    /// but keeps the length changes pending, as a file system journal would.
     pub(super) fn sync(&mut self, succeeds: bool) {
         if succeeds {
             for change in self.pending.drain(..) {
@@ -94,7 +95,8 @@ impl FileState {
         let mut image = self.durable.clone();
         let lengths = self.pending.iter().filter(|c| matches!(c, FileChange::SetLen(_))).count();
         let mut lengths_kept = rng.below(lengths + 1);
-        // Sometimes keep all sectors or none, because these are the most common outcomes on real disks.
+        // Sometimes keep all sectors or none, because these are the most common outcomes on real
+        // disks.
         let keep_all = rng.below(6) == 0;
         let keep_none = rng.below(6) == 0;
         for change in &self.pending {

@@ -1,4 +1,5 @@
-//! The state of the simulated machine behind the faulty disk: directory entries, files, power and scheduled faults.
+//! The state of the simulated machine behind the faulty disk: directory entries, files, power and
+//! scheduled faults.
 
 use super::chance::SeededRng;
 use super::file_state::FileState;
@@ -152,8 +153,8 @@ impl SimulatedMachine {
         if requested <= space { (len, Ok(())) } else { (to_usize(space), Err(Errno::NOSPC.into())) }
     }
 
-    /// Returns the machine as the next process sees it after a kill. Unlinked files are dropped, unless a power loss
-    /// could still restore their directory entries.
+    /// Returns the machine as the next process sees it after a kill. Unlinked files are dropped,
+    /// unless a power loss could still restore their directory entries.
     pub(super) fn after_kill(&mut self) -> Self {
         let linked = self.entries.values().chain(self.durable_entries.values());
         let pending = self.pending.iter().filter_map(DirEntryChange::added);
@@ -174,8 +175,8 @@ impl SimulatedMachine {
         }
     }
 
-    /// Returns the machine after a power loss. The random choices for a file depend only on the seed and its path, not
-    /// on other files.
+    /// Returns the machine after a power loss. The random choices for a file depend only on the
+    /// seed and its path, not on other files.
     pub(super) fn after_power_cut(&self) -> Self {
         let mut entries = self.durable_entries.clone();
         let mut rng = SeededRng::new(self.seed, &"names");

@@ -10,7 +10,8 @@
 //! | [`next_data`] | `SEEK_DATA` | `SEEK_HOLE`, then `SEEK_DATA` |
 //! | [`file_system_name`] | the magic number from `statfs` | the name from `statfs` |
 //!
-//! The tests run both implementations on Linux. There, `portable` syncs with `fsync` and allocates with `fallocate`.
+//! The tests run both implementations on Linux. There, `portable` syncs with `fsync` and allocates
+//! with `fallocate`.
 
 #[cfg(target_os = "linux")]
 mod linux;
@@ -33,7 +34,8 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-/// The errors with which `lseek` says that the file system does not report holes. `NOTSUP` and `OPNOTSUPP` differ on macOS.
+/// The errors with which `lseek` says that the file system does not report holes. `NOTSUP` and
+/// `OPNOTSUPP` differ on macOS.
 const HOLES_UNSUPPORTED: [Errno; 4] = [Errno::INVAL, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOTTY];
 
 /// Returns the type of the directory's file system, such as `ext4` or `apfs`, if it is known.
@@ -41,8 +43,8 @@ pub fn file_system_name(dir: &Path) -> io::Result<Option<String>> {
     native::file_system_name(dir)
 }
 
-/// Returns the first range of possibly nonzero bytes at or after `offset`, or `None` if only a hole follows. Moves the
-/// file's cursor.
+/// Returns the first range of possibly nonzero bytes at or after `offset`, or `None` if only a hole
+/// follows. Moves the file's cursor.
 pub fn next_data_range(file: &File, offset: u64) -> io::Result<Option<Range<u64>>> {
     let Some(start) = next_data(file, offset)? else { return Ok(None) };
     let end = match seek(file, SeekFrom::Hole(start)) {

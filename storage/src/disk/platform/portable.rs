@@ -13,8 +13,9 @@ pub(crate) fn sync_data(file: &File) -> io::Result<()> {
 
 /// Flushes the contents and all metadata of a file or directory to the device.
 ///
-/// On macOS, `fsync` leaves the data in the drive's cache, where a power loss discards it. If a file system rejects
-/// `F_FULLFSYNC`, the error is returned, because a fallback to `fsync` would acknowledge writes that are not durable.
+/// On macOS, `fsync` leaves the data in the drive's cache, where a power loss discards it. If a
+/// file system rejects `F_FULLFSYNC`, the error is returned, because a fallback to `fsync` would
+/// acknowledge writes that are not durable.
 pub(crate) fn sync_all(file: &File) -> io::Result<()> {
     #[cfg(target_os = "macos")]
     let synced = rustix::fs::fcntl_fullfsync(file);
@@ -23,7 +24,8 @@ pub(crate) fn sync_all(file: &File) -> io::Result<()> {
     Ok(synced?)
 }
 
-/// Syncs the directory and everything under it. `sync(2)` is no substitute: it may return before the writes complete.
+/// Syncs the directory and everything under it. `sync(2)` is no substitute: it may return before
+/// the writes complete.
 pub(crate) fn sync_filesystem(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         match sync_entry(&entry?) {
@@ -57,7 +59,8 @@ pub(crate) fn allocate_beyond_end(_file: &File, _end: u64, _bytes: u64) -> io::R
 
 /// Returns the offset of the first possibly nonzero byte at or after `offset`.
 pub(crate) fn next_data(file: &File, offset: u64) -> io::Result<Option<u64>> {
-    // On macOS, `SEEK_DATA` from inside data can skip to the data after the next hole, so it is used only inside a hole.
+    // On macOS, `SEEK_DATA` from inside data can skip to the data after the next hole, so it is
+    // used only inside a hole.
     let found = match seek(file, SeekFrom::Hole(offset)) {
         Ok(hole) if hole > offset => Ok(offset),
         Ok(_) => seek(file, SeekFrom::Data(offset)),

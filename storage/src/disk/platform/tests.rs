@@ -5,8 +5,8 @@ use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 
 const MIB: u64 = 1 << 20;
 
-/// Returns a file of 128 MiB with four bytes of data at offset 0 and at 64 MiB. The holes are large, because some file
-/// systems fill small ones.
+/// Returns a file of 128 MiB with four bytes of data at offset 0 and at 64 MiB. The holes are
+/// large, because some file systems fill small ones.
 fn sparse_file() -> File {
     let file = tempfile::tempfile().unwrap();
     file.set_len(128 * MIB).unwrap();

@@ -13,7 +13,8 @@ use std::sync::Arc;
 /// The chunk size for rewriting bytes during recovery.
 const REWRITE_BYTES: u64 = 1 << 20;
 
-/// A writable segment. It allows one writer at a time, and readers use [`ActiveSegmentWriter::file`].
+/// A writable segment. It allows one writer at a time, and readers use
+/// [`ActiveSegmentWriter::file`].
 pub(super) struct ActiveSegmentWriter {
     file: Arc<SegmentFile>,
     /// The fixed length of the file, so that an append does not have to update the file size.
@@ -60,8 +61,9 @@ impl ActiveSegmentWriter {
         Ok(())
     }
 
-    /// Durably removes every entry after `last`. The file is shortened and extended again before a single sync, so
-    /// after a power loss either all of the removed entries remain or none do, and none can reappear later.
+    /// Durably removes every entry after `last`. The file is shortened and extended again before a
+    /// single sync, so after a power loss either all of the removed entries remain or none do, and
+    /// none can reappear later.
     pub(super) fn truncate(&self, last: Option<Index>) -> io::Result<()> {
         let _writer = self.writer.lock();
         self.file.check_health()?;
@@ -83,9 +85,9 @@ impl ActiveSegmentWriter {
         self.shorten(self.file.with_extent(|extent| extent.end))
     }
 
-    /// Rewrites the bytes from `from` to the end of the extent, and syncs them. Data written before the process died
-    /// may exist only in the page cache. After a failed sync, those pages may be marked clean, so a sync alone would
-    /// not write them.
+    /// Rewrites the bytes from `from` to the end of the extent, and syncs them. Data written before
+    /// the process died may exist only in the page cache. After a failed sync, those pages may be
+    /// marked clean, so a sync alone would not write them.
     pub(super) fn rewrite_from(&self, from: u64) -> io::Result<()> {
         let end = self.file.with_extent(|extent| extent.end);
         let mut buffer = vec![0; to_usize(REWRITE_BYTES.min(end.saturating_sub(from)))];

@@ -6,9 +6,10 @@
 //! | 1–4 | `fdatasync` one after the other |
 //! | more | `fdatasync`, eight at a time |
 //!
-//! Linux guarantees to report a failed writeback only to the descriptors that were open on the file when it failed. `syncfs`
-//! is not a substitute: it reports no such error before Linux 5.8, drops the errors of the file system's own sync before 5.17,
-//! and does not reach the server of most FUSE file systems.
+//! Linux guarantees to report a failed writeback only to the descriptors that were open on the file
+//! when it failed. `syncfs` is not a substitute: it reports no such error before Linux 5.8, drops
+//! the errors of the file system's own sync before 5.17, and does not reach the server of most FUSE
+//! file systems.
 
 use super::file::SegmentFile;
 use std::io;
@@ -16,11 +17,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::thread::{Builder, JoinHandle};
 
-/// The largest number of files for which sequential `fdatasync` calls are, by measurement, no slower than one combined
-/// barrier.
+/// The largest number of files for which sequential `fdatasync` calls are, by measurement, no
+/// slower than one combined barrier.
 const SEQUENTIAL_SYNCS_MAX: usize = 4;
-/// The maximum number of concurrent syncs, including the commit thread's. The file system's journal merges them into
-/// shared flushes.
+/// The maximum number of concurrent syncs, including the commit thread's. The file system's journal
+/// merges them into shared flushes.
 const CONCURRENT_SYNCS_MAX: usize = 8;
 
 /// A strategy for making a set of files durable.
@@ -30,13 +31,15 @@ pub enum Barrier {
     Nothing,
     /// A sequential `fdatasync` of each file.
     OneByOne,
-    /// One `syncfs` for all files. [`plan_barrier`] never returns it, because `syncfs` can miss a write error.
+    /// One `syncfs` for all files. [`plan_barrier`] never returns it, because `syncfs` can miss a
+    /// write error.
     Filesystem,
     /// An `fdatasync` of each file, with several running concurrently.
     Parallel,
 }
 
-/// Returns the barrier for `dirty` files. The result is the same on a dedicated file system and on a shared one.
+/// Returns the barrier for `dirty` files. The result is the same on a dedicated file system and on
+/// a shared one.
 pub fn plan_barrier(dirty: usize, _is_mount: bool) -> Barrier {
     match dirty {
         0 => Barrier::Nothing,
@@ -45,8 +48,8 @@ pub fn plan_barrier(dirty: usize, _is_mount: bool) -> Barrier {
     }
 }
 
-/// The threads that run a [`Barrier::Parallel`]. Each has its own queue, so a thread is woken at most once per barrier,
-/// and only if it has work.
+/// The threads that run a [`Barrier::Parallel`]. Each has its own queue, so a thread is woken at
+/// most once per barrier, and only if it has work.
 pub(super) struct SyncPool {
     threads: Vec<SyncThread>,
 }
@@ -73,8 +76,8 @@ impl SyncPool {
         Ok(Self { threads: threads.collect::<io::Result<_>>()? })
     }
 
-    /// Syncs all files, using this thread for the first share. Waits for all syncs to finish, and returns the first
-    /// error.
+    /// Syncs all files, using this thread for the first share. Waits for all syncs to finish, and
+    /// returns the first error.
     pub(super) fn sync(&self, files: &[Arc<SegmentFile>]) -> io::Result<()> {
         let chunk_size = files.len().div_ceil(CONCURRENT_SYNCS_MAX).max(1);
         let mut chunks = files.chunks(chunk_size);
@@ -98,8 +101,8 @@ impl SyncPool {
 fn run_sync_thread(jobs: &Receiver<Job>) {
     for Job { files, reply } in jobs {
         let outcome = sync_files(&files);
-        // Release the files before reporting the result, so that the caller never finds them still in use by this
-        // thread.
+        // Release the files before reporting the result, so that the caller never finds them still
+        // in use by this thread.
         drop(files);
         if reply.send(outcome).is_err() {
             tracing::debug!("the caller is no longer waiting for this sync");

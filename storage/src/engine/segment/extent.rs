@@ -13,8 +13,8 @@ pub(super) struct SparseIndexEntry {
     pub(super) position: u64,
 }
 
-/// The range of a segment's intact frames. `rows` is ascending and always includes the first frame. In every row, `position`
-/// is less than `end` and `index` is less than `next`.
+/// The range of a segment's intact frames. `rows` is ascending and always includes the first frame.
+/// In every row, `position` is less than `end` and `index` is less than `next`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Extent {
     rows: Vec<SparseIndexEntry>,
@@ -43,7 +43,8 @@ impl Extent {
         self.next = self.next.next();
     }
 
-    /// Returns the last row at or before `index`, or `None` if the segment does not contain that entry.
+    /// Returns the last row at or before `index`, or `None` if the segment does not contain that
+    /// entry.
     pub(super) fn floor_row(&self, index: Index) -> Option<SparseIndexEntry> {
         if index >= self.next {
             return None;

@@ -1,7 +1,8 @@
 //! An open segment file, shared by readers on any thread.
 //!
-//! Appends never modify bytes within the published extent, so reads need no lock against them. Truncation does modify
-//! them, so it waits for in-flight reads, and later reads see the shorter extent.
+//! Appends never modify bytes within the published extent, so reads need no lock against them.
+//! Truncation does modify them, so it waits for in-flight reads, and later reads see the shorter
+//! extent.
 
 use super::extent::Extent;
 use super::frame::{
@@ -23,7 +24,8 @@ use std::sync::{Arc, OnceLock};
 
 /// The read buffer size for skipping from one frame header to the next.
 const SCAN_BUFFER_BYTES: usize = 64 << 10;
-/// The extra bytes read beyond the requested payload size, to cover the frame headers between small payloads.
+/// The extra bytes read beyond the requested payload size, to cover the frame headers between small
+/// payloads.
 const READ_SLACK_BYTES: u64 = 16 << 10;
 
 pub(super) struct SegmentFile {
@@ -38,7 +40,8 @@ pub(super) struct SegmentFile {
     synced_position: AtomicU64,
     /// The position up to which the bytes are durable or queued for writeback.
     writeback_position: AtomicU64,
-    /// Held during a sync. The kernel reports a write error to only one of two concurrent syncs of a descriptor.
+    /// Held during a sync. The kernel reports a write error to only one of two concurrent syncs of
+    /// a descriptor.
     sync_lock: Mutex<()>,
     /// The error of a writeback, which has no caller to return it to.
     writeback_error: OnceLock<io::Error>,
@@ -88,7 +91,8 @@ impl SegmentFile {
         self.truncation_lock.write()
     }
 
-    /// Rejects all writes and syncs until recovery, because the disk contents are unknown after a failed write or sync.
+    /// Rejects all writes and syncs until recovery, because the disk contents are unknown after a
+    /// failed write or sync.
     pub(super) fn poison(&self) {
         self.poisoned.store(true, Ordering::Release);
     }
@@ -115,14 +119,16 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Returns whether at least `bytes` are neither durable nor queued for writeback, and if so counts them as queued.
+    /// Returns whether at least `bytes` are neither durable nor queued for writeback, and if so
+    /// counts them as queued.
     pub(super) fn claim_writeback(&self, bytes: u64) -> bool {
         let end = self.with_extent(|extent| extent.end);
         let claim = |position| (end >= position + bytes).then_some(end);
         self.writeback_position.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok()
     }
 
-    /// Calls `fdatasync` without marking anything as durable, since the file may be truncated meanwhile.
+    /// Calls `fdatasync` without marking anything as durable, since the file may be truncated
+    /// meanwhile.
     pub(super) fn write_back(&self) {
         let _exclusive = self.sync_lock.lock();
         if self.check_health().is_ok()
@@ -139,10 +145,11 @@ impl SegmentFile {
         self.synced_position.load(Ordering::Acquire).min(end)..end
     }
 
-    /// Reads the unsynced frames that start at byte `position` into `buffer`, and returns the number of bytes read.
+    /// Reads the unsynced frames that start at byte `position` into `buffer`, and returns the
+    /// number of bytes read.
     ///
-    /// After a failed writeback the kernel may drop the written pages, and a read then returns the old content of the disk
-    /// without an error. The checksums detect that.
+    /// After a failed writeback the kernel may drop the written pages, and a read then returns the
+    /// old content of the disk without an error. The checksums detect that.
     pub(super) fn read_back(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.file.read_at(position, buffer)?;
         let mut rest = buffer.get(..read).unwrap_or_default();
@@ -170,7 +177,8 @@ impl SegmentFile {
         self.writeback_position.store(end, Ordering::Relaxed);
     }
 
-    /// Poisons the file after a failed write or sync, and returns the error with the path and operation added.
+    /// Poisons the file after a failed write or sync, and returns the error with the path and
+    /// operation added.
     pub(super) fn poison_with(&self, operation: &str, error: &io::Error) -> io::Error {
         self.poison();
         fault::with_message(error, format!("{}: {operation}: {error}", self.path.display()))
@@ -187,8 +195,8 @@ impl SegmentFile {
         Ok(state.entries)
     }
 
-    /// Reads a chunk of the file into one allocation and slices the payloads out of it. Returns whether to continue
-    /// reading.
+    /// Reads a chunk of the file into one allocation and slices the payloads out of it. Returns
+    /// whether to continue reading.
     fn read_chunk(&self, state: &mut SegmentReadState, end: u64) -> io::Result<bool> {
         let remaining = end - state.position;
         let requested = to_u64(state.remaining).saturating_add(READ_SLACK_BYTES);
@@ -259,7 +267,8 @@ impl SegmentFile {
         Ok(entries)
     }
 
-    /// Returns the file position of an entry's frame, or `None` if the segment does not contain the entry.
+    /// Returns the file position of an entry's frame, or `None` if the segment does not contain the
+    /// entry.
     pub(super) fn locate(&self, index: Index) -> io::Result<Option<u64>> {
         let Some(row) = self.with_extent(|extent| extent.floor_row(index)) else { return Ok(None) };
         let mut position = row.position;
@@ -332,8 +341,8 @@ struct SegmentReadState {
     entries: Vec<StoredEntry>,
 }
 
-/// Builds the extent of a file from its frame headers alone, stopping at the first position that does not hold the next
-/// frame.
+/// Builds the extent of a file from its frame headers alone, stopping at the first position that
+/// does not hold the next frame.
 pub(super) fn scan_headers(
     file: &dyn DiskFile,
     seed: ChecksumSeed,

@@ -1,5 +1,5 @@
-//! The format of an entry in a segment file: a 64-byte frame header, the payload, and zero padding to a multiple of 8
-//! bytes.
+//! The format of an entry in a segment file: a 64-byte frame header, the payload, and zero padding
+//! to a multiple of 8 bytes.
 //!
 //! ```text
 //!  0 header crc u32   over bytes 4..64          32 base offset    u64
@@ -10,9 +10,10 @@
 //! 24 term       u64                             64 payload …
 //! ```
 //!
-//! Integers are little-endian. Both checksums are CRC-32C seeded with the file's salt, so a stale frame from a recycled
-//! file's previous use is never valid. The header has its own checksum, so it can be trusted without reading the
-//! payload. A data payload is stored with the base offset and leader epoch written into its first 16 bytes.
+//! Integers are little-endian. Both checksums are CRC-32C seeded with the file's salt, so a stale
+//! frame from a recycled file's previous use is never valid. The header has its own checksum, so it
+//! can be trusted without reading the payload. A data payload is stored with the base offset and
+//! leader epoch written into its first 16 bytes.
 
 use crate::engine::Frame;
 use crate::{EntryKind, Header, Index, Offset, Position, Term};
@@ -26,10 +27,12 @@ pub(super) const FRAME_HEADER_BYTES: usize = 64;
 pub(super) const ALIGN_BYTES: u64 = 8;
 /// The length of the data payload's prefix that holds the base offset and leader epoch.
 const STAMP_BYTES: usize = 16;
-/// The largest payload that is copied next to its header, because copying it is cheaper than a separate I/O slice.
+/// The largest payload that is copied next to its header, because copying it is cheaper than a
+/// separate I/O slice.
 const COPY_BYTES_MAX: usize = 512;
 
-/// Returns the size of the frame for a payload of `payload_len` bytes, including header and padding.
+/// Returns the size of the frame for a payload of `payload_len` bytes, including header and
+/// padding.
 pub fn frame_bytes(payload_len: u32) -> u64 {
     let unpadded = to_u64(FRAME_HEADER_BYTES) + u64::from(payload_len);
     unpadded.next_multiple_of(ALIGN_BYTES)
@@ -81,8 +84,8 @@ pub(super) struct FrameHeader {
 pub(super) enum FrameHeaderError {
     /// Nothing was ever written here.
     Zero,
-    /// The checksum does not match or a field is invalid. The header is torn, corrupt, or left over from the file's
-    /// previous use.
+    /// The checksum does not match or a field is invalid. The header is torn, corrupt, or left over
+    /// from the file's previous use.
     Crc,
 }
 
@@ -144,7 +147,8 @@ impl FrameHeader {
         Ok(Self { header, durable, payload_crc })
     }
 
-    /// Returns whether `bytes` could be a frame header. This is a cheap filter to apply before computing the checksum.
+    /// Returns whether `bytes` could be a frame header. This is a cheap filter to apply before
+    /// computing the checksum.
     pub(super) fn is_plausible(bytes: &[u8]) -> bool {
         matches!(bytes.get(56..FRAME_HEADER_BYTES), Some([kind, 0, 0, 0, 0, 0, 0, 0]) if kind_from_byte(*kind).is_some())
     }
@@ -173,8 +177,8 @@ fn kind_from_byte(byte: u8) -> Option<EntryKind> {
     KINDS.get(usize::from(byte)).copied()
 }
 
-/// Frames laid out for one vectored write. Headers, stamped prefixes, padding and small payloads share one buffer;
-/// large payloads are borrowed.
+/// Frames laid out for one vectored write. Headers, stamped prefixes, padding and small payloads
+/// share one buffer; large payloads are borrowed.
 pub(super) struct FrameWriteBatch<'a> {
     buffer: Vec<u8>,
     parts: Vec<FrameWriteSlice<'a>>,
@@ -236,8 +240,8 @@ impl<'a> FrameWriteBatch<'a> {
     }
 }
 
-/// Splits a payload into its prefix, stamped with the base offset and leader epoch, and the unchanged rest. The prefix
-/// is empty for a non-data entry.
+/// Splits a payload into its prefix, stamped with the base offset and leader epoch, and the
+/// unchanged rest. The prefix is empty for a non-data entry.
 fn stamp(frame: &Frame) -> io::Result<(Vec<u8>, &[u8])> {
     let header = &frame.header;
     let reject = |reason: &str| {

@@ -1,12 +1,13 @@
-//! The first block of a segment file, which identifies the segment and the current use of the recyclable file.
+//! The first block of a segment file, which identifies the segment and the current use of the
+//! recyclable file.
 //!
 //! ```text
 //!  0 "OttlaSeg"   8 format u32  12 zeros u32  16 group u64  24 first index u64
 //! 32 base offset u64   40 salt u64   48 crc u32 over 0..48   …zeros up to 4096
 //! ```
 //!
-//! The header is made durable before the file is renamed to its segment name (see `spares`). A segment file without a
-//! valid header is therefore corrupt, unless the whole file is empty.
+//! The header is made durable before the file is renamed to its segment name (see `spares`). A
+//! segment file without a valid header is therefore corrupt, unless the whole file is empty.
 
 use super::frame::to_u64;
 use crate::disk::DiskFile;

@@ -13,12 +13,12 @@
 //!
 //! Invariants:
 //! - A group has at most one active segment, which is its last one.
-//! - Data covered by a completed barrier is either read back byte for byte or reported as corrupt. It is never altered
-//!   or skipped.
+//! - Data covered by a completed barrier is either read back byte for byte or reported as corrupt.
+//!   It is never altered or skipped.
 //! - A frame from a file's previous use, or from beyond a truncation point, is never valid.
 //! - A file stays open until its writes are synced, so that the sync reports a failed writeback.
-//! - After a failed write or sync, a segment rejects both until it is recovered. Recovery rewrites all frames that are
-//!   not known to have been durable.
+//! - After a failed write or sync, a segment rejects both until it is recovered. Recovery rewrites
+//!   all frames that are not known to have been durable.
 
 mod active;
 mod barrier;
@@ -61,8 +61,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use writeback::Writeback;
 
-/// The estimated memory per segment in addition to its index: two copies of its path, its slot in the map, and its row
-/// in the log's catalogue.
+/// The estimated memory per segment in addition to its index: two copies of its path, its slot in
+/// the map, and its row in the log's catalogue.
 const SEGMENT_MEMORY_BYTES: usize = 512;
 /// The number of digits in a segment file's name, enough for any `u64`.
 const NAME_DIGITS: usize = 20;
@@ -93,8 +93,8 @@ impl SegmentEngine {
         Self::open_with(disk, dir, segment_bytes, HelperThreadMode::Threads)
     }
 
-    /// Opens the engine in a data directory. `helpers` specifies whether background threads do the work that is off the
-    /// commit path.
+    /// Opens the engine in a data directory. `helpers` specifies whether background threads do the
+    /// work that is off the commit path.
     pub(crate) fn open_with(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -108,7 +108,8 @@ impl SegmentEngine {
         let journal = Journal::open(Arc::clone(&disk), dir, segment_bytes, path_of)?;
         let spares = Spares::start(Arc::clone(&disk), dir, segment_bytes, helpers)?;
         disk.sync_dir(dir)?;
-        // A killed process may have left the entries of group directories only in the page cache. See `recover`.
+        // A killed process may have left the entries of group directories only in the page cache.
+        // See `recover`.
         disk.sync_dir(&segments_dir)?;
         let has_threads = helpers == HelperThreadMode::Threads;
         let pool = has_threads.then(SyncPool::start).transpose()?;
@@ -166,7 +167,8 @@ impl SegmentEngine {
         }
     }
 
-    /// Runs `operation`. If it fails for lack of file descriptors, closes idle files and retries once.
+    /// Runs `operation`. If it fails for lack of file descriptors, closes idle files and retries
+    /// once.
     fn retry_on_emfile<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match operation() {
             Err(error)
@@ -192,7 +194,8 @@ impl SegmentEngine {
         let mut slots = self.slots_mut();
         for (_, slot) in slots.range_mut(SegmentId { group: id.group, first: Index::ZERO }..id) {
             if let SegmentSlot::Active(previous) = slot {
-                // Keep the file open. Its last writes may still need a barrier, which must observe their errors.
+                // Keep the file open. Its last writes may still need a barrier, which must observe
+                // their errors.
                 self.sealed_files.insert(Arc::clone(previous.file()));
                 *slot = SegmentSlot::Sealed(Arc::clone(previous).seal());
             }
@@ -222,7 +225,8 @@ impl SegmentEngine {
         Ok(dir)
     }
 
-    /// Reads and validates the file header. Writes a new header if the file is blank and never held durable entries.
+    /// Reads and validates the file header. Writes a new header if the file is blank and never held
+    /// durable entries.
     fn read_or_init_header(
         &self,
         id: SegmentId,
@@ -256,8 +260,8 @@ impl SegmentEngine {
         }
     }
 
-    /// Replaces `error` with `NotFound` if the segment has been removed, because a read that raced with the removal
-    /// does not indicate a disk fault.
+    /// Replaces `error` with `NotFound` if the segment has been removed, because a read that raced
+    /// with the removal does not indicate a disk fault.
     fn not_found_if_removed(&self, id: SegmentId, error: io::Error) -> io::Error {
         self.slot(id).err().unwrap_or(error)
     }
@@ -280,8 +284,8 @@ impl SegmentEngine {
         }
     }
 
-    /// Renames a replacement file over the segment, unless the segment was removed while the replacement was being
-    /// written.
+    /// Renames a replacement file over the segment, unless the segment was removed while the
+    /// replacement was being written.
     fn install_replacement(&self, segment: SegmentId, spare: &Path) -> io::Result<()> {
         let mut slots = self.slots_mut();
         let Some(slot) = slots.get_mut(&segment) else {
@@ -300,7 +304,8 @@ impl SegmentEngine {
         self.disk.sync_dir(&self.group_dir(segment.group))
     }
 
-    /// Recycles the file of a removed segment, or discards it if it is still being read or is poisoned.
+    /// Recycles the file of a removed segment, or discards it if it is still being read or is
+    /// poisoned.
     fn retire_file(&self, path: &Path, file: Arc<SegmentFile>) -> io::Result<()> {
         match Arc::into_inner(file) {
             // A file that still has a reader, or whose state is unknown, must not be overwritten.
@@ -359,8 +364,8 @@ impl Engine for SegmentEngine {
         known: KnownSegmentState,
     ) -> Result<Vec<Header>, RecoverError> {
         let file = self.open_file(segment, known)?;
-        // A process that was killed while creating the segment may have left its directory entry only in the page
-        // cache.
+        // A process that was killed while creating the segment may have left its directory entry
+        // only in the page cache.
         self.disk.sync_dir(&self.group_dir(segment.group))?;
         let header = self.read_or_init_header(segment, known, &*file)?;
         self.journal.recover(segment, &*file)?;
@@ -406,7 +411,8 @@ impl Engine for SegmentEngine {
     fn write(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()> {
         match self.slot(segment)? {
             SegmentSlot::Active(active) => {
-                // Checking before the write spares the logs whose writes are each followed by a barrier.
+                // Checking before the write spares the logs whose writes are each followed by a
+                // barrier.
                 if let Some(writeback) = &self.writeback {
                     writeback.start_if_due(active.file());
                 }

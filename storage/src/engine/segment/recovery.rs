@@ -1,8 +1,10 @@
-//! Decides how to treat the tail of a segment that was open when the node stopped. This module performs no I/O.
+//! Decides how to treat the tail of a segment that was open when the node stopped. This module
+//! performs no I/O.
 //!
 //! A *claim* is a recorded index up to which all entries were durable. It comes from the caller
-//! ([`KnownSegmentState::durable`](crate::engine::KnownSegmentState)) or from any valid frame, before or after the invalid one. *Later frames*
-//! are valid frame headers, written during the file's current use, that follow the first invalid position.
+//! ([`KnownSegmentState::durable`](crate::engine::KnownSegmentState)) or from any valid frame,
+//! before or after the invalid one. *Later frames* are valid frame headers, written during the
+//! file's current use, that follow the first invalid position.
 //!
 //! | first position without a valid frame | later frames | claim ≥ its index | verdict |
 //! |---|---|---|---|
@@ -38,8 +40,8 @@ pub(super) enum ScanStopReason {
     Length,
     /// The frame header is valid but does not have the next index.
     Gap,
-    /// The frame is intact and has the next index, but its base offset is not where the previous frame ends. Offsets
-    /// would be duplicated or missing.
+    /// The frame is intact and has the next index, but its base offset is not where the previous
+    /// frame ends. Offsets would be duplicated or missing.
     Offset,
 }
 
@@ -153,7 +155,8 @@ mod tests {
         Index::new(value)
     }
 
-    /// Returns the verdict for a segment that starts at index 10 and whose scan stopped at index 15.
+    /// Returns the verdict for a segment that starts at index 10 and whose scan stopped at
+    /// index 15.
     fn decision(
         stop: ScanStopReason,
         has_later_frames: bool,

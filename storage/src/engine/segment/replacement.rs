@@ -1,12 +1,13 @@
-//! Writes the new contents of a sealed segment to a separate file, which replaces the segment once it is complete and
-//! durable.
+//! Writes the new contents of a sealed segment to a separate file, which replaces the segment once
+//! it is complete and durable.
 //!
 //! ```text
 //!   spare/<serial>.log   header │ frame │ frame …   ──fdatasync, rename──▶ the segment's own name
 //! ```
 //!
-//! The file is only as long as its frames, so that the space of removed records returns to the file system. For the
-//! same reason, it is never recycled. A crash before the rename leaves a spare file, which the next start removes.
+//! The file is only as long as its frames, so that the space of removed records returns to the file
+//! system. For the same reason, it is never recycled. A crash before the rename leaves a spare
+//! file, which the next start removes.
 
 use super::frame::{ChecksumSeed, FrameWriteBatch};
 use super::header::{FileHeader, HEADER_BYTES};
@@ -33,7 +34,8 @@ impl<'a> Replacement<'a> {
         Ok(Self { spare, segment, seed, end: HEADER_BYTES, next: segment.first })
     }
 
-    /// Writes all frames and syncs the file. The frames must cover exactly the segment's entries before `next`.
+    /// Writes all frames and syncs the file. The frames must cover exactly the segment's entries
+    /// before `next`.
     pub(super) fn fill(mut self, frames: NextFrames<'_>, next: Index) -> io::Result<()> {
         loop {
             let chunk = frames()?;

@@ -1,5 +1,5 @@
-//! Scans a segment that was open when the node stopped, frame by frame. The `recovery` module decides what to do with
-//! the result.
+//! Scans a segment that was open when the node stopped, frame by frame. The `recovery` module
+//! decides what to do with the result.
 
 use super::extent::Extent;
 use super::frame::{
@@ -12,8 +12,9 @@ use crate::engine::KnownSegmentState;
 use crate::{Header, Index, planted};
 use std::io;
 
-/// The read buffer size of a scan. It is small because a node scans one segment per replica at startup. The allocator
-/// reuses each freed buffer for the mostly untouched queues of a Raft core, which keeps all of its pages resident.
+/// The read buffer size of a scan. It is small because a node scans one segment per replica at
+/// startup. The allocator reuses each freed buffer for the mostly untouched queues of a Raft core,
+/// which keeps all of its pages resident.
 const SCAN_BYTES: usize = 32 << 10;
 
 /// The intact frames of a file, and a description of what follows them.
@@ -25,7 +26,8 @@ pub(super) struct Scan {
     pub(super) observations: ScanObservations,
 }
 
-/// Scans a file whose first entry is `first`. `known` supplies the base offset and the caller's durability claim.
+/// Scans a file whose first entry is `first`. `known` supplies the base offset and the caller's
+/// durability claim.
 pub(super) fn scan(
     file: &dyn DiskFile,
     seed: ChecksumSeed,
@@ -72,8 +74,8 @@ pub(super) fn scan(
     Ok(Scan { headers, extent, unclaimed_position, observations })
 }
 
-/// Reads the frame at the end of the extent. If there is no valid frame, returns the reason, with the frame header if
-/// that is valid.
+/// Reads the frame at the end of the extent. If there is no valid frame, returns the reason, with
+/// the frame header if that is valid.
 fn next_frame(
     buffer: &mut ReadAheadBuffer<'_>,
     seed: ChecksumSeed,
@@ -112,13 +114,15 @@ fn next_frame(
     Ok(Ok(decoded))
 }
 
-/// Evidence of valid frame headers after the position where the scan stopped, with their highest claim.
+/// Evidence of valid frame headers after the position where the scan stopped, with their highest
+/// claim.
 #[derive(Clone, Copy)]
 struct FramesAfterStop {
     claim: Option<Index>,
 }
 
-/// Searches every aligned position from `from` to the end of the file for valid frame headers, skipping holes.
+/// Searches every aligned position from `from` to the end of the file for valid frame headers,
+/// skipping holes.
 fn search_later_frames(
     file: &dyn DiskFile,
     seed: ChecksumSeed,
@@ -128,7 +132,8 @@ fn search_later_frames(
     let mut buffer = vec![0; SCAN_BYTES];
     let mut position = from;
     while let Some(data) = file.next_data(position)? {
-        // The data may start in the middle of a frame header, so step back to where that header could begin.
+        // The data may start in the middle of a frame header, so step back to where that header
+        // could begin.
         position = position
             .max(data.saturating_sub(to_u64(FRAME_HEADER_BYTES)).next_multiple_of(ALIGN_BYTES));
         let read = file.read_at(position, &mut buffer)?;

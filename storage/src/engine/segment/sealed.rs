@@ -1,8 +1,9 @@
 //! Sealed segments, which accept no more writes, and a bounded cache of their open files.
 //!
-//! A sealed segment is represented only by its path until it is first read. The read opens the file and scans its frame
-//! headers once to build the sparse index. Both stay cached until they are the least recently used. Replacing a
-//! segment's contents increments its generation, and files of earlier generations are never returned.
+//! A sealed segment is represented only by its path until it is first read. The read opens the file
+//! and scans its frame headers once to build the sparse index. Both stay cached until they are the
+//! least recently used. Replacing a segment's contents increments its generation, and files of
+//! earlier generations are never returned.
 
 use super::file::{SegmentFile, scan_headers};
 use super::frame::ChecksumSeed;
@@ -17,8 +18,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The maximum number of open sealed segments. Each uses a file descriptor and, for a 64 MiB file, up to about 32 KiB
-/// of index.
+/// The maximum number of open sealed segments. Each uses a file descriptor and, for a 64 MiB file,
+/// up to about 32 KiB of index.
 const SEALED_OPEN_MAX: usize = 256;
 /// Sealed segments use at most 1/N of the process's file descriptor limit.
 const FD_LIMIT_DIVISOR: u64 = 8;
@@ -28,7 +29,8 @@ const FD_LIMIT_DIVISOR: u64 = 8;
 pub(super) struct SealedSegmentHandle {
     pub(super) id: SegmentId,
     pub(super) path: PathBuf,
-    /// The generation: the number of times that the contents were replaced since the engine was opened.
+    /// The generation: the number of times that the contents were replaced since the engine was
+    /// opened.
     pub(super) generation: u64,
 }
 
@@ -58,7 +60,8 @@ impl SealedSegmentHandle {
     }
 }
 
-/// Returns the file header if it is valid and belongs to segment `id`. Otherwise fails with `InvalidData`.
+/// Returns the file header if it is valid and belongs to segment `id`. Otherwise fails with
+/// `InvalidData`.
 pub(super) fn expect_header(
     outcome: &FileHeaderOutcome,
     id: SegmentId,
@@ -94,8 +97,9 @@ struct CachedSegmentFile {
 }
 
 impl CachedSegmentFile {
-    /// Returns whether the file can be closed. A file with unsynced writes cannot: a descriptor that is opened later might
-    /// not see their writeback error. Logs sync a segment before they seal it, so such files do not accumulate.
+    /// Returns whether the file can be closed. A file with unsynced writes cannot: a descriptor
+    /// that is opened later might not see their writeback error. Logs sync a segment before they
+    /// seal it, so such files do not accumulate.
     fn is_idle(&self) -> bool {
         Arc::strong_count(&self.file) == 1 && self.file.unsynced().is_empty()
     }
@@ -153,7 +157,8 @@ impl SealedFileCache {
         state.close_oldest();
     }
 
-    /// Caches `file` unless a file of the same or a later generation is already cached. Returns the cached file.
+    /// Caches `file` unless a file of the same or a later generation is already cached. Returns the
+    /// cached file.
     fn insert_if_newer(&self, file: Arc<SegmentFile>, generation: u64) -> Arc<SegmentFile> {
         let mut state = self.lock();
         let last_used = state.tick();
@@ -194,8 +199,8 @@ impl SealedFileCacheState {
         self.clock
     }
 
-    /// Closes the least recently used idle files until the cache fits. A file in use stays cached, because a truncation
-    /// must lock the same file object as its readers.
+    /// Closes the least recently used idle files until the cache fits. A file in use stays cached,
+    /// because a truncation must lock the same file object as its readers.
     fn close_oldest(&mut self) {
         while self.files.len() > self.capacity {
             let idle = self.files.iter().filter(|(_, cached)| cached.is_idle());

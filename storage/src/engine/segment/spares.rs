@@ -1,14 +1,16 @@
-//! Creates spare files in advance, recycles files and deletes discarded ones, all off the commit path.
+//! Creates spare files in advance, recycles files and deletes discarded ones, all off the commit
+//! path.
 //!
 //! ```text
 //!   segment removed ──rename──▶ spare/  ──header, fdatasync, rename──▶ segment created
 //!          └───────rename─────▶ trash/  ──shortened step by step, and unlinked, by the helper thread
 //! ```
 //!
-//! A file is renamed to its segment name only after its header is durable. A recycled file keeps its blocks:
-//! overwriting them needs no metadata update and syncs in half the time. Spares are deleted at startup, so a file is
-//! never used for two purposes. The trash directory serves as the deletion queue. It uses no memory, and files that a
-//! crash leaves in it are removed at the next start.
+//! A file is renamed to its segment name only after its header is durable. A recycled file keeps
+//! its blocks: overwriting them needs no metadata update and syncs in half the time. Spares are
+//! deleted at startup, so a file is never used for two purposes. The trash directory serves as the
+//! deletion queue. It uses no memory, and files that a crash leaves in it are removed at the next
+//! start.
 
 use crate::Fault;
 use crate::disk::{Disk, DiskFile, FileSystemSize};
@@ -23,18 +25,20 @@ use std::time::{Duration, Instant};
 
 /// The maximum number of spare files, new or recycled. Recycled files keep their disk space.
 pub(super) const SPARE_SEGMENTS_MAX: usize = 4;
-/// The number of spare files that the helper keeps ready. New spares are sparse and use no space yet.
+/// The number of spare files that the helper keeps ready. New spares are sparse and use no space
+/// yet.
 const SPARE_SEGMENTS_MIN: usize = 2;
 /// A file is recycled only if the disk has free space for this many more segments.
 const RECYCLE_FREE_SEGMENTS_MIN: u64 = 64;
-/// The step by which a file in the trash is truncated. Freeing all its blocks at once stalls every sync on the file
-/// system for tens of milliseconds, especially if freed blocks are discarded.
+/// The step by which a file in the trash is truncated. Freeing all its blocks at once stalls every
+/// sync on the file system for tens of milliseconds, especially if freed blocks are discarded.
 const TRUNCATE_STEP_BYTES: u64 = 1 << 20;
 /// The pause after each truncation step: a multiple of the step's duration, and a minimum.
 const TRUNCATE_PAUSE: (u32, Duration) = (3, Duration::from_millis(2));
 /// Deletion is always gradual while at least 1/N of the disk is free.
 const LOW_SPACE_DIVISOR: u64 = 5;
-/// On a fuller disk, deletion is gradual while the free space is at least this multiple of the trash.
+/// On a fuller disk, deletion is gradual while the free space is at least this multiple of the
+/// trash.
 const FREE_PER_TRASH_BYTE_MIN: u64 = 4;
 
 /// Specifies which threads create spare files, empty the trash and run parallel syncs.
@@ -52,8 +56,8 @@ pub(super) struct Spare {
     pub(super) file: Arc<dyn DiskFile>,
 }
 
-/// The spare pool and the trash, with a helper thread that fills the pool and empties the trash. Without the thread,
-/// this work runs synchronously.
+/// The spare pool and the trash, with a helper thread that fills the pool and empties the trash.
+/// Without the thread, this work runs synchronously.
 pub(super) struct Spares {
     shared: Arc<SparesShared>,
     helper: Option<JoinHandle<()>>,
@@ -139,8 +143,8 @@ impl Spares {
         Ok(Spare { path, file })
     }
 
-    /// Recycles the unused file at `path` as a spare. Moves it to the trash instead if the pool is full, the disk is
-    /// low on space, or the file has hard links or the wrong size.
+    /// Recycles the unused file at `path` as a spare. Moves it to the trash instead if the pool is
+    /// full, the disk is low on space, or the file has hard links or the wrong size.
     pub(super) fn recycle(&self, path: &Path, file: Arc<dyn DiskFile>) -> io::Result<()> {
         let space = self.shared.disk.room(&self.shared.spare_dir)?;
         if self.shared.lock().ready.len() >= SPARE_SEGMENTS_MAX
@@ -170,8 +174,8 @@ impl Spares {
         Ok(())
     }
 
-    /// Discards the spare files that occupy disk space. From now on, the trash is emptied without pauses whenever the
-    /// disk is this full.
+    /// Discards the spare files that occupy disk space. From now on, the trash is emptied without
+    /// pauses whenever the disk is this full.
     pub(super) fn shrink(&self) {
         if let Ok(space) = self.shared.disk.room(&self.shared.trash_dir) {
             self.shared.low_space_bytes.fetch_max(space.free, Ordering::Relaxed);
@@ -191,8 +195,8 @@ impl Spares {
     }
 }
 
-/// Removes the spare and trash files that an earlier process left in a data directory. Used only when starting on a
-/// full disk, where the space is needed before the engine can be opened.
+/// Removes the spare and trash files that an earlier process left in a data directory. Used only
+/// when starting on a full disk, where the space is needed before the engine can be opened.
 pub(crate) fn discard_leftovers(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     for dir in [dir.join("spare"), dir.join("trash")] {
         match disk.list(&dir) {
@@ -268,7 +272,8 @@ impl SparesShared {
             Job::EmptyTrash => self.empty_trash(),
         };
         if let Err(error) = outcome {
-            // The job is not retried until it is requested again. A caller that needs a file creates one itself.
+            // The job is not retried until it is requested again. A caller that needs a file
+            // creates one itself.
             tracing::warn!(%error, ?job, "segment file maintenance failed");
         }
     }
@@ -309,7 +314,8 @@ impl SparesShared {
         Ok(())
     }
 
-    /// Returns the files of a trash entry, or none if there is no helper thread that could pause between the steps.
+    /// Returns the files of a trash entry, or none if there is no helper thread that could pause
+    /// between the steps.
     fn files_to_truncate(&self, path: &Path) -> Vec<PathBuf> {
         match self.helpers {
             HelperThreadMode::Threads => {
@@ -319,14 +325,16 @@ impl SparesShared {
         }
     }
 
-    /// Frees the blocks of a file in the trash gradually. Stops early if the space is needed or the engine is closing.
+    /// Frees the blocks of a file in the trash gradually. Stops early if the space is needed or the
+    /// engine is closing.
     fn truncate_gradually(&self, path: &Path, trash_bytes: u64) -> io::Result<()> {
         let file = self.disk.open(path)?;
         let mut len = file.allocated()?.min(file.len()?);
         if len <= TRUNCATE_STEP_BYTES || file.has_other_names()? {
             return Ok(());
         }
-        // Make the rename durable first, so that a power loss cannot restore the truncated file under its old name.
+        // Make the rename durable first, so that a power loss cannot restore the truncated file
+        // under its old name.
         self.disk.sync_dir(&self.trash_dir)?;
         while len > 0 {
             let space = self.disk.room(&self.trash_dir)?;
@@ -346,8 +354,8 @@ impl SparesShared {
     }
 }
 
-/// Returns whether the space in the trash matters more than latency. Retention by size keeps many disks mostly full, so
-/// the fill level alone is no reason to stall the syncs.
+/// Returns whether the space in the trash matters more than latency. Retention by size keeps many
+/// disks mostly full, so the fill level alone is no reason to stall the syncs.
 fn is_space_needed(space: FileSystemSize, low_space_bytes: u64, trash_bytes: u64) -> bool {
     let headroom = space.free.saturating_sub(low_space_bytes);
     headroom < space.total / LOW_SPACE_DIVISOR && headroom / FREE_PER_TRASH_BYTE_MIN < trash_bytes

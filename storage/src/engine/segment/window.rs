@@ -1,5 +1,5 @@
-//! A buffered forward reader for a file. Small frames do not cost one system call each, and large payloads that are
-//! skipped are not read.
+//! A buffered forward reader for a file. Small frames do not cost one system call each, and large
+//! payloads that are skipped are not read.
 
 use super::frame::{to_u64, to_usize};
 use crate::disk::DiskFile;

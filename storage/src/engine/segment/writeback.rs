@@ -1,10 +1,11 @@
 //! Writes back the segments of logs that do not flush their appends, on a background thread.
 //!
-//! A segment is synced before it is sealed, and the commit thread serves no log during that sync. Left to the kernel, a
-//! whole segment would still be dirty by then. Syncing it in chunks keeps that pause short. If the disk cannot keep up,
-//! writes wait for one chunk at a time.
+//! A segment is synced before it is sealed, and the commit thread serves no log during that sync.
+//! Left to the kernel, a whole segment would still be dirty by then. Syncing it in chunks keeps
+//! that pause short. If the disk cannot keep up, writes wait for one chunk at a time.
 //!
-//! A writeback acknowledges nothing. If it fails, the segment's next write or barrier reports the error.
+//! A writeback acknowledges nothing. If it fails, the segment's next write or barrier reports the
+//! error.
 
 use super::file::SegmentFile;
 use std::io;

@@ -126,7 +126,8 @@ impl Model {
         self.purged = Some(marker);
     }
 
-    /// Applies `edit` to the data entries of the sealed segment that ends at `end`, in both the model and `log`.
+    /// Applies `edit` to the data entries of the sealed segment that ends at `end`, in both the
+    /// model and `log`.
     pub fn rewrite(&mut self, end: u64, log: &Log, edit: impl Fn(u64, &Bytes) -> Option<Bytes>) {
         let sealed = log.sealed_ends();
         let segment = sealed.iter().position(|sealed| sealed.marker.position.index.get() == end);

@@ -1,4 +1,5 @@
-//! The readiness probe and the shutdown wait that let an orchestrator restart nodes without losing a quorum.
+//! The readiness probe and the shutdown wait that let an orchestrator restart nodes without losing
+//! a quorum.
 
 use crate::harness::{Cluster, Options, eventually};
 use serde_json::{Value, json};

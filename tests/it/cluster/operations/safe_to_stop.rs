@@ -5,7 +5,8 @@ use crate::harness::cli::ottla;
 use crate::harness::{Cluster, Options, eventually};
 use serde_json::{Value, json};
 
-/// Starts a cluster whose leaders consider a silent follower in sync for five seconds, so that cached state would mislead.
+/// Starts a cluster whose leaders consider a silent follower in sync for five seconds, so that
+/// cached state would mislead.
 async fn start_with_replicated_topic(options: Options) -> Cluster {
     let cluster = Cluster::start(options.with_flag("--election-max-ms", 5000)).await;
     cluster.create_topic("t", 3, json!({})).await;

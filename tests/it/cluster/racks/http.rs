@@ -15,7 +15,8 @@ use serde_json::json;
 
 const RECORDS: &str = "/v1/topics/t/partitions/0/records";
 
-/// Repeats a read until the follower serves it. The leader serves it whenever the follower has no lease.
+/// Repeats a read until the follower serves it. The leader serves it whenever the follower has no
+/// lease.
 async fn until_follower_serves(cluster: &Cluster, mut read: impl AsyncFnMut(u32)) {
     let before = follower_bytes(cluster).await;
     let mut attempt = 0;

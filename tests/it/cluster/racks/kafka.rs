@@ -18,7 +18,8 @@ fn rack_fetch(rack: &str, offset: i64, wait_ms: i32) -> Request {
     Request { rack_id: rack.to_owned(), isolation_level: 1, ..fetch_request(offset, wait_ms) }
 }
 
-/// Fetches until the response has this error code and preferred replica. No other response may reset the consumer.
+/// Fetches until the response has this error code and preferred replica. No other response may
+/// reset the consumer.
 async fn fetch_until(
     node: &mut Connection,
     request: &Request,

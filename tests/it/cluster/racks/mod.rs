@@ -86,7 +86,8 @@ async fn follower_bytes(cluster: &Cluster) -> u64 {
     value.unwrap().parse().unwrap()
 }
 
-/// Appends the record `second`, which the follower cannot store although it runs, because its disk counts as full.
+/// Appends the record `second`, which the follower cannot store although it runs, because its disk
+/// counts as full.
 async fn leave_follower_behind(cluster: &mut Cluster) {
     cluster.stop_node(FOLLOWER).await;
     append_on_leader(cluster, "second").await;

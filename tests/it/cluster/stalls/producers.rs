@@ -72,7 +72,8 @@ async fn pipelined_batches_survive_a_pause_of_both_followers() {
     let probe = produce::Request { timeout_ms: 1000, ..produce_request("t", &["probe"]) };
     let probe_response = probe_connection.call(PRODUCE, &probe).await;
     assert!(RETRIABLE.contains(&error_code(&probe_response)), "{probe_response:?}");
-    // These batches queue behind the first two. The pause ends soon after the leader's wait for a missing batch (250 ms).
+    // These batches queue behind the first two. The pause ends soon after the leader's wait for a
+    // missing batch (250 ms).
     for (producer, connection) in producers.clone().zip(&mut connections) {
         for sequence in 2..5 {
             connection.send(PRODUCE, &sequenced_request(producer, sequence)).await;

@@ -60,7 +60,8 @@ fn curl(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Sends a successful and a failing Kafka request, so that all Kafka metrics have series while the connection is open.
+/// Sends a successful and a failing Kafka request, so that all Kafka metrics have series while the
+/// connection is open.
 fn send_kafka_requests(demo: &Demo) -> TcpStream {
     let api_versions_v3: &[u8] = b"\0\x12\0\x03\0\0\0\x01\xff\xff\0\x05test\x021\0";
     let create_topics_v2_with_an_invalid_name: &[u8] =

@@ -13,7 +13,8 @@ use std::path::PathBuf;
 
 const PASSWORD: &str = "a-test-password";
 
-/// A secured node with the topics `mine` and `secret`. The user `eve` may use all groups and read `mine`.
+/// A secured node with the topics `mine` and `secret`. The user `eve` may use all groups and read
+/// `mine`.
 struct Node {
     cluster: Cluster,
     security_dir: PathBuf,
@@ -37,7 +38,8 @@ impl Node {
         node
     }
 
-    /// Sends a request such as `GET /v1/groups`, and returns the status and the body of the response.
+    /// Sends a request such as `GET /v1/groups`, and returns the status and the body of the
+    /// response.
     async fn send(&self, client: &Client, line: &str, body: Value) -> (u16, String) {
         let response = self.cluster.http_as(0, client).line(line, &body).send().await.unwrap();
         (response.status().as_u16(), response.text().await.unwrap())
@@ -71,7 +73,8 @@ impl Node {
         connection
     }
 
-    /// Waits until the target assignment of the member `m` has exactly these topics, as the administrator sees it.
+    /// Waits until the target assignment of the member `m` has exactly these topics, as the
+    /// administrator sees it.
     async fn wait_for_target_assignment(&self, group: &str, topics: &[&str]) {
         eventually(&format!("the member of {group} is assigned {topics:?}"), async || {
             let member = self.cluster.get(0, &format!("/v1/groups/{group}/members/m")).await?;

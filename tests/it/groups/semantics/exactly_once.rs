@@ -1,4 +1,5 @@
-//! The manual's recipe for exactly-once processing over HTTP holds when nodes stop and processes are replaced.
+//! The manual's recipe for exactly-once processing over HTTP holds when nodes stop and processes
+//! are replaced.
 
 use crate::harness::embedded::{Cluster, eventually, stable_leaders};
 use crate::harness::http::values;

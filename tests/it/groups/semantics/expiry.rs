@@ -22,7 +22,8 @@ async fn empty_groups_are_evicted_to_admit_new_ones() {
     };
     stream::iter(0..GROUPS_MAX + 100).for_each_concurrent(50, &join_and_leave).await;
 
-    // Classic groups are stored later, by `SyncGroup`. One of these finds the coordinator full again.
+    // Classic groups are stored later, by `SyncGroup`. One of these finds the coordinator full
+    // again.
     for number in 0..20 {
         let mut member =
             ClassicMember::new(Connection::to_node(&cluster, 0).await, &format!("c{number}"), &[]);

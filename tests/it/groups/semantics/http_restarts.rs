@@ -28,7 +28,8 @@ async fn join(client: &Client, group: &str, auto_commit: bool) -> StatusCode {
     status_of(client, Method::POST, &format!("/v1/groups/{group}/members"), &member).await
 }
 
-/// Polls for up to three records until some arrive, and returns the offset of the first and the delivery number.
+/// Polls for up to three records until some arrive, and returns the offset of the first and the
+/// delivery number.
 async fn poll(client: &Client, group: &str, query: &str) -> (u64, u64) {
     let path = format!("/v1/groups/{group}/members/m/records?wait_ms=1000&max_records=3{query}");
     eventually("records are delivered", async || {
@@ -65,7 +66,8 @@ async fn a_member_can_leave_without_committing_its_last_delivery() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_member_receives_its_unprocessed_records_again() {
     let (cluster, client) = start_with_records().await;
-    // An automatic commit covers the first delivery, because the member polled again. A manual one never happened.
+    // An automatic commit covers the first delivery, because the member polled again. A manual one
+    // never happened.
     for (group, auto_commit, resumes_at) in [("auto", true, 3), ("manual", false, 0)] {
         assert_eq!(join(&client, group, auto_commit).await, StatusCode::CREATED);
         poll(&client, group, "").await;

@@ -1,4 +1,5 @@
-//! A large classic group is stored once for each rebalance, and all its members learn if it cannot be stored.
+//! A large classic group is stored once for each rebalance, and all its members learn if it cannot
+//! be stored.
 
 use super::members::ClassicMember;
 use crate::harness::embedded::Cluster;
@@ -29,7 +30,8 @@ async fn joining_members(cluster: &Cluster, bytes: usize) -> Vec<ClassicMember> 
 
 /// Runs a rebalance, and returns the error code of each member's `SyncGroup` response.
 async fn rebalance(members: &mut [ClassicMember], leader_first: bool) -> Vec<ErrorCode> {
-    // A member whose metadata is unchanged would receive the current generation instead of waiting for the next.
+    // A member whose metadata is unchanged would receive the current generation instead of waiting
+    // for the next.
     for protocol in members.iter_mut().flat_map(|member| &mut member.request.protocols) {
         protocol.metadata = [&protocol.metadata[..], &[0]].concat().into();
     }
@@ -60,8 +62,8 @@ async fn written_bytes(cluster: &Cluster) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_is_stored_once_whichever_sync_comes_first() {
     let cluster = Cluster::start_with(1, |config| config.coordinators = 1).await;
-    // The state uses more than half of the coordinator's capacity, so it must replace its predecessor instead of adding
-    // to it.
+    // The state uses more than half of the coordinator's capacity, so it must replace its
+    // predecessor instead of adding to it.
     let mut members = joining_members(&cluster, 7 * MIB).await;
     for leader_first in [true, false] {
         let before = written_bytes(&cluster).await;

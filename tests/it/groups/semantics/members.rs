@@ -11,7 +11,8 @@ use protocol::kafka::{
 /// A session timeout that no test reaches.
 const LONG_TIMEOUT_MS: i32 = 600_000;
 
-/// Returns whether clients retry a request that failed with this code, because the coordinator is not ready.
+/// Returns whether clients retry a request that failed with this code, because the coordinator is
+/// not ready.
 pub(super) fn is_unavailable(code: i16) -> bool {
     [
         ErrorCode::COORDINATOR_NOT_AVAILABLE,
@@ -131,7 +132,8 @@ impl Kip848Member {
         Self { connection, request }
     }
 
-    /// Sends a heartbeat that must succeed, adopts its assignment, and returns the number of assigned partitions.
+    /// Sends a heartbeat that must succeed, adopts its assignment, and returns the number of
+    /// assigned partitions.
     pub(super) async fn heartbeat(&mut self) -> usize {
         let response = eventually("the coordinator responds", async || {
             let response = self.connection.call(1, &self.request).await;

@@ -11,7 +11,8 @@ use std::time::Duration;
 const SESSION_MS: u16 = 5000;
 const OUTAGE: Duration = Duration::from_secs(6);
 
-/// Pauses the nodes that `nodes_to_pause` selects by the coordinator's index, for longer than the members' sessions.
+/// Pauses the nodes that `nodes_to_pause` selects by the coordinator's index, for longer than the
+/// members' sessions.
 async fn assert_sessions_survive(nodes: usize, nodes_to_pause: impl Fn(usize) -> Vec<usize>) {
     let options = Options { nodes, ..Options::three("segment") }.with_flag("--coordinators", 1);
     let cluster = Cluster::start(options).await;

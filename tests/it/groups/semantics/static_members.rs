@@ -7,7 +7,8 @@ use crate::kafka::Connection;
 use bytes::Bytes;
 use protocol::kafka::ErrorCode;
 
-/// Returns a new process of a static member. Its `user_data` stands for the generation and the partitions that it owns.
+/// Returns a new process of a static member. Its `user_data` stands for the generation and the
+/// partitions that it owns.
 async fn static_member(
     cluster: &Cluster,
     instance: &str,
@@ -57,7 +58,8 @@ async fn a_restarted_classic_member_keeps_its_assignment_unless_its_topics_chang
     assert_eq!(leader.sync(&[]).await.assignment, "for a");
     assert_eq!(restarted.heartbeat().await, ErrorCode::NONE);
 
-    // A process that is replaced while it waits must stop. If it joined again, it would fence its successor.
+    // A process that is replaced while it waits must stop. If it joined again, it would fence its
+    // successor.
     let mut changed = static_member(&cluster, "b", &["t", "u"], 3).await;
     let mut successor = static_member(&cluster, "b", &["t", "u"], 4).await;
     let (fenced, ()) = tokio::join!(changed.join_once(), async {

@@ -40,7 +40,8 @@ impl Cluster {
         Self::start_with(nodes, |_| {}).await
     }
 
-    /// Starts `nodes` nodes with `configure` applied to each configuration, and waits until all are ready.
+    /// Starts `nodes` nodes with `configure` applied to each configuration, and waits until all are
+    /// ready.
     pub async fn start_with(nodes: u64, configure: impl Fn(&mut Config)) -> Self {
         let mut cluster = Self::prepare(nodes, configure);
         for index in 0..cluster.configs.len() {
@@ -81,8 +82,8 @@ impl Cluster {
         self.proxies.push(proxy);
     }
 
-    /// Waits until every running node is ready, knows all other nodes, and considers all running nodes alive.
-    /// Partitions are placed only on live brokers.
+    /// Waits until every running node is ready, knows all other nodes, and considers all running
+    /// nodes alive. Partitions are placed only on live brokers.
     pub async fn wait_until_ready(&self) {
         let running = self.running().count();
         for broker in self.running() {

@@ -98,7 +98,8 @@ async fn the_minimum_lag_keeps_recent_records_in_sealed_segments() {
             write_key(&http, topic, "k", Some(&value)).await;
         }
     }
-    // The compactor handles the topics in the order of their creation, so it has also checked the first one.
+    // The compactor handles the topics in the order of their creation, so it has also checked the
+    // first one.
     wait_for_offsets(&http, "control", &[2, 3]).await;
     assert_eq!(stored_offsets(&http, "protected").await, [0, 1, 2, 3]);
     alter(&http, "protected", json!({ "min.compaction.lag.ms": "200" })).await;

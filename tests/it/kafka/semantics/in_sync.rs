@@ -9,7 +9,8 @@ use raft::NodeId;
 use serde_json::json;
 use server::broker::{MoveRequest, PartitionMove};
 
-/// Waits until `Metadata` and `DescribeTopicPartitions` report these in-sync and offline replicas on each running node.
+/// Waits until `Metadata` and `DescribeTopicPartitions` report these in-sync and offline replicas
+/// on each running node.
 async fn wait_until_reported(cluster: &Cluster, in_sync: &[i32], offline: &[i32]) {
     let topics = vec![describe::TopicRequest { name: "t".to_owned() }];
     let request = describe::Request { topics, ..Default::default() };

@@ -91,7 +91,8 @@ async fn the_largest_batch_is_replicated_caught_up_and_moved(engine: &'static st
     let fetched = eventually("the new replica serves", async || kafka.fetch_batches(0).await).await;
     assert!(fetched[0].bytes()[HEADER_BYTES..] == sent[HEADER_BYTES..]);
 
-    // A node without a replica forwards HTTP requests, and two such batches do not fit into one response.
+    // A node without a replica forwards HTTP requests, and two such batches do not fit into one
+    // response.
     let url = cluster.url(leader, "/v1/topics/t/partitions/0/records?timeout_ms=120000");
     let media = "application/vnd.kafka.recordbatch.v2";
     let request = cluster.client.post(url).header("content-type", media).body(sent.clone());

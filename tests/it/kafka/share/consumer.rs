@@ -168,7 +168,8 @@ impl ShareConsumer {
     }
 }
 
-/// Returns each value with its delivery count, such as `a1 b2`. The batches must hold exactly the acquired records.
+/// Returns each value with its delivery count, such as `a1 b2`. The batches must hold exactly the
+/// acquired records.
 pub fn deliveries(response: &share_fetch::Response) -> String {
     assert_eq!(response.error_code, 0, "{response:?}");
     let mut deliveries = Vec::new();

@@ -1,4 +1,5 @@
-//! The rules of the transaction coordinator: repeated requests, fencing, timeouts, validation and listings.
+//! The rules of the transaction coordinator: repeated requests, fencing, timeouts, validation and
+//! listings.
 
 use super::producer::{OLD, TransactionalProducer, V1, V2, added_topics};
 use super::session::{COMMITTED, Session, UNCOMMITTED};
@@ -95,7 +96,8 @@ async fn a_delayed_request_neither_ends_the_next_transaction_nor_blocks_a_partit
     let mut abandoned = Connection::connect(&nodes[0]).await;
     abandoned.call(0, &api::api_versions::Request::default()).await;
     producer.write("t", "committed").await;
-    // The client gives up the connection on which its commit is stuck, and repeats the commit on a new one.
+    // The client gives up the connection on which its commit is stuck, and repeats the commit on a
+    // new one.
     let delayed = producer.end_request(true);
     producer.session = Session::connect(&nodes).await;
     producer.commit().await;

@@ -9,7 +9,8 @@ use crate::queues::worker::Worker;
 use protocol::kafka::{self as api, ErrorCode};
 use serde_json::{Value, json};
 
-/// Joins the classic group `g` as its only, static member. Returns the member id and the generation.
+/// Joins the classic group `g` as its only, static member. Returns the member id and the
+/// generation.
 async fn join_static(session: &mut Session) -> (String, i32) {
     let group_instance_id = Some("w1".to_owned());
     let protocol = api::join_group::RequestProtocol { name: "range".into(), ..Default::default() };

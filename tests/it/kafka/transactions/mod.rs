@@ -17,7 +17,8 @@ use crate::harness::broker::create_topic;
 use crate::harness::embedded::Cluster;
 use server::config::Config;
 
-/// Starts one node with the given topics, each with one partition. Also returns the node's Kafka address.
+/// Starts one node with the given topics, each with one partition. Also returns the node's Kafka
+/// address.
 async fn start_with_topics(
     topics: &[&str],
     configure: impl Fn(&mut Config),

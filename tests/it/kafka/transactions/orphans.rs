@@ -33,7 +33,8 @@ async fn lost_markers_are_written_again_and_active_transactions_stay_open() {
     aborted.abort().await;
     wait_for_completion(&nodes).await;
 
-    // The only replica loses both markers. The coordinators keep their state on the other two nodes.
+    // The only replica loses both markers. The coordinators keep their state on the other two
+    // nodes.
     cluster.terminate(host).await;
     let mut others = nodes.clone();
     others.remove(host);

@@ -152,7 +152,8 @@ impl TransactionalProducer {
         self.session.call(self.versions.add, &request, |it| it.error_code).await.0
     }
 
-    /// Sends an offset for partition 0 of `t`, as a member with a generation, without adding the group.
+    /// Sends an offset for partition 0 of `t`, as a member with a generation, without adding the
+    /// group.
     pub async fn send_offset(
         &mut self,
         group: &str,

@@ -94,7 +94,8 @@ async fn nested_aborts_are_hidden_from_every_offset_and_after_a_restart() {
     cluster.stop().await;
 }
 
-/// Checks that a read from each offset up to `end` returns exactly the later records at the `committed` offsets.
+/// Checks that a read from each offset up to `end` returns exactly the later records at the
+/// `committed` offsets.
 async fn assert_reads_from_every_offset(reader: &mut Session, committed: &[i64], end: i64) {
     for from in 0..=end {
         let expected =
@@ -140,11 +141,13 @@ async fn compaction_removes_aborted_records_and_keeps_abort_markers_and_open_tra
     let data = producer.session.fetch("t", 0, COMMITTED, 1 << 20).await;
     assert_eq!(delivered(&data), compacted);
     let markers = batches(&data).into_iter().filter(RecordBatch::is_control);
-    // Commit markers are emptied. They must not be sent, because sarama fails on an empty control batch.
+    // Commit markers are emptied. They must not be sent, because sarama fails on an empty control
+    // batch.
     let markers: Vec<_> = markers.map(|it| (it.decision().unwrap(), it.record_count())).collect();
     assert_eq!(markers, [(Some(Decision::Abort), 1)]);
 
-    // A record of an open transaction supersedes nothing, so the committed value survives the abort.
+    // A record of an open transaction supersedes nothing, so the committed value survives the
+    // abort.
     producer.write_record("t", keyed(b"k", "open")).await;
     assert_eq!(producer.session.read("t", COMMITTED).await, compacted);
     producer.abort().await;

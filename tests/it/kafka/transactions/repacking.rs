@@ -56,7 +56,8 @@ async fn wait_until_small(http: &Worker) {
     .await;
 }
 
-/// Waits until the topic has exactly these values, for committed and uncommitted Kafka readers and over HTTP.
+/// Waits until the topic has exactly these values, for committed and uncommitted Kafka readers and
+/// over HTTP.
 async fn wait_for_values(cluster: &Cluster, values: &[&str]) {
     let mut session = Session::connect(&addresses_of(cluster)).await;
     eventually("the log is compacted", async || {

@@ -1,4 +1,5 @@
-//! Requests that find their leader or coordinator by retrying, and reads that filter as Kafka's consumers do.
+//! Requests that find their leader or coordinator by retrying, and reads that filter as Kafka's
+//! consumers do.
 
 use crate::harness::eventually;
 pub use crate::kafka::filtering::batches;
@@ -35,7 +36,8 @@ impl Session {
         Self { connections }
     }
 
-    /// Sends a request until `code` finds no retriable error in the response. Returns the code and the response.
+    /// Sends a request until `code` finds no retriable error in the response. Returns the code and
+    /// the response.
     pub async fn call<R: Request>(
         &mut self,
         version: i16,
@@ -97,7 +99,8 @@ impl Session {
         response.responses.remove(0).partitions.remove(0)
     }
 
-    /// Reads from `offset` to the end for `isolation`, in fetches of at most `bytes_max` bytes or one batch.
+    /// Reads from `offset` to the end for `isolation`, in fetches of at most `bytes_max` bytes or
+    /// one batch.
     pub async fn read_from(
         &mut self,
         topic: &str,
@@ -166,7 +169,8 @@ impl Session {
         (ErrorCode(partition.error_code), partition.committed_offset)
     }
 
-    /// Waits until no transaction has an offset of the group for partition 0 of `t`, and returns the committed one.
+    /// Waits until no transaction has an offset of the group for partition 0 of `t`, and returns
+    /// the committed one.
     pub async fn stable_group_offset(&mut self, group: &str) -> i64 {
         eventually("the offset is stable", async || {
             let (code, offset) = self.group_offset(group, true).await;

@@ -1,4 +1,5 @@
-//! Deleting a user, a token or an ACL ends the access that it gave, including requests that have already started.
+//! Deleting a user, a token or an ACL ends the access that it gave, including requests that have
+//! already started.
 
 use super::node::{Node, PASSWORD, RECORDS, fetch, log_in_plain};
 use crate::harness::DEADLINE;
@@ -69,7 +70,8 @@ async fn deleting_a_user_ends_every_kind_of_access() {
     reconnected.wait_for_close().await;
     assert_eq!(node.status(&never_created, RECORDS).await, 200);
 
-    // A new user of that name inherits neither ACLs nor quotas nor certificates, also after a restart.
+    // A new user of that name inherits neither ACLs nor quotas nor certificates, also after a
+    // restart.
     node.cluster.terminate(0).await;
     start_secured_node(&mut node.cluster, 0, &node.security_dir, &[]);
     node.cluster.wait_until_healthy().await;

@@ -1,4 +1,5 @@
-//! On a machine without root certificates, plain HTTP and explicit CAs work, and other HTTPS fails with a clear error.
+//! On a machine without root certificates, plain HTTP and explicit CAs work, and other HTTPS fails
+//! with a clear error.
 
 use super::node::Node;
 use super::provider::Provider;

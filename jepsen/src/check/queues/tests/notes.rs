@@ -1,4 +1,5 @@
-//! Histories with schedules, uncounted releases and redrives. They go through the file format, which carries the notes.
+//! Histories with schedules, uncounted releases and redrives. They go through the file format,
+//! which carries the notes.
 
 use super::*;
 use crate::history::{Detail, Event, Fault, Header, Kind, Reader, Writer};

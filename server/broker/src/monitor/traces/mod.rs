@@ -1,6 +1,6 @@
-//! Exports request traces to an OpenTelemetry collector. Each traced request becomes a span, with a child span for each
-//! stage that it waited for and for each follower that stored its records. Spans pass through a bounded queue, so
-//! requests never wait for the collector.
+//! Exports request traces to an OpenTelemetry collector. Each traced request becomes a span, with a
+//! child span for each stage that it waited for and for each follower that stored its records.
+//! Spans pass through a bounded queue, so requests never wait for the collector.
 
 mod otlp;
 
@@ -19,7 +19,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// The capacity of the export queue, in requests and follower writes. Spans are dropped while it is full.
+/// The capacity of the export queue, in requests and follower writes. Spans are dropped while it is
+/// full.
 const QUEUE_MAX: usize = 1_024;
 /// The maximum number of queue entries in one export request.
 const BATCH_MAX: usize = 256;
@@ -109,7 +110,8 @@ impl Traces {
         }
     }
 
-    /// Returns the trace of a new request: the one that the client passed, or a new one if the request is sampled.
+    /// Returns the trace of a new request: the one that the client passed, or a new one if the
+    /// request is sampled.
     pub(super) fn begin(&self, traceparent: Option<&str>) -> Option<Trace> {
         let config = self.live.current();
         config.trace_url.address()?;
@@ -147,8 +149,8 @@ impl Traces {
         })));
     }
 
-    /// Returns the number of requests whose spans were exported, and the number dropped because the collector was slow
-    /// or unreachable.
+    /// Returns the number of requests whose spans were exported, and the number dropped because the
+    /// collector was slow or unreachable.
     pub(super) fn counts(&self) -> (u64, u64) {
         (self.sent.load(Ordering::Relaxed), self.dropped.load(Ordering::Relaxed))
     }

@@ -1,9 +1,11 @@
-//! The JSON encoding of an `ExportTraceServiceRequest` (OTLP 1.x): IDs are hexadecimal, and 64-bit numbers are strings.
+//! The JSON encoding of an `ExportTraceServiceRequest` (OTLP 1.x): IDs are hexadecimal, and 64-bit
+//! numbers are strings.
 //!
 //! ```text
 //!   resourceSpans ── one for each node involved; its service.instance.id is the node's ID
-//!     └── scopeSpans ── spans: the request (kind 2, server), below it its stages (kind 1, internal);
-//!                       below `forward` (kind 3, client), the remote node's `serve` (kind 2) and its stages;
+//!     └── scopeSpans ── spans: the request (kind 2, server), below it its stages (kind 1,
+//!                       internal); below `forward` (kind 3, client), the remote node's `serve`
+//!                       (kind 2) and its stages;
 //!                       below the leader's span, a `follower_span` (kind 1) for each follower
 //! ```
 
@@ -118,8 +120,8 @@ fn add_request_spans(
     }
 }
 
-/// Returns whether the span of `part` is a child of that of `other`. A remote node's work is nested under the call to
-/// that node.
+/// Returns whether the span of `part` is a child of that of `other`. A remote node's work is nested
+/// under the call to that node.
 fn is_child_of(part: &StageInterval, other: &StageInterval) -> bool {
     let is_outer = match other.stage {
         Stage::Forward => part.stage == Stage::Serve && other.group == part.group,

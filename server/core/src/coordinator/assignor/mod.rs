@@ -10,11 +10,12 @@
 //!
 //! - Complete: every partition of a subscribed topic is assigned.
 //! - Exclusive: each partition is assigned to exactly one member, which subscribes to its topic.
-//! - Balanced: with identical subscriptions, the partition counts of any two members differ by at most 1 under
-//!   round-robin and sticky, and by at most 1 per topic under range. With different subscriptions, sticky never leaves
-//!   a partition with a member that has at least two more partitions than another subscriber of that topic.
-//! - Sticky: with identical subscriptions, sticky moves only as many partitions as balance requires. With any
-//!   subscriptions, running an assignor on its own result changes nothing.
+//! - Balanced: with identical subscriptions, the partition counts of any two members differ by at
+//!   most 1 under round-robin and sticky, and by at most 1 per topic under range. With different
+//!   subscriptions, sticky never leaves a partition with a member that has at least two more
+//!   partitions than another subscriber of that topic.
+//! - Sticky: with identical subscriptions, sticky moves only as many partitions as balance
+//!   requires. With any subscriptions, running an assignor on its own result changes nothing.
 
 mod range;
 mod round_robin;
@@ -33,8 +34,8 @@ pub type Assignment = BTreeMap<MemberId, Partitions>;
 pub struct AssignorInput<'a> {
     /// The subscribed topics of each member.
     pub members: &'a BTreeMap<MemberId, BTreeSet<TopicName>>,
-    /// The partitions to assign for each topic, in ascending order. A subscribed topic that is missing here does not
-    /// exist.
+    /// The partitions to assign for each topic, in ascending order. A subscribed topic that is
+    /// missing here does not exist.
     pub topics: &'a BTreeMap<TopicName, Vec<PartitionId>>,
     /// The current or previously planned owner of each partition.
     pub prior: &'a BTreeMap<TopicPartition, MemberId>,
@@ -46,11 +47,13 @@ pub fn elect_assignor(votes: impl Iterator<Item = Assignor>) -> Assignor {
     for vote in votes {
         *counts.entry(vote).or_default() += 1;
     }
-    // `max_by_key` returns the last maximum, so iterate in reverse to let the first assignor win a tie.
+    // `max_by_key` returns the last maximum, so iterate in reverse to let the first assignor win a
+    // tie.
     counts.iter().rev().max_by_key(|(_, votes)| **votes).map(|(it, _)| *it).unwrap_or_default()
 }
 
-/// Assigns the partitions of all subscribed topics. The result has an entry for every member, which may be empty.
+/// Assigns the partitions of all subscribed topics. The result has an entry for every member, which
+/// may be empty.
 pub fn assign(assignor: Assignor, input: AssignorInput<'_>) -> Assignment {
     let mut assignment: Assignment =
         input.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
@@ -71,7 +74,8 @@ pub fn assign(assignor: Assignor, input: AssignorInput<'_>) -> Assignment {
 type PartitionOwnership<'a> = (&'a MemberId, &'a TopicName, PartitionId);
 
 impl<'a> AssignorInput<'a> {
-    /// Returns the subscribers of each existing topic, ordered by id. Topics without subscribers are omitted.
+    /// Returns the subscribers of each existing topic, ordered by id. Topics without subscribers
+    /// are omitted.
     fn subscribers(self) -> BTreeMap<&'a TopicName, Vec<&'a MemberId>> {
         let mut subscribers: BTreeMap<&TopicName, Vec<&MemberId>> = BTreeMap::new();
         for (member, topics) in self.members {

@@ -1,8 +1,9 @@
 //! The range assignor, equivalent to Kafka's `RangeAssignor`.
 //!
-//! It splits each topic into contiguous ranges and assigns them to the subscribers in id order. If the partitions do
-//! not divide evenly, the first members get one extra. Topics with the same partition count and subscribers are split
-//! identically, so equal partition numbers go to the same member.
+//! It splits each topic into contiguous ranges and assigns them to the subscribers in id order. If
+//! the partitions do not divide evenly, the first members get one extra. Topics with the same
+//! partition count and subscribers are split identically, so equal partition numbers go to the same
+//! member.
 
 use super::{AssignorInput, PartitionOwnership};
 

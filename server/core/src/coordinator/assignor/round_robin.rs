@@ -1,7 +1,7 @@
 //! The round-robin assignor, equivalent to Kafka's `RoundRobinAssignor`.
 //!
-//! It sorts all partitions by topic and number and assigns them in rotation to the members in id order, skipping
-//! members that do not subscribe to the topic.
+//! It sorts all partitions by topic and number and assigns them in rotation to the members in id
+//! order, skipping members that do not subscribe to the topic.
 
 use super::{AssignorInput, PartitionOwnership};
 use std::collections::BTreeMap;

@@ -2,12 +2,14 @@
 //!
 //! 1. Members keep their current partitions.
 //! 2. Unowned partitions go to the least loaded members.
-//! 3. Partitions move away from the most loaded members, but only while a move improves the balance.
+//! 3. Partitions move away from the most loaded members, but only while a move improves the
+//!    balance.
 //!
-//! Topics with the same set of subscribers form a *class*, within which any member can own any partition. Usually there
-//! is one class. Step 2 then never assigns to a member that must give up a partition later, so step 3 makes the minimum
-//! number of moves. With several classes, a move in one class can enable a move in another, so step 3 repeats over all
-//! classes until nothing moves. It terminates because each move lowers the sum of the squared partition counts.
+//! Topics with the same set of subscribers form a *class*, within which any member can own any
+//! partition. Usually there is one class. Step 2 then never assigns to a member that must give up a
+//! partition later, so step 3 makes the minimum number of moves. With several classes, a move in
+//! one class can enable a move in another, so step 3 repeats over all classes until nothing moves.
+//! It terminates because each move lowers the sum of the squared partition counts.
 
 use super::{AssignorInput, PartitionOwnership};
 use crate::coordinator::name::MemberId;
@@ -20,7 +22,8 @@ type AssignablePartition<'a> = (&'a TopicName, PartitionId);
 /// A member's index in id order.
 type MemberIndex = usize;
 
-/// A member's partitions within one class. The most recently assigned partition is the first to move.
+/// A member's partitions within one class. The most recently assigned partition is the first to
+/// move.
 #[derive(Default)]
 struct MemberPartitions<'a> {
     retained: Vec<AssignablePartition<'a>>,
@@ -122,8 +125,8 @@ impl SubscriptionClass<'_> {
         }
     }
 
-    /// Moves partitions from the most loaded to the least loaded members while their counts differ by two or more.
-    /// Returns whether any partition moved.
+    /// Moves partitions from the most loaded to the least loaded members while their counts differ
+    /// by two or more. Returns whether any partition moved.
     fn rebalance(&mut self, loads: &mut Loads) -> bool {
         let mut recipients = self.by_load(loads);
         let mut donors: BTreeSet<(usize, MemberIndex)> = self

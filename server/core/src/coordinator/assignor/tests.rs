@@ -178,7 +178,8 @@ fn a_thousand_members_and_ten_thousand_partitions_are_assigned() {
     input.members.pop_first();
     assert_eq!(input.retained_count(&input.assign(Assignor::Sticky)), 9990);
 
-    // Each member subscribes to two adjacent topics of a ring, which creates ten interdependent classes.
+    // Each member subscribes to two adjacent topics of a ring, which creates ten interdependent
+    // classes.
     for (index, subscription) in input.members.values_mut().enumerate() {
         *subscription =
             [index % 10, (index + 1) % 10].iter().map(|position| topic(all[*position])).collect();

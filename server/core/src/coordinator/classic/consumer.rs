@@ -1,4 +1,5 @@
-//! Decodes the subscriptions and assignments of classic consumer groups, which are otherwise opaque to the coordinator.
+//! Decodes the subscriptions and assignments of classic consumer groups, which are otherwise opaque
+//! to the coordinator.
 
 use super::{CONSUMER, ClassicGroup, ClassicMember};
 use bytes::Bytes;
@@ -6,15 +7,16 @@ use protocol::kafka::consumer::{assigned_partitions, subscribed_topics};
 use protocol::kafka::{Field, Input, Malformed};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Kafka's assignors whose members give up all partitions before they join, and so never need a second rebalance.
+/// Kafka's assignors whose members give up all partitions before they join, and so never need a
+/// second rebalance.
 const EAGER_ASSIGNORS: [&str; 3] = ["range", "roundrobin", "sticky"];
 
 /// Partition numbers by topic name.
 type Partitions = BTreeMap<String, BTreeSet<i32>>;
 
 impl ClassicGroup {
-    /// Returns the topics that any member subscribes to or is assigned, or `None` if the member metadata cannot be
-    /// decoded as consumer subscriptions.
+    /// Returns the topics that any member subscribes to or is assigned, or `None` if the member
+    /// metadata cannot be decoded as consumer subscriptions.
     pub(in crate::coordinator) fn topics_in_use(&self) -> Option<BTreeSet<String>> {
         if self.protocol_type != CONSUMER {
             return None;
@@ -27,7 +29,8 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// Returns whether `successor`, the restarted process of the static member `id`, can continue with its assignment.
+    /// Returns whether `successor`, the restarted process of the static member `id`, can continue
+    /// with its assignment.
     pub(super) fn can_inherit(&self, id: &str, successor: &ClassicMember) -> bool {
         let Some(member) = self.members.get(id) else { return false };
         self.protocol_type != CONSUMER
@@ -41,7 +44,8 @@ impl ClassicGroup {
 
     /// Returns whether the member was asked to revoke partitions that have no next owner yet.
     ///
-    /// A cooperative member triggers the rebalance that assigns them (KIP-429). Its restarted process would not.
+    /// A cooperative member triggers the rebalance that assigns them (KIP-429). Its restarted
+    /// process would not.
     fn needs_rejoin(&self, member: &ClassicMember) -> bool {
         // An assignment in another format does not tell which partitions have an owner.
         let is_readable = |it: &ClassicMember| {
@@ -71,7 +75,8 @@ fn assigned(member: &ClassicMember) -> Vec<(String, Vec<i32>)> {
     assigned_partitions(Bytes::copy_from_slice(&member.assignment)).unwrap_or_default()
 }
 
-/// Returns the partitions that a member owned when it joined. Subscriptions list them from version 1 on.
+/// Returns the partitions that a member owned when it joined. Subscriptions list them from version
+/// 1 on.
 fn owned(metadata: &[u8]) -> Result<Partitions, Malformed> {
     let mut input = Input::new(Bytes::copy_from_slice(metadata), 0, false);
     let mut owned = Partitions::new();

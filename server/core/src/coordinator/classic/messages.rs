@@ -1,4 +1,5 @@
-//! The requests that members of a classic group send to the [`Rebalancer`](super::Rebalancer), and its responses.
+//! The requests that members of a classic group send to the [`Rebalancer`](super::Rebalancer), and
+//! its responses.
 
 use super::ClassicMember;
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,8 @@ pub enum ClassicRejection {
     Generation,
     /// The group is rebalancing, and the member has to rejoin.
     Rebalancing,
-    /// The member's protocol type differs from the group's, or it shares no protocol with the other members.
+    /// The member's protocol type differs from the group's, or it shares no protocol with the other
+    /// members.
     Protocol,
     /// The session timeout is out of bounds.
     SessionTimeout,
@@ -49,7 +51,8 @@ pub enum JoinOutcome {
     Answer(JoinResponse),
     /// The member has to join again with this id.
     IdRequired(String),
-    /// The member with this id waits for the rebalance; see [`Rebalancer::joined`](super::Rebalancer::joined).
+    /// The member with this id waits for the rebalance; see
+    /// [`Rebalancer::joined`](super::Rebalancer::joined).
     Waits(String),
 }
 
@@ -90,7 +93,8 @@ pub struct SyncRequest {
 pub enum SyncOutcome {
     /// The response is ready.
     Answer(SyncResponse),
-    /// The member waits for the leader's assignment; see [`Rebalancer::synced`](super::Rebalancer::synced).
+    /// The member waits for the leader's assignment; see
+    /// [`Rebalancer::synced`](super::Rebalancer::synced).
     Waits,
 }
 

@@ -1,6 +1,6 @@
-//! Classic groups: the group protocol that Kafka clients use before KIP-848. The members compute the assignment
-//! themselves. The coordinator only tracks membership, selects a protocol that all members support, and relays their
-//! opaque metadata and assignments.
+//! Classic groups: the group protocol that Kafka clients use before KIP-848. The members compute
+//! the assignment themselves. The coordinator only tracks membership, selects a protocol that all
+//! members support, and relays their opaque metadata and assignments.
 //!
 //! ```text
 //!              join                 all joined, or rebalance timeout        the leader's assignments are stored
@@ -10,12 +10,13 @@
 //!     └──────────────────────────────── the last member leaves ───────────────────────────────────────────────┘
 //! ```
 //!
-//! Only the last stable or empty state of a group is replicated. A coordinator failover therefore moves no partitions
-//! and loses no commits: the new coordinator continues with the same members in the same generation. A rebalance that
-//! was in progress restarts.
+//! Only the last stable or empty state of a group is replicated. A coordinator failover therefore
+//! moves no partitions and loses no commits: the new coordinator continues with the same members in
+//! the same generation. A rebalance that was in progress restarts.
 //!
 //! - [`ClassicGroup`]: the replicated state.
-//! - [`Rebalancer`]: the in-memory state machine on the coordinator's leader. The caller supplies the time.
+//! - [`Rebalancer`]: the in-memory state machine on the coordinator's leader. The caller supplies
+//!   the time.
 
 mod consumer;
 mod messages;
@@ -74,7 +75,8 @@ pub struct ClassicMember {
 }
 
 impl ClassicMember {
-    /// Returns the member's metadata for `protocol`, or an empty slice if the member does not support it.
+    /// Returns the member's metadata for `protocol`, or an empty slice if the member does not
+    /// support it.
     pub fn metadata(&self, protocol: &str) -> &[u8] {
         self.protocols.iter().find(|(name, _)| name == protocol).map_or(&[], |(_, bytes)| bytes)
     }

@@ -1,7 +1,9 @@
-//! The state machine of a classic group on the coordinator's leader. The caller passes in the current time. A waiting
-//! request polls again after each change, and no later than [`Rebalancer::next_deadline`].
+//! The state machine of a classic group on the coordinator's leader. The caller passes in the
+//! current time. A waiting request polls again after each change, and no later than
+//! [`Rebalancer::next_deadline`].
 //!
-//! The rules follow Kafka's `GroupCoordinator`. Comments point out the rules that clients are known to depend on.
+//! The rules follow Kafka's `GroupCoordinator`. Comments point out the rules that clients are known
+//! to depend on.
 
 use super::messages::{
     ClassicRejection, ClassicState, JoinOutcome, JoinRequest, JoinResponse, LeaveRequest,
@@ -12,7 +14,8 @@ use crate::coordinator::limits::{JOINING_BYTES_MAX, MEMBERS_MAX, TIMEOUT_MS_MAX,
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// The maximum time for which an unused member id is kept. It expires sooner if the session timeout is shorter.
+/// The maximum time for which an unused member id is kept. It expires sooner if the session timeout
+/// is shorter.
 const PENDING_ID_TTL_MAX: Duration = Duration::from_secs(45);
 
 /// The rebalance phase of a group, with its deadline.
@@ -52,8 +55,8 @@ enum MemberRebalanceStep {
 }
 
 impl MemberRebalanceStep {
-    /// Returns whether the member waits for a response. It cannot send heartbeats meanwhile, so its session cannot
-    /// expire.
+    /// Returns whether the member waits for a response. It cannot send heartbeats meanwhile, so its
+    /// session cannot expire.
     fn is_waiting(self) -> bool {
         matches!(self, Self::AwaitingJoin | Self::AwaitingSync)
     }
@@ -71,7 +74,8 @@ pub struct Rebalancer {
     is_stored: bool,
     /// The last generation whose state the coordinator refused to store, and the reason.
     rejected: Option<(i32, ClassicRejection)>,
-    /// The number of member removals and replacements. Each one ends the waiting requests of the affected member.
+    /// The number of member removals and replacements. Each one ends the waiting requests of the
+    /// affected member.
     departures: u64,
     /// How long a new group waits for more members.
     initial_delay: Duration,
@@ -106,8 +110,8 @@ impl Rebalancer {
         )
     }
 
-    /// Returns whether the group is idle, so that it can be dropped from memory and restored from the replicated state
-    /// without loss.
+    /// Returns whether the group is idle, so that it can be dropped from memory and restored from
+    /// the replicated state without loss.
     pub fn is_idle(&self) -> bool {
         self.state == State::Empty && self.is_stored && self.pending.is_empty()
     }
@@ -202,9 +206,11 @@ impl Rebalancer {
         self.await_join(id, now)
     }
 
-    /// Replaces a static member with its restarted process, without a rebalance if its assignment still fits (KIP-345).
+    /// Replaces a static member with its restarted process, without a rebalance if its assignment
+    /// still fits (KIP-345).
     ///
-    /// The metadata bytes cannot be compared: they hold the generation and the partitions of the process that sent them.
+    /// The metadata bytes cannot be compared: they hold the generation and the partitions of the
+    /// process that sent them.
     fn replace_static(&mut self, old_id: &str, join: JoinRequest, now: Instant) -> JoinOutcome {
         let id = join.new_id.clone();
         let keeps_assignment = self.group.protocol_type == join.protocol_type
@@ -228,7 +234,8 @@ impl Rebalancer {
         }
         let mut response = self.join_response(&id, is_leader && may_skip);
         if is_leader && !may_skip {
-            // A client that cannot skip the assignment would compute a new one, so hide that it is the leader.
+            // A client that cannot skip the assignment would compute a new one, so hide that it is
+            // the leader.
             old_id.clone_into(&mut response.leader);
             response.members.clear();
         }
@@ -255,7 +262,8 @@ impl Rebalancer {
         self.joined(&id).map_or(JoinOutcome::Waits(id), JoinOutcome::Answer)
     }
 
-    /// Returns the response to a waiting `JoinGroup` request once it is ready. Fails if the member was removed.
+    /// Returns the response to a waiting `JoinGroup` request once it is ready. Fails if the member
+    /// was removed.
     pub fn join_result(
         &mut self,
         id: &str,
@@ -268,7 +276,8 @@ impl Rebalancer {
         Err(ClassicRejection::UnknownMember)
     }
 
-    /// Returns the `JoinGroup` response for a member, or `None` if the member is unknown or still waiting.
+    /// Returns the `JoinGroup` response for a member, or `None` if the member is unknown or still
+    /// waiting.
     pub fn joined(&self, id: &str) -> Option<JoinResponse> {
         let is_waiting = self
             .sessions
@@ -293,7 +302,8 @@ impl Rebalancer {
         }
     }
 
-    /// Handles a `SyncGroup` request. The group leader's request carries the assignments of all members.
+    /// Handles a `SyncGroup` request. The group leader's request carries the assignments of all
+    /// members.
     pub fn sync(
         &mut self,
         sync: SyncRequest,
@@ -333,7 +343,8 @@ impl Rebalancer {
         Ok(self.synced(&sync.member_id).map_or(SyncOutcome::Waits, SyncOutcome::Answer))
     }
 
-    /// Returns the response to a waiting `SyncGroup` request once it is ready. Fails if another rebalance has started.
+    /// Returns the response to a waiting `SyncGroup` request once it is ready. Fails if another
+    /// rebalance has started.
     pub fn sync_result(
         &mut self,
         id: &str,
@@ -407,7 +418,8 @@ impl Rebalancer {
         Ok(id)
     }
 
-    /// Checks that an offset commit is allowed. A commit from a non-member is accepted only if the group is empty.
+    /// Checks that an offset commit is allowed. A commit from a non-member is accepted only if the
+    /// group is empty.
     pub fn check_commit(
         &mut self,
         id: &str,
@@ -423,7 +435,8 @@ impl Rebalancer {
         self.renew_session(id, now);
         match self.state {
             State::Syncing { .. } => Err(ClassicRejection::Rebalancing),
-            // A member may commit what it consumed before the rebalance while the group is rejoining.
+            // A member may commit what it consumed before the rebalance while the group is
+            // rejoining.
             State::Empty | State::Joining { .. } | State::Stable => Ok(()),
         }
     }
@@ -433,7 +446,8 @@ impl Rebalancer {
         !self.is_stored && !matches!(self.state, State::Joining { .. })
     }
 
-    /// Returns the state to replicate, if any. The caller must call [`Rebalancer::stored`] once it is replicated.
+    /// Returns the state to replicate, if any. The caller must call [`Rebalancer::stored`] once it
+    /// is replicated.
     pub fn to_store(&self, now_ms: i64) -> Option<ClassicGroup> {
         if !self.needs_store() {
             return None;
@@ -442,7 +456,8 @@ impl Rebalancer {
         Some(ClassicGroup { emptied_at_ms, ..self.group.clone() })
     }
 
-    /// Records that `stored` was replicated. If it is still the current state, a syncing group becomes stable.
+    /// Records that `stored` was replicated. If it is still the current state, a syncing group
+    /// becomes stable.
     pub fn stored(&mut self, stored: &ClassicGroup) {
         if self.group.generation != stored.generation || self.group.members != stored.members {
             return;
@@ -474,8 +489,8 @@ impl Rebalancer {
         rejected.map_or(Ok(()), |(_, reason)| Err(reason))
     }
 
-    /// Returns the earliest pending timeout. The sync timeout does not apply while the leader's assignments are being
-    /// replicated.
+    /// Returns the earliest pending timeout. The sync timeout does not apply while the leader's
+    /// assignments are being replicated.
     pub fn next_deadline(&self) -> Option<Instant> {
         let deadline = match self.state {
             State::Joining { deadline } => Some(deadline),
@@ -487,8 +502,8 @@ impl Rebalancer {
         deadline.into_iter().chain(sessions).chain(self.pending.values().copied()).min()
     }
 
-    /// Applies the timeouts that have elapsed: removes expired members and unused ids, and ends overdue rebalance
-    /// phases.
+    /// Applies the timeouts that have elapsed: removes expired members and unused ids, and ends
+    /// overdue rebalance phases.
     pub fn tick(&mut self, now: Instant) {
         if self.state == State::Stable {
             self.end_syncs(now);
@@ -575,8 +590,8 @@ impl Rebalancer {
         Duration::from_millis(longest.unwrap_or_default().into())
     }
 
-    /// Ends the join phase once all members have joined or the deadline has passed. Members that did not rejoin are
-    /// removed, except static members, which stay until their session expires.
+    /// Ends the join phase once all members have joined or the deadline has passed. Members that
+    /// did not rejoin are removed, except static members, which stay until their session expires.
     fn complete_join(&mut self, now: Instant) {
         let State::Joining { deadline } = self.state else { return };
         let all_joined =
@@ -646,7 +661,8 @@ impl Rebalancer {
         supported.reduce(|common, supported| &common & &supported).unwrap_or_default()
     }
 
-    /// Returns whether a member's protocol type and protocols are compatible with those of the other members.
+    /// Returns whether a member's protocol type and protocols are compatible with those of the
+    /// other members.
     fn is_compatible(&self, id: &str, member: &ClassicMember, protocol_type: &str) -> bool {
         if protocol_type.is_empty() || member.protocols.is_empty() {
             return false;
@@ -666,8 +682,8 @@ impl Rebalancer {
         found.map(|(id, _)| id.clone())
     }
 
-    /// Checks that the instance id belongs to the member `id`. A different member id indicates a replaced process,
-    /// which is fenced.
+    /// Checks that the instance id belongs to the member `id`. A different member id indicates a
+    /// replaced process, which is fenced.
     pub fn check_instance(&self, id: &str, instance: Option<&str>) -> Result<(), ClassicRejection> {
         let Some(instance) = instance else { return Ok(()) };
         match self.static_member_id(instance) {

@@ -195,7 +195,8 @@ fn static_member(instance: &str, protocols: &[&str], metadata: &[u8]) -> Classic
     ClassicMember { instance: Some(instance.to_owned()), protocols, ..member(&[]) }
 }
 
-/// Returns a stable group of the static members `a` and `b`. Member `a` leads, and owned `owned` when it joined.
+/// Returns a stable group of the static members `a` and `b`. Member `a` leads, and owned `owned`
+/// when it joined.
 fn static_pair(protocol_type: &str, owned: &[i32], now: Instant) -> Rebalancer {
     let member = |id: &str, owned: &[i32], assigned: i32| {
         let assignment = encode_assignment(&[("t".to_owned(), vec![assigned])]).to_vec();
@@ -213,7 +214,8 @@ fn static_pair(protocol_type: &str, owned: &[i32], now: Instant) -> Rebalancer {
     Rebalancer::restore(group, DELAY, now)
 }
 
-/// A case, its protocol type, the partitions owned before, the protocols and topics after, and whether it rebalances.
+/// A case, its protocol type, the partitions owned before, the protocols and topics after, and
+/// whether it rebalances.
 type Restart<'a> = (&'a str, &'a str, &'a [i32], &'a [&'a str], &'a [&'a str], bool);
 
 #[test]
@@ -379,7 +381,8 @@ fn no_deadline_is_in_the_past_while_assignments_are_being_replicated() {
     let mut now = now + DELAY;
     group.tick(now);
     assert_eq!(group.sync(sync("a", 1, &["a"]), now), Ok(SyncOutcome::Waits));
-    // Exceed the rebalance timeout. A deadline in the past would make waiting requests poll in a busy loop.
+    // Exceed the rebalance timeout. A deadline in the past would make waiting requests poll in a
+    // busy loop.
     for _ in 0..20 {
         now += SESSION / 2;
         group.heartbeat("a", None, 1, now).ok();

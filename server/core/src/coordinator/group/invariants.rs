@@ -34,7 +34,8 @@ impl Group {
         Ok(())
     }
 
-    /// Returns the number of items that [`Self::check_invariants`] visits, or a lower bound if the group is not small.
+    /// Returns the number of items that [`Self::check_invariants`] visits, or a lower bound if the
+    /// group is not small.
     pub(in crate::coordinator) fn item_count(&self) -> usize {
         let mut items = self.members.len();
         for member in self.members.values() {
@@ -77,7 +78,8 @@ mod tests {
     use crate::coordinator::{InstanceId, Member, planner};
     use crate::invariants::testing::assert_detects;
 
-    /// Returns a group in which the static member `a` owns the only partition, and `b` has just joined.
+    /// Returns a group in which the static member `a` owns the only partition, and `b` has just
+    /// joined.
     fn valid() -> Group {
         let mut group = Group::default();
         let mut first = spec("a", &["t"]);

@@ -23,8 +23,8 @@ impl Groups {
         self.pending.check_invariants(|name| self.entries.contains_key(name))
     }
 
-    /// Checks the state after a command for the group `touched`. A large group checks its own members when it assigns
-    /// and moves their partitions.
+    /// Checks the state after a command for the group `touched`. A large group checks its own
+    /// members when it assigns and moves their partitions.
     pub(super) fn check_after_apply(&self, touched: Option<&GroupName>) -> CheckResult {
         if self.is_small() {
             return self.check_invariants();

@@ -1,9 +1,9 @@
 //! The constants that decide how the state machine of the transactions applies a command.
 //!
-//! They are part of the replication protocol: replicas with different values would apply the same entry differently.
-//! **A change needs a new feature level** and a new action, because stored entries must still be applied with the old
-//! value. The same holds for the maximum length and the internal names of a
-//! [`TransactionalId`](crate::transaction::TransactionalId).
+//! They are part of the replication protocol: replicas with different values would apply the same
+//! entry differently. **A change needs a new feature level** and a new action, because stored
+//! entries must still be applied with the old value. The same holds for the maximum length and the
+//! internal names of a [`TransactionalId`](crate::transaction::TransactionalId).
 
 /// The maximum number of partitions and group coordinators in one transaction.
 pub const PARTICIPANTS_MAX: usize = 16_384;
@@ -28,7 +28,8 @@ pub(super) const TRANSACTION_BYTES: usize = 96;
 /// An upper bound on the encoded size of a participant.
 pub(super) const PARTICIPANT_BYTES: usize = 9;
 
-/// The maximum encoded size of the batches of all keys. Beyond it, the oldest keys are kept without their batches.
+/// The maximum encoded size of the batches of all keys. Beyond it, the oldest keys are kept without
+/// their batches.
 pub(super) const BATCHES_BYTES_MAX: usize = 448 << 10;
 /// An upper bound on the encoded size of a batch in a receipt, excluding its topic name.
 pub(super) const BATCH_BYTES: usize = 28;

@@ -1,4 +1,5 @@
-//! Pins the limits with the literal values of released versions. A failure means that a change needs a feature level.
+//! Pins the limits with the literal values of released versions. A failure means that a change
+//! needs a feature level.
 
 use crate::coordinator::transactions::fixtures::{Log, id};
 use crate::coordinator::transactions::{Action, CommitRequest, Reply, RequestKey};

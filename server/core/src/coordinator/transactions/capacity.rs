@@ -1,6 +1,7 @@
 //! Keeps the transactions within their share of a checkpoint.
 //!
-//! Only new ids and new participants need room. Ending a transaction never does, so a full coordinator can always drain.
+//! Only new ids and new participants need room. Ending a transaction never does, so a full
+//! coordinator can always drain.
 
 use super::Transactions;
 use super::apply_limits::{
@@ -16,8 +17,8 @@ use crate::transaction::TransactionalId;
 use raft::GroupId;
 use std::collections::BTreeSet;
 
-/// An upper bound on the encoded size of all ids. Internal ids, whose names have at most 32 bytes, are created even in a
-/// full coordinator.
+/// An upper bound on the encoded size of all ids. Internal ids, whose names have at most 32 bytes,
+/// are created even in a full coordinator.
 pub(super) const ALL_IDS_BYTES_MAX: usize = IDS_BYTES_MAX + REQUESTS_MAX * (ID_BYTES + 32);
 /// An upper bound on the encoded size of [`Transactions`].
 const TRANSACTIONS_BYTES_MAX: usize = ALL_IDS_BYTES_MAX + ACTIVE_BYTES_MAX + RECEIPTS_BYTES_MAX;
@@ -38,8 +39,8 @@ impl Transactions {
         (producers + self.receipts.encoded_bytes_max()) * MEMORY_FACTOR
     }
 
-    /// Evicts idle ids until a new one fits. Recently used ids stay, because their producers are probably still running
-    /// and would fail with their next transaction.
+    /// Evicts idle ids until a new one fits. Recently used ids stay, because their producers are
+    /// probably still running and would fail with their next transaction.
     pub(super) fn make_room_for_id(
         &mut self,
         id: &TransactionalId,
@@ -94,7 +95,8 @@ impl Transactions {
         Ok(())
     }
 
-    /// Removes the id that has been idle the longest, if its last use was before `before_ms`. Returns whether it did.
+    /// Removes the id that has been idle the longest, if its last use was before `before_ms`.
+    /// Returns whether it did.
     fn remove_oldest_idle(&mut self, before_ms: i64) -> bool {
         let Some((updated_at_ms, id)) = self.index.idle.first() else { return false };
         if *updated_at_ms >= before_ms {

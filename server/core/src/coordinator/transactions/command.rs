@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 /// A change to the transactions of a coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionCommand {
-    /// The serials whose markers are all committed. They are completed before the action, even if it is rejected.
+    /// The serials whose markers are all committed. They are completed before the action, even if
+    /// it is rejected.
     pub completed: Vec<(TransactionalId, u64)>,
     /// The cluster's time in milliseconds since the Unix epoch.
     pub at_ms: i64,

@@ -24,7 +24,8 @@ impl Transactions {
         self.check_open_attempts()
     }
 
-    /// Checks the state after a command. [`Self::update`] has checked each id that the command has touched.
+    /// Checks the state after a command. [`Self::update`] has checked each id that the command has
+    /// touched.
     pub(super) fn check_after_apply(&self) -> CheckResult {
         if is_small(self.producers.len() + self.receipts.len()) {
             return self.check_invariants();

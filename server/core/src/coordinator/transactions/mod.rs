@@ -1,4 +1,5 @@
-//! The transactions of one coordinator: a deterministic state machine that enforces its own size limits.
+//! The transactions of one coordinator: a deterministic state machine that enforces its own size
+//! limits.
 //!
 //! ```text
 //!   command      ── the replicated commands and their results
@@ -12,11 +13,15 @@
 //!
 //! Invariants:
 //!
-//! - An id has at most one active transaction. It is open until it is decided, and the decision never changes.
-//! - An open transaction belongs to the id's current producer: every change of the epoch decides it first.
-//! - The last decision of an id leads to its current epoch, and is never mistaken for the end of the open transaction.
+//! - An id has at most one active transaction. It is open until it is decided, and the decision
+//!   never changes.
+//! - An open transaction belongs to the id's current producer: every change of the epoch decides it
+//!   first.
+//! - The last decision of an id leads to its current epoch, and is never mistaken for the end of
+//!   the open transaction.
 //! - An id with an active transaction is neither evicted nor expired.
-//! - An idempotency key has a receipt or at most one open attempt, never both. Only the oldest receipts lack their batches.
+//! - An idempotency key has a receipt or at most one open attempt, never both. Only the oldest
+//!   receipts lack their batches.
 //! - The ids, the active transactions and the receipts each stay within their size limit.
 //! - The index equals the one that a replica builds from a checkpoint.
 
@@ -124,8 +129,8 @@ impl Transactions {
         })
     }
 
-    /// Returns how a participant must end a transaction that the coordinator no longer drives, or `None` if the
-    /// transaction is still active.
+    /// Returns how a participant must end a transaction that the coordinator no longer drives, or
+    /// `None` if the transaction is still active.
     pub fn orphan_decision(&self, id: &TransactionalId, key: TransactionKey) -> Option<Decision> {
         let Ok(state) = self.get(id) else { return Some(Decision::Abort) };
         if state.active.as_ref().is_some_and(|active| active.key == key) {
@@ -134,7 +139,8 @@ impl Transactions {
         let own_end = state
             .last_end
             .filter(|end| end.producer.id == key.producer_id && end.serial == Some(key.serial));
-        // A commit completes only after every participant has its marker, so an unknown transaction is presumed aborted.
+        // A commit completes only after every participant has its marker, so an unknown transaction
+        // is presumed aborted.
         Some(own_end.map_or(Decision::Abort, |end| end.ending.decision()))
     }
 
@@ -182,8 +188,8 @@ impl Transactions {
         }
     }
 
-    /// Forgets a decided transaction whose markers are all committed. A completion can be repeated after the id has begun
-    /// another transaction, so it applies only to its own serial.
+    /// Forgets a decided transaction whose markers are all committed. A completion can be repeated
+    /// after the id has begun another transaction, so it applies only to its own serial.
     fn complete(&mut self, id: &TransactionalId, serial: u64, at_ms: i64) -> Result<(), Error> {
         let decided = self.producers.get(id).and_then(Producer::decided);
         if decided.is_none_or(|decided| decided.key.serial != serial) {
@@ -195,7 +201,8 @@ impl Transactions {
         })
     }
 
-    /// Gives an id to a producer, and returns its epoch. A recovering producer names the epoch that it had (KIP-360).
+    /// Gives an id to a producer, and returns its epoch. A recovering producer names the epoch that
+    /// it had (KIP-360).
     fn init(
         &mut self,
         id: &TransactionalId,
@@ -214,7 +221,8 @@ impl Transactions {
         })
     }
 
-    /// Adds participants to the open transaction, which begins with its first ones, and returns its serial.
+    /// Adds participants to the open transaction, which begins with its first ones, and returns its
+    /// serial.
     fn add(
         &mut self,
         id: &TransactionalId,
@@ -224,7 +232,8 @@ impl Transactions {
     ) -> Result<u64, Error> {
         let state = self.get(id)?;
         state.check_epoch(id, producer)?;
-        // A partition has one open transaction per producer, so the next one must wait for the markers of the last.
+        // A partition has one open transaction per producer, so the next one must wait for the
+        // markers of the last.
         if state.decided().is_some() {
             return Err(concurrent(id));
         }
@@ -239,8 +248,8 @@ impl Transactions {
         })
     }
 
-    /// Rejects an end that was requested before the open transaction began. In protocol version 1, one epoch spans many
-    /// transactions, so only the serial tells them apart.
+    /// Rejects an end that was requested before the open transaction began. In protocol version 1,
+    /// one epoch spans many transactions, so only the serial tells them apart.
     fn check_not_delayed(
         &self,
         id: &TransactionalId,
@@ -269,7 +278,8 @@ impl Transactions {
         })
     }
 
-    /// Aborts a transaction and fences its epoch. Otherwise, its producer could commit the rest of its writes as a new one.
+    /// Aborts a transaction and fences its epoch. Otherwise, its producer could commit the rest of
+    /// its writes as a new one.
     fn abort(
         &mut self,
         id: &TransactionalId,
@@ -323,7 +333,8 @@ fn unknown(id: &TransactionalId) -> Error {
     )
 }
 
-/// Returns the error for a request that must wait until the id's previous transaction has completed.
+/// Returns the error for a request that must wait until the id's previous transaction has
+/// completed.
 pub fn concurrent(id: &TransactionalId) -> Error {
     let message = format!("the previous transaction of {id} is still ending; retry");
     Error::new(ErrorKind::ConcurrentTransactions, message)

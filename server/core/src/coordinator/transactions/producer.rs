@@ -137,7 +137,8 @@ impl Producer {
         spare_id: i64,
     ) -> Result<ProducerEpoch, Error> {
         match named {
-            // The response to the first request was lost, or the coordinator raised the epoch for an abort.
+            // The response to the first request was lost, or the coordinator raised the epoch for
+            // an abort.
             Some(named) if Some(named) == self.previous => return Ok(self.current),
             Some(named) if named != self.current => return Err(fenced(id, named)),
             Some(_) | None => {}
@@ -154,7 +155,8 @@ impl Producer {
     /// Begins a transaction. There must be no active one.
     pub(super) fn begin(&mut self, serial: u64, at_ms: i64) -> &mut Transaction {
         debug_assert!(self.active.is_none(), "transaction {serial} replaces an active one");
-        // With one epoch for many transactions, the next end must not be taken for a repetition of the last.
+        // With one epoch for many transactions, the next end must not be taken for a repetition of
+        // the last.
         self.last_end.take_if(|end| end.producer == self.current);
         self.active.insert(Box::new(Transaction {
             key: TransactionKey { producer_id: self.current.id, serial },
@@ -180,7 +182,8 @@ impl Producer {
                 format!("transactional id {id}: {reason}"),
             )
         };
-        // A repetition is matched in any version, because a producer may be restored with another one.
+        // A repetition is matched in any version, because a producer may be restored with another
+        // one.
         if let Some(end) = self.last_end.filter(|end| end.producer == producer) {
             return match (end.ending, decision) {
                 (Ending::Committed, Decision::Commit) | (Ending::Aborted(_), Decision::Abort) => {
@@ -208,7 +211,8 @@ impl Producer {
         Ok(self.current)
     }
 
-    /// Aborts the transaction `serial` against its producer's will. Fails unless that transaction ends up aborted.
+    /// Aborts the transaction `serial` against its producer's will. Fails unless that transaction
+    /// ends up aborted.
     pub(super) fn abort(
         &mut self,
         id: &TransactionalId,

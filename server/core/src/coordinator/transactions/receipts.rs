@@ -31,7 +31,8 @@ pub(super) struct Receipt {
 }
 
 impl Receipts {
-    /// Returns the receipt of a committed request, or an error if the key belongs to another request.
+    /// Returns the receipt of a committed request, or an error if the key belongs to another
+    /// request.
     pub(super) fn get(&self, key: RequestKey) -> Result<Option<&Receipt>, Error> {
         match self.by_key.get(&key.key) {
             Some(receipt) if receipt.fingerprint != key.fingerprint => Err(key_reused()),

@@ -1,7 +1,9 @@
-//! The transactions of HTTP requests. A request has no transactional id of its own, so it leases an internal one.
+//! The transactions of HTTP requests. A request has no transactional id of its own, so it leases an
+//! internal one.
 //!
-//! A request can arrive twice in two ways. A broker that has lost a reply repeats its command with the same *attempt*. A
-//! client that has lost a response starts a new attempt with the same *key*. At most one attempt per key commits.
+//! A request can arrive twice in two ways. A broker that has lost a reply repeats its command with
+//! the same *attempt*. A client that has lost a response starts a new attempt with the same *key*.
+//! At most one attempt per key commits.
 
 use super::apply_limits::REQUESTS_MAX;
 use super::command::{
@@ -21,7 +23,8 @@ struct OpenAttempt {
 }
 
 impl Transactions {
-    /// Begins the transaction of a request, unless the request has committed or this attempt has begun already.
+    /// Begins the transaction of a request, unless the request has committed or this attempt has
+    /// begun already.
     pub(super) fn begin_request(
         &mut self,
         request: &BeginRequest,
@@ -37,7 +40,8 @@ impl Transactions {
             if earlier.key != request.key {
                 return Err(key_reused());
             }
-            // The earlier attempt may still be running on another broker, and must not commit as well.
+            // The earlier attempt may still be running on another broker, and must not commit as
+            // well.
             self.abort(&earlier.lease.id, earlier.lease.serial, AbortCause::Fencing, context)?;
         }
         self.check_room_for_participants(None, &request.participants)?;
@@ -45,7 +49,8 @@ impl Transactions {
         self.lease(id, request, context).map(Reply::Leased)
     }
 
-    /// Commits the transaction of a request. The same entry stores its receipt, so no retry sees one without the other.
+    /// Commits the transaction of a request. The same entry stores its receipt, so no retry sees
+    /// one without the other.
     pub(super) fn commit_request(
         &mut self,
         request: CommitRequest,
@@ -74,7 +79,8 @@ impl Transactions {
         let first = TransactionalId::internal(request.coordinator, 0);
         let leased = self.index.open.range(first..).take_while(|id| id.is_internal());
         leased.filter_map(|id| self.open_attempt_of(id)).find(|open| {
-            // Fingerprints are ignored here, so that the caller can reject a key that is reused for another body.
+            // Fingerprints are ignored here, so that the caller can reject a key that is reused for
+            // another body.
             let has_same_key = open.key.zip(request.key).is_some_and(|(a, b)| a.key == b.key);
             open.attempt == request.attempt || has_same_key
         })
@@ -88,8 +94,8 @@ impl Transactions {
         Some(OpenAttempt { lease, attempt, key })
     }
 
-    /// Returns the first internal id without an active transaction. Reusing the first ones keeps the number of producers
-    /// that partitions must remember small.
+    /// Returns the first internal id without an active transaction. Reusing the first ones keeps
+    /// the number of producers that partitions must remember small.
     fn find_free_internal_id(&self, coordinator: usize) -> Result<TransactionalId, Error> {
         for slot in 0..REQUESTS_MAX {
             let id = TransactionalId::internal(coordinator, slot);
@@ -110,8 +116,8 @@ impl Transactions {
         context: Context,
     ) -> Result<Lease, Error> {
         if !self.producers.contains_key(&id) {
-            // The abort of an earlier attempt may have used the spare id. That id is random, so its neighbor is as
-            // unlikely to be in use.
+            // The abort of an earlier attempt may have used the spare id. That id is random, so its
+            // neighbor is as unlikely to be in use.
             self.create(&id, context.spare_id ^ 1, request.timeout_ms, context.at_ms);
         }
         let producer = self.update(&id, context.at_ms, |state| {
@@ -131,7 +137,8 @@ impl Transactions {
         if ending == Some(Ending::Committed) {
             return Ok(Reply::Done);
         }
-        // The request has succeeded if any of its attempts has committed, even if this one was aborted.
+        // The request has succeeded if any of its attempts has committed, even if this one was
+        // aborted.
         if let Some(duplicate) = self.reply_from_receipt(key)? {
             return Ok(duplicate);
         }
@@ -145,11 +152,13 @@ impl Transactions {
         Err(Error::new(ErrorKind::OutcomeUnknown, message))
     }
 
-    /// Returns the reply to a request that has committed, or `None` if there is no receipt for its key.
+    /// Returns the reply to a request that has committed, or `None` if there is no receipt for its
+    /// key.
     fn reply_from_receipt(&self, key: Option<RequestKey>) -> Result<Option<Reply>, Error> {
         let Some(key) = key else { return Ok(None) };
         let Some(receipt) = self.receipts.get(key)? else { return Ok(None) };
-        // The records become visible with their markers, so the retry needs to know whether to wait for those.
+        // The records become visible with their markers, so the retry needs to know whether to wait
+        // for those.
         let committing = self.decided().find(|(_, transaction)| is_commit_of(transaction, key));
         Ok(Some(Reply::Duplicate {
             batches: receipt.batches.clone(),

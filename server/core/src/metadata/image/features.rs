@@ -15,7 +15,8 @@ impl Image {
     ///
     /// # Errors
     ///
-    /// Returns a message for the user that names the feature and explains how to finish the upgrade.
+    /// Returns a message for the user that names the feature and explains how to finish the
+    /// upgrade.
     pub fn require_level(&self, level: u32, feature: &str) -> Result<(), String> {
         if self.has_level(level) {
             return Ok(());

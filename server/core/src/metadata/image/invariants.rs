@@ -21,7 +21,8 @@ impl Image {
         self.access.check_invariants()
     }
 
-    /// Checks the image after a command that has moved the groups in `moved` and created those from `first_new` on.
+    /// Checks the image after a command that has moved the groups in `moved` and created those from
+    /// `first_new` on.
     pub(super) fn check_after_apply(&self, moved: &[GroupId], first_new: GroupId) -> CheckResult {
         if is_small(self.groups.len() + self.queues.len() + self.access.token_count()) {
             return self.check_invariants();
@@ -142,7 +143,8 @@ mod tests {
     use raft::NodeId;
     use uuid::Uuid;
 
-    /// Returns an image with a copied topic (group 1) and a coordinator (group 2) that is moving from broker 1 to 2.
+    /// Returns an image with a copied topic (group 1) and a coordinator (group 2) that is moving
+    /// from broker 1 to 2.
     fn valid() -> Image {
         let mut image = Image::with_brokers(3);
         image.apply(create_topic(&image, 1, &[1])).unwrap();

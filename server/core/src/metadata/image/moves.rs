@@ -1,17 +1,19 @@
-//! Replica reassignment. The image records a group's target replicas, the group's leader changes the Raft membership
-//! step by step to match, and a final command records that the move is complete.
+//! Replica reassignment. The image records a group's target replicas, the group's leader changes
+//! the Raft membership step by step to match, and a final command records that the move is
+//! complete.
 //!
 //! ```text
 //!   replicas 1 2 3 ──MoveReplicas 1 2 4──► replicas 1 2 3, joining 4 ──FinishMove──► replicas 1 2 4
 //!                                            node 4 opens a replica                    node 3 deletes its replica
 //! ```
 //!
-//! A new replica on a node that hosted the group before is a different Raft member (see [`raft::Member`]). From a
-//! group's first move onwards, the image therefore keeps an incarnation number for each node.
+//! A new replica on a node that hosted the group before is a different Raft member (see
+//! [`raft::Member`]). From a group's first move onwards, the image therefore keeps an incarnation
+//! number for each node.
 //!
-//! A new move replaces one in progress. By then, the replicas added by the replaced move may be members of the group,
-//! or even its only members. They therefore remain in `joining_replicas` until the new move completes, so that the image lists a
-//! replica for every member of the group.
+//! A new move replaces one in progress. By then, the replicas added by the replaced move may be
+//! members of the group, or even its only members. They therefore remain in `joining_replicas`
+//! until the new move completes, so that the image lists a replica for every member of the group.
 
 use super::{Image, Placement, RaftGroupOwner};
 use crate::error::{Error, ErrorKind};
@@ -30,7 +32,8 @@ pub struct Move {
     pub target: Vec<NodeId>,
     /// The reason for the move.
     pub cause: MoveCause,
-    /// The revision in which the move was requested. It distinguishes the move from any that replaces it.
+    /// The revision in which the move was requested. It distinguishes the move from any that
+    /// replaces it.
     pub since: u64,
 }
 
@@ -52,14 +55,16 @@ impl Image {
             .filter_map(|(group, relocation)| Some((*group, relocation.pending.as_ref()?)))
     }
 
-    /// Returns the groups that have dropped a damaged replica and have no move in progress to replace it.
+    /// Returns the groups that have dropped a damaged replica and have no move in progress to
+    /// replace it.
     pub fn under_replicated(&self) -> impl Iterator<Item = &Placement> {
         let idle = self.relocations.iter().filter(|(_, it)| it.pending.is_none());
         let placement = idle.filter_map(|(group, _)| self.placement(*group));
         placement.filter(|placement| placement.replicas.len() < placement.replication_factor())
     }
 
-    /// Returns the number of per-node entries in the move state, for estimating the size of the image.
+    /// Returns the number of per-node entries in the move state, for estimating the size of the
+    /// image.
     pub(in crate::metadata) fn relocated_nodes(&self) -> usize {
         let entries = |it: &Arc<Relocation>| {
             it.incarnations.len() + it.pending.as_ref().map_or(0, |pending| pending.target.len())
@@ -72,7 +77,8 @@ impl Image {
         self.relocations.get(&group)?.pending.as_ref()
     }
 
-    /// Returns whether a group has been or is being reassigned. No node may bootstrap such a group again.
+    /// Returns whether a group has been or is being reassigned. No node may bootstrap such a group
+    /// again.
     pub fn has_moved(&self, group: GroupId) -> bool {
         self.relocations.contains_key(&group)
     }
@@ -91,8 +97,8 @@ impl Image {
         Member { node, incarnation: incarnation.copied().unwrap_or_default() }
     }
 
-    /// Returns whether the replica on `node` is the survivor of a recovery, which inherits the files of its previous
-    /// incarnation.
+    /// Returns whether the replica on `node` is the survivor of a recovery, which inherits the
+    /// files of its previous incarnation.
     pub fn takes_over(&self, group: GroupId, node: NodeId) -> bool {
         self.recovered_from(group) == Some(self.member(group, node))
     }
@@ -181,7 +187,8 @@ impl Image {
         true
     }
 
-    /// Removes the lost brokers, and recovers each group that lost its quorum from a single surviving replica.
+    /// Removes the lost brokers, and recovers each group that lost its quorum from a single
+    /// surviving replica.
     pub(in crate::metadata) fn recover(
         &mut self,
         lost: &[NodeId],
@@ -230,7 +237,8 @@ impl Image {
         Ok(is_changed)
     }
 
-    /// Completes the move that was requested in revision `since`, and returns whether the image changed.
+    /// Completes the move that was requested in revision `since`, and returns whether the image
+    /// changed.
     pub(in crate::metadata) fn finish_move(&mut self, group: GroupId, since: u64) -> bool {
         let Some(relocation) = self.relocations.get_mut(&group).map(Arc::make_mut) else {
             return false;
@@ -298,7 +306,8 @@ impl Image {
     }
 }
 
-/// Returns the joining replicas: the new replicas in `target`, followed by those left over from replaced moves.
+/// Returns the joining replicas: the new replicas in `target`, followed by those left over from
+/// replaced moves.
 fn joining_replicas(current: &[NodeId], target: &[NodeId], abandoned: &[NodeId]) -> Vec<NodeId> {
     let added = target.iter().filter(|node| !current.contains(node));
     added.chain(abandoned).copied().collect()
@@ -392,7 +401,8 @@ mod tests {
         let before = image.clone();
         image.apply(Command::FinishMove { group: GROUP, since: first }).unwrap();
         assert_eq!(image, before, "finishing a replaced move has no effect");
-        // Move back to the original replicas. The added replicas remain until the group has removed them.
+        // Move back to the original replicas. The added replicas remain until the group has removed
+        // them.
         move_to(&mut image, &[1, 2, 3]);
         assert_eq!(replicas_and_joining(&image), (nodes(&[1, 2, 3]), nodes(&[4, 5])));
         assert_eq!(Image::decode(&image.encode()).unwrap(), image);
@@ -425,8 +435,8 @@ mod tests {
     }
 
     proptest! {
-        /// However often the target changes, no member of the group loses its files, and no replica returns without its
-        /// files under its old member id.
+        /// However often the target changes, no member of the group loses its files, and no replica
+        /// returns without its files under its old member id.
         #[test]
         fn a_node_keeps_its_replica_while_it_is_a_raft_group_member(
             events in prop::collection::vec(event(), 1..40),

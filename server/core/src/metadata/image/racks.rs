@@ -17,7 +17,8 @@ impl Image {
         self.group(group).and_then(|(_, _, topic, _)| topic.settings.leader_rack())
     }
 
-    /// Returns the replicas of a new group, beginning with the one that should win its first election.
+    /// Returns the replicas of a new group, beginning with the one that should win its first
+    /// election.
     pub(crate) fn initial_voters(&self, placement: &Placement) -> Vec<NodeId> {
         let leader = self.preferred_leaders(placement.group, &placement.replicas).next();
         let mut voters = placement.replicas.clone();
@@ -25,7 +26,8 @@ impl Image {
         voters
     }
 
-    /// Returns the replicas that should lead a group, best first: those in the topic's `leader.rack`, then the first one.
+    /// Returns the replicas that should lead a group, best first: those in the topic's
+    /// `leader.rack`, then the first one.
     #[doc(hidden)]
     pub fn preferred_leaders(
         &self,

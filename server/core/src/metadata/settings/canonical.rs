@@ -1,7 +1,7 @@
 //! Converts requested settings into those that are written to the metadata.
 //!
-//! The result contains only stored settings, in their canonical spelling, with values that every broker at the cluster's
-//! feature level understands. Converting a result again does not change it.
+//! The result contains only stored settings, in their canonical spelling, with values that every
+//! broker at the cluster's feature level understands. Converting a result again does not change it.
 
 use super::ignored::IgnoredSetting;
 use super::table::{
@@ -39,7 +39,8 @@ pub fn canonical_changes(
             }
             value = None;
         }
-        // A setting of a later level cannot have been set, and an older controller would reject its name.
+        // A setting of a later level cannot have been set, and an older controller would reject its
+        // name.
         if require_level(setting.level(setting.default), name).is_ok() {
             canonical.insert(name.clone(), value);
         }
@@ -57,9 +58,11 @@ pub fn canonical_values(
     Ok(changes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
-/// Returns whether setting `name` to `desired` would change nothing in a topic where it is set to `current`.
+/// Returns whether setting `name` to `desired` would change nothing in a topic where it is set to
+/// `current`.
 ///
-/// That is the case if both are spellings of one value, or if the setting is accepted but not stored.
+/// That is the case if both are spellings of one value, or if the setting is accepted but not
+/// stored.
 pub fn is_satisfied(name: &str, current: Option<&str>, desired: &str) -> bool {
     if let Some(ignored) = IgnoredSetting::named(name) {
         return ignored.check(desired).is_ok();
@@ -70,7 +73,8 @@ pub fn is_satisfied(name: &str, current: Option<&str>, desired: &str) -> bool {
     })
 }
 
-/// Returns whether a value that needs a later feature level is Kafka's default, or has the same effect.
+/// Returns whether a value that needs a later feature level is Kafka's default, or has the same
+/// effect.
 fn is_kafka_default(name: &str, value: &str) -> bool {
     match name {
         FLUSH_MESSAGES | FLUSH_MS | MAX_COMPACTION_LAG_MS => value.parse() == Ok(LIMIT_MAX),

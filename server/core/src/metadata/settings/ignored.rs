@@ -1,7 +1,7 @@
 //! Kafka's topic settings that have no effect in Ottla.
 //!
-//! Tools that copy a topic set all of its settings, so these are validated and accepted, but not stored. A value that
-//! promises behaviour which Ottla does not have is rejected.
+//! Tools that copy a topic set all of its settings, so these are validated and accepted, but not
+//! stored. A value that promises behaviour which Ottla does not have is rejected.
 
 use super::syntax;
 use crate::config::units;

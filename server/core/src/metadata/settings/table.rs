@@ -92,7 +92,8 @@ pub(super) const LIMIT_MAX: u64 = u64::MAX >> 1;
 /// The largest value of a setting that Kafka keeps in a signed 32-bit integer.
 const INT_MAX: u64 = (1 << 31) - 1;
 
-/// The upper bound of `max.message.bytes`. A batch must fit in one peer frame and, Base64-encoded, in one HTTP body.
+/// The upper bound of `max.message.bytes`. A batch must fit in one peer frame and, Base64-encoded,
+/// in one HTTP body.
 pub const BATCH_BYTES_MAX: u64 = 32 << 20;
 /// The lower bound of `segment.bytes`. Each segment costs extra files, state rows and syncs.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
@@ -326,12 +327,13 @@ impl Setting {
         self.canonical(value).map(drop)
     }
 
-    /// Returns the spelling in which a value is stored, such as `compact,delete` for `compact, delete`, or `1000` for
-    /// `1s`.
+    /// Returns the spelling in which a value is stored, such as `compact,delete` for
+    /// `compact, delete`, or `1000` for `1s`.
     ///
     /// # Errors
     ///
-    /// Fails if the setting does not accept the value. The message names the setting, the value and the bounds.
+    /// Fails if the setting does not accept the value. The message names the setting, the value and
+    /// the bounds.
     pub fn canonical(&self, value: &str) -> Result<String, Error> {
         self.values.canonical(&units::plain_number(self.name, value)).ok_or_else(|| {
             let units = Quantity::of_setting(self.name).map(|quantity| {

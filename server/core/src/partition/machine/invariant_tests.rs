@@ -1,4 +1,5 @@
-//! Checks the invariants under random entries, and pins the constants that decide how entries are applied.
+//! Checks the invariants under random entries, and pins the constants that decide how entries are
+//! applied.
 
 use super::*;
 use crate::compaction::Goal;

@@ -1,4 +1,5 @@
-//! Checks the invariants that the [state machine](super) lists. The producer table and the queues check their own.
+//! Checks the invariants that the [state machine](super) lists. The producer table and the queues
+//! check their own.
 
 use super::PartitionMachine;
 use crate::compaction::Goal;

@@ -8,9 +8,11 @@ use protocol::partitioner::murmur2;
 use std::ops::Range;
 use storage::planted;
 
-/// The number of unfinished records that a queue may have even if its partition's state is at its limit.
+/// The number of unfinished records that a queue may have even if its partition's state is at its
+/// limit.
 const UNFINISHED_MIN: usize = 64;
-/// How far a timestamp may be ahead of the clock before its record stops holding back the later ones.
+/// How far a timestamp may be ahead of the clock before its record stops holding back the later
+/// ones.
 const CLOCK_SKEW_MS_MAX: i64 = 1000;
 /// How long before their delivery time a new leader reads scheduled records again.
 const SCAN_AHEAD_MS: i64 = 60_000;
@@ -18,10 +20,11 @@ const SCAN_AHEAD_MS: i64 = 60_000;
 /// The next step towards a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// The record can be locked. A last delivery goes `alone`, so that a record which crashes its worker does not take
-    /// others with it.
+    /// The record can be locked. A last delivery goes `alone`, so that a record which crashes its
+    /// worker does not take others with it.
     Deliver { offset: u64, alone: bool },
-    /// The log must be read from this offset, and the result passed to [`Dispatcher::admit`] or [`Dispatcher::skip`].
+    /// The log must be read from this offset, and the result passed to [`Dispatcher::admit`] or
+    /// [`Dispatcher::skip`].
     Read(u64),
 }
 
@@ -44,7 +47,8 @@ pub(super) struct HeldRecord {
 }
 
 impl Dispatcher {
-    /// Returns the next step towards a delivery from a log that is stable below `end`, or `None` if there is none.
+    /// Returns the next step towards a delivery from a log that is stable below `end`, or `None` if
+    /// there is none.
     pub fn next(&self, end: u64) -> Option<Next> {
         if self.locked >= self.settings.locks_max {
             return None;
@@ -70,7 +74,8 @@ impl Dispatcher {
         (next < end && self.room() > 0 && !is_blocked).then_some(next)
     }
 
-    /// Returns how many more records can be admitted. Delayed records count only toward the limit of the partition.
+    /// Returns how many more records can be admitted. Delayed records count only toward the limit
+    /// of the partition.
     pub fn room(&self) -> u64 {
         let unfinished = self.progress.unfinished.len();
         if self.is_crowded() {
@@ -104,7 +109,8 @@ impl Dispatcher {
         self.set(offset, Some(Unfinished { deliveries: 0, key, status }));
     }
 
-    /// Returns the state of a record that is read for the first time, or `None` if it is held or scheduled instead.
+    /// Returns the state of a record that is read for the first time, or `None` if it is held or
+    /// scheduled instead.
     fn admit_unread(&mut self, offset: u64, arrival: Arrival<'_>) -> Option<Status> {
         let delay_ms = self.settings.delay_ms;
         let delayed_until =
@@ -153,9 +159,9 @@ impl Dispatcher {
         }
     }
 
-    /// Drops the records below the log start offset, and counts the unprocessed ones as expired if `is_loss`. A locked
-    /// record stays, because its worker may still finish it, and a dying one gets its dead letter. Unread offsets are left
-    /// for [`Self::count_expired`].
+    /// Drops the records below the log start offset, and counts the unprocessed ones as expired if
+    /// `is_loss`. A locked record stays, because its worker may still finish it, and a dying one
+    /// gets its dead letter. Unread offsets are left for [`Self::count_expired`].
     pub fn trim(&mut self, log_start: u64, is_loss: bool) {
         let below = self.progress.unfinished.range(..log_start);
         let is_idle =

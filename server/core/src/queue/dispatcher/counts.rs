@@ -22,7 +22,8 @@ impl Dispatcher {
         Some(self.progress.next..self.expired_below).filter(|offsets| !offsets.is_empty())
     }
 
-    /// Counts the `records` in the offsets of [`Self::uncounted`] as expired and passes them, unless that is done already.
+    /// Counts the `records` in the offsets of [`Self::uncounted`] as expired and passes them,
+    /// unless that is done already.
     pub fn count_expired(&mut self, offsets: &Range<u64>, records: u64) {
         if self.progress.next == offsets.start {
             self.skip(offsets.clone());
@@ -35,7 +36,8 @@ impl Dispatcher {
         self.progress.next.max(self.expired_below)
     }
 
-    /// Returns the unread part of a log that is stable below `end`, as if each of its offsets had a record.
+    /// Returns the unread part of a log that is stable below `end`, as if each of its offsets had a
+    /// record.
     pub fn unread(&self, end: u64) -> UnreadCount {
         let offsets = self.first_unread()..end.max(self.first_unread());
         UnreadCount {
@@ -61,7 +63,8 @@ impl Dispatcher {
             .fold(self.first_unread(), u64::min)
     }
 
-    /// Returns the first record of each kind that is ready, or would be once it is read. One of them has waited longest.
+    /// Returns the first record of each kind that is ready, or would be once it is read. One of
+    /// them has waited longest.
     pub fn first_ready(&self, end: u64) -> [Option<u64>; 4] {
         let unread =
             Some(self.first_unread()).filter(|next| *next < end && self.held_until_ms().is_none());
@@ -108,7 +111,8 @@ impl Dispatcher {
         count(self.timers.len()) - self.locked
     }
 
-    /// Returns the number of unread records below `end`. Offsets beyond the last count are taken for records.
+    /// Returns the number of unread records below `end`. Offsets beyond the last count are taken
+    /// for records.
     fn unread_records(&self, end: u64) -> u64 {
         let next = self.first_unread();
         let Some(counted) = self.unread.as_ref().filter(|it| next < it.offsets.end) else {

@@ -88,8 +88,8 @@ impl Dispatcher {
             .then(|| self.progress.unfinished.range(offsets).map(|(offset, _)| *offset).collect())
     }
 
-    /// Applies a worker's decision, and returns whether it took effect. An acknowledgement does not need the lock,
-    /// because the work is done in any case.
+    /// Applies a worker's decision, and returns whether it took effect. An acknowledgement does not
+    /// need the lock, because the work is done in any case.
     pub fn settle(&mut self, offset: u64, holder: Holder, disposition: &Disposition) -> bool {
         match disposition {
             Disposition::Acknowledge => return self.acknowledge(offset),

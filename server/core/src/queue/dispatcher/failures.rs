@@ -4,11 +4,13 @@ use super::{Dispatcher, total};
 use crate::queue::progress::{Death, Failed, Status, Unfinished};
 use std::ops::Range;
 
-/// The maximum number of runs of dead records that a partition remembers for a redrive. The oldest are forgotten.
+/// The maximum number of runs of dead records that a partition remembers for a redrive. The oldest
+/// are forgotten.
 pub const DEAD_RANGES_MAX: usize = 8192;
 /// The number of runs that a queue may add even if its partition's state is at its limit.
 const DEAD_RANGES_MIN: usize = 64;
-/// The maximum number of dying records that keep their reason, and of dead ones whose cause is remembered.
+/// The maximum number of dying records that keep their reason, and of dead ones whose cause is
+/// remembered.
 const REASONS_MAX: usize = 1000;
 const REJECTED: &str = "rejected";
 
@@ -36,7 +38,8 @@ impl Dispatcher {
         })
     }
 
-    /// Returns the dead records from an offset on, in order, each with its death if that is remembered.
+    /// Returns the dead records from an offset on, in order, each with its death if that is
+    /// remembered.
     pub fn dead_from(&self, from: u64) -> impl Iterator<Item = (u64, Option<&Death>)> {
         let offsets = self.failed_in(&(from..u64::MAX), Failed::Dead).into_iter().flatten();
         offsets.map(|offset| (offset, self.progress.extension.deaths.get(&offset)))
@@ -51,7 +54,8 @@ impl Dispatcher {
         }
     }
 
-    /// Queues the dead records among `offsets` for a new series of deliveries, and returns their number.
+    /// Queues the dead records among `offsets` for a new series of deliveries, and returns their
+    /// number.
     pub fn redrive(&mut self, offsets: &Range<u64>) -> u64 {
         let dead = self.failed_in(offsets, Failed::Dead);
         for run in &dead {

@@ -4,7 +4,8 @@ use super::{Dispatcher, count};
 use crate::invariants::{CheckResult, ensure, is_small};
 use crate::queue::progress::{Failed, Status, Unfinished};
 
-/// The sizes of the indexes. If each record is in its indexes, equal sizes prove that they have no other entries.
+/// The sizes of the indexes. If each record is in its indexes, equal sizes prove that they have no
+/// other entries.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct IndexSizes {
     ready: usize,
@@ -137,7 +138,8 @@ mod tests {
     use crate::queue::{Arrival, Holder, Progress, names};
     use std::sync::Arc;
 
-    /// Returns a queue in which record 0 is locked, 1 waits for it, 2 is ready, 3 is dying and 4 is scheduled.
+    /// Returns a queue in which record 0 is locked, 1 waits for it, 2 is ready, 3 is dying and 4 is
+    /// scheduled.
     fn valid() -> Dispatcher {
         let values = [(names::ORDER_BY_KEY, "true"), (names::DEAD_LETTER_TOPIC, "dead")];
         let mut queue =

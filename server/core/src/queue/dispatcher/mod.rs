@@ -1,20 +1,25 @@
-//! The leader's working copy of a queue's progress in one partition. It decides which record is delivered next and what
-//! becomes of it, and collects the changes for the next update.
+//! The leader's working copy of a queue's progress in one partition. It decides which record is
+//! delivered next and what becomes of it, and collects the changes for the next update.
 //!
 //! ```text
-//!   admission ── takes records from the log and the schedule, and drops those that a trim has removed
+//!   admission ── takes records from the log and the schedule, and drops those that a trim has
+//!                removed
 //!   delivery  ── locks records, and applies the decisions of workers and the passing of time
 //!   failures  ── dying and dead records, and redrives
 //!   counts    ── the number of records in each state
 //!   updates   ── the changes to replicate
 //! ```
 //!
-//! Invariants, besides those of the [progress](super::progress) and the [schedule](super::schedule):
+//! Invariants, besides those of the [progress](super::progress) and the
+//! [schedule](super::schedule):
 //! - Each index is a function of the unfinished records. Only [`Dispatcher::set`] changes either.
-//! - A waiting record is ready unless it is ordered, and another record with its key is earlier or locked.
-//! - Only a ready record is locked, so a key has one delivery at a time. Every lock and every delay has a timer.
+//! - A waiting record is ready unless it is ordered, and another record with its key is earlier or
+//!   locked.
+//! - Only a ready record is locked, so a key has one delivery at a time. Every lock and every delay
+//!   has a timer.
 //! - No update passes trimmed records before they are counted as expired.
-//! - Applying all updates so far and the pending changes to the progress that the leader took over yields the working copy.
+//! - Applying all updates so far and the pending changes to the progress that the leader took over
+//!   yields the working copy.
 
 mod admission;
 mod counts;
@@ -72,7 +77,8 @@ pub struct Dispatcher {
     /// The first unread record, while it is too recent to deliver.
     held: Option<HeldRecord>,
     changes: Changes,
-    /// The end of the unread offsets that a trim has removed. The progress passes them once they are counted as expired.
+    /// The end of the unread offsets that a trim has removed. The progress passes them once they
+    /// are counted as expired.
     expired_below: u64,
     /// The number of unread records that this leader has admitted.
     admitted: u64,
@@ -166,7 +172,8 @@ impl Dispatcher {
         }
     }
 
-    /// Adds a record to the indexes or removes it. [`Self::choose_ready`] decides whether an ordered record is ready.
+    /// Adds a record to the indexes or removes it. [`Self::choose_ready`] decides whether an
+    /// ordered record is ready.
     fn index(&mut self, offset: u64, record: &Unfinished, is_added: bool) {
         if let Some(key) = record.key {
             toggle(&mut self.keys, (key, offset), is_added);
@@ -192,8 +199,8 @@ impl Dispatcher {
         }
     }
 
-    /// Makes the first record of a key the only one that may be ready. A redriven or scheduled record can arrive before
-    /// one that is ready or locked already.
+    /// Makes the first record of a key the only one that may be ready. A redriven or scheduled
+    /// record can arrive before one that is ready or locked already.
     fn choose_ready(&mut self, key: u32) {
         let with_key = (key, 0)..=(key, u64::MAX);
         let is_free = self.locked_keys.range(with_key.clone()).next().is_none();

@@ -1,4 +1,5 @@
-//! Collects the changes of a working copy into the commands that replicate them, and replaces a whole progress.
+//! Collects the changes of a working copy into the commands that replicate them, and replaces a
+//! whole progress.
 
 use super::Dispatcher;
 use crate::invariants::enforce;
@@ -21,7 +22,8 @@ pub(super) struct Changes {
 }
 
 impl Dispatcher {
-    /// Makes the next update necessary, so that the replicas learn of a cursor that has not moved yet.
+    /// Makes the next update necessary, so that the replicas learn of a cursor that has not moved
+    /// yet.
     pub fn announce(&mut self) {
         self.changes.has_advanced = true;
     }
@@ -68,8 +70,8 @@ impl Dispatcher {
         progress
     }
 
-    /// Continues from another progress, and lets the next update carry the difference. Returns false, and changes nothing,
-    /// if the partition has no room for it.
+    /// Continues from another progress, and lets the next update carry the difference. Returns
+    /// false, and changes nothing, if the partition has no room for it.
     pub fn replace(&mut self, progress: Progress) -> bool {
         let successor = Self {
             is_extended: self.is_extended,
@@ -90,7 +92,8 @@ impl Dispatcher {
         self.changes = Changes { has_advanced: true, has_new_source: true, ..previous.changes };
         self.changes.unfinished.extend(differences(&old.unfinished, &new.unfinished));
         self.changes.deaths.extend(differences(&old.extension.deaths, &new.extension.deaths));
-        // The replicas may have dropped the cursor meanwhile, so a death must not reach them without its dead record.
+        // The replicas may have dropped the cursor meanwhile, so a death must not reach them
+        // without its dead record.
         if old.failed != new.failed || old.extension.deaths != new.extension.deaths {
             self.changes.failed.insert(0..u64::MAX, None);
             self.changes
@@ -105,7 +108,8 @@ impl Dispatcher {
         self.progress.extension.copied_from.as_ref()
     }
 
-    /// Returns whether the workers of this cluster have done anything that replacing the progress would undo.
+    /// Returns whether the workers of this cluster have done anything that replacing the progress
+    /// would undo.
     pub fn is_used(&self) -> bool {
         let Progress { totals, unfinished, .. } = &self.progress;
         let has_delivered = totals.acknowledged + totals.dead > 0

@@ -1,6 +1,7 @@
 //! The subjects and schemas of the registry, as of one offset of its topic.
 //!
-//! The maps are persistent, so a clone is cheap. A request works on its own clone and holds no lock.
+//! The maps are persistent, so a clone is cheap. A request works on its own clone and holds no
+//! lock.
 //!
 //! These invariants hold for any sequence of records, including those of other registries:
 //!
@@ -66,7 +67,8 @@ impl Version {
 }
 
 impl Catalog {
-    /// Applies a record of the topic. One that is not understood is counted, and the reason is returned.
+    /// Applies a record of the topic. One that is not understood is counted, and the reason is
+    /// returned.
     pub fn replay(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(), String> {
         match Record::parse(key.unwrap_or_default(), value) {
             Ok(Some(record)) => self.apply(record),
@@ -81,7 +83,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Skips the ids that the records which recoveries have lost may have assigned. They can still be imported.
+    /// Skips the ids that the records which recoveries have lost may have assigned. They can still
+    /// be imported.
     pub fn skip_lost_ids(&mut self, recoveries: u64) {
         let skipped = i32::try_from(recoveries).unwrap_or(i32::MAX).saturating_mul(LOST_IDS_MAX);
         self.last_id = self.last_id.saturating_add(skipped);
@@ -122,7 +125,8 @@ impl Catalog {
         let id = version.schema.id;
         let versions = self.subjects.get_mut(&version.subject);
         let existing = versions.and_then(|versions| versions.get_mut(&version.number));
-        // Karapace prints a schema anew when it soft-deletes it, so the text of such a record is ignored.
+        // Karapace prints a schema anew when it soft-deletes it, so the text of such a record is
+        // ignored.
         if let Some(existing) = existing.filter(|it| it.schema.id == id) {
             existing.is_deleted = version.is_deleted;
             return;
@@ -132,7 +136,8 @@ impl Catalog {
             Some(known) if known.identity == version.schema.identity => {
                 version.schema = Arc::clone(known);
             }
-            // Another registry has used the id for two texts. The version keeps its own, and the id the first.
+            // Another registry has used the id for two texts. The version keeps its own, and the id
+            // the first.
             Some(known) => {
                 let content = version.schema.content.clone();
                 version.schema = Arc::new(StoredSchema::new(id, Some(known.guid), content));

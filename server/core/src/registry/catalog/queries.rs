@@ -110,7 +110,8 @@ impl Catalog {
         versions.get(&self.uses.range(range).next_back()?.2)
     }
 
-    /// Returns every reference to a subject, with the version that makes it. This visits the whole catalog.
+    /// Returns every reference to a subject, with the version that makes it. This visits the whole
+    /// catalog.
     pub fn references_to<'a>(
         &'a self,
         subject: &'a str,
@@ -137,8 +138,8 @@ impl Catalog {
         })
     }
 
-    /// Returns the texts that a schema depends on, each after its own dependencies. Only the first reference of each name
-    /// counts, as in Confluent's serializers.
+    /// Returns the texts that a schema depends on, each after its own dependencies. Only the first
+    /// reference of each name counts, as in Confluent's serializers.
     pub fn dependencies(&self, content: &Content) -> Result<Vec<Reference>, RegistryError> {
         let mut dependencies = Vec::new();
         let mut seen = BTreeSet::new();

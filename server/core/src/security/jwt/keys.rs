@@ -7,15 +7,16 @@ use jsonwebtoken::{DecodingKey, Header};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
-/// The members of a JWK that verification uses. The others are dropped, so that a malformed one does not disable a key.
+/// The members of a JWK that verification uses. The others are dropped, so that a malformed one
+/// does not disable a key.
 const USED_MEMBERS: [&str; 9] = ["kty", "kid", "use", "alg", "crv", "n", "e", "x", "y"];
 /// The supported ECDSA curves, with the size of a coordinate in bytes.
 const CURVES: [(EllipticCurve, usize); 2] = [(EllipticCurve::P256, 32), (EllipticCurve::P384, 48)];
 
 /// The published keys of a provider (a JWK set).
 ///
-/// Keys that are malformed, symmetric, of an unsupported type or not meant for signatures are ignored (RFC 7517
-/// section 5).
+/// Keys that are malformed, symmetric, of an unsupported type or not meant for signatures are
+/// ignored (RFC 7517 section 5).
 #[derive(Debug, Clone, Default, Deserialize)]
 pub struct KeySet {
     #[serde(deserialize_with = "usable_keys")]
@@ -32,7 +33,8 @@ struct VerificationKey {
 }
 
 impl KeySet {
-    /// Returns the keys that may have signed a token with this header. A header without `kid` matches any key ID.
+    /// Returns the keys that may have signed a token with this header. A header without `kid`
+    /// matches any key ID.
     pub(super) fn candidates(&self, header: &Header) -> impl Iterator<Item = &DecodingKey> {
         self.keys
             .iter()
@@ -64,8 +66,9 @@ impl VerificationKey {
 
 /// Converts the parameters of a JWK to a key.
 ///
-/// `DecodingKey::from_jwk` is not suitable: it accepts symmetric keys, ignores the curve, and requires the exact
-/// encodings of RFC 7518, whereas providers add Base64 padding or a sign byte, or drop leading zeros.
+/// `DecodingKey::from_jwk` is not suitable: it accepts symmetric keys, ignores the curve, and
+/// requires the exact encodings of RFC 7518, whereas providers add Base64 padding or a sign byte,
+/// or drop leading zeros.
 fn public_key(parameters: &AlgorithmParameters) -> Option<DecodingKey> {
     if let AlgorithmParameters::RSA(key) = parameters {
         Some(DecodingKey::from_rsa_raw_components(&integer(&key.n)?, &integer(&key.e)?))

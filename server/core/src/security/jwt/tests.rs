@@ -271,8 +271,8 @@ fn a_token_signed_with_a_published_symmetric_key_is_rejected() {
     assert_eq!(reason(checked), "its algorithm HS256 is not a public-key algorithm");
 }
 
-/// The tokens in `rsa_tokens.json` carry [`claims`] and were signed with OpenSSL, because `ring` cannot generate RSA
-/// keys. Each modulus has a leading sign byte.
+/// The tokens in `rsa_tokens.json` carry [`claims`] and were signed with OpenSSL, because `ring`
+/// cannot generate RSA keys. Each modulus has a leading sign byte.
 #[test]
 fn every_rsa_algorithm_is_accepted_with_a_key_of_at_least_2048_bits() {
     let fixture: Value = serde_json::from_str(include_str!("rsa_tokens.json")).unwrap();

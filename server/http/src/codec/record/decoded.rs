@@ -1,4 +1,5 @@
-//! The rules for producing a record that was read with `decode`. The HTTP API and `ottla produce` share them.
+//! The rules for producing a record that was read with `decode`. The HTTP API and `ottla produce`
+//! share them.
 
 use crate::codec::strict_json;
 use protocol::canonical::canonicalize;
@@ -8,7 +9,8 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// The `key_schema` or `value_schema` of a record that has no bytes for its key or value, and must be encoded.
+/// The `key_schema` or `value_schema` of a record that has no bytes for its key or value, and must
+/// be encoded.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -46,15 +48,15 @@ pub fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<&'de RawVal
     Deserialize::deserialize(field).map(Some)
 }
 
-/// Returns whether `source`, the `value_source` of a record, is still a spelling of its JSON `value`. If it is not, the
-/// client has edited the value.
+/// Returns whether `source`, the `value_source` of a record, is still a spelling of its JSON
+/// `value`. If it is not, the client has edited the value.
 pub fn is_source_of(source: &str, value: &RawValue) -> bool {
     serde_json::from_str::<IgnoredAny>(source).is_ok()
         && matches!((canonicalize(source), canonicalize(value.get())), (Ok(a), Ok(b)) if a == b)
 }
 
-/// Rejects plain data beside a `key_schema` or `value_schema` that no read has returned. Its sender expects the data to
-/// be encoded, but it would be stored as it is.
+/// Rejects plain data beside a `key_schema` or `value_schema` that no read has returned. Its sender
+/// expects the data to be encoded, but it would be stored as it is.
 pub fn check_unambiguous(
     field: &str,
     bytes: Option<&[u8]>,

@@ -1,9 +1,11 @@
-//! A record's headers as JSON: either `[{"name": "a", "value": "b"}]`, which preserves order and duplicates, or the
-//! short form `{"a": "b"}`. A binary value has `"encoding": "base64"`. The form that Karapace and the Strimzi bridge
-//! use, `[{"key": "a", "value": "Yg=="}]` with values always in base64, is also accepted.
+//! A record's headers as JSON: either `[{"name": "a", "value": "b"}]`, which preserves order and
+//! duplicates, or the short form `{"a": "b"}`. A binary value has `"encoding": "base64"`. The form
+//! that Karapace and the Strimzi bridge use, `[{"key": "a", "value": "Yg=="}]` with values always
+//! in base64, is also accepted.
 //!
-//! Users of the native API often write `key` and mean a text value. If that text happens to be valid base64, decoding it
-//! would silently store other bytes, so the native format rejects such [ambiguous](Headers::ambiguous) headers.
+//! Users of the native API often write `key` and mean a text value. If that text happens to be
+//! valid base64, decoding it would silently store other bytes, so the native format rejects such
+//! [ambiguous](Headers::ambiguous) headers.
 
 use super::BASE64;
 use base64::Engine;
@@ -11,10 +13,12 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 use std::borrow::Cow;
 use std::fmt;
 
-/// The maximum number of headers in one record. During parsing, each header uses more memory than its encoded size.
+/// The maximum number of headers in one record. During parsing, each header uses more memory than
+/// its encoded size.
 pub(crate) const HEADERS_MAX: usize = 10_000;
 
-/// An explicit encoding of bytes as a JSON string, which overrides the default of the record format.
+/// An explicit encoding of bytes as a JSON string, which overrides the default of the record
+/// format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Encoding {
@@ -28,7 +32,8 @@ pub(super) enum Encoding {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Headers<'a> {
     list: Vec<(Cow<'a, str>, Value<'a>)>,
-    /// The index of the first header whose value was decoded as base64 by default, but could be plain text.
+    /// The index of the first header whose value was decoded as base64 by default, but could be
+    /// plain text.
     first_ambiguous: Option<usize>,
 }
 
@@ -57,8 +62,8 @@ impl<'a> Headers<'a> {
         Self { list, first_ambiguous: None }
     }
 
-    /// Returns the name of the first header that uses `key` without an `encoding`, and whose value could be either
-    /// base64 or plain text.
+    /// Returns the name of the first header that uses `key` without an `encoding`, and whose value
+    /// could be either base64 or plain text.
     pub(super) fn ambiguous(&self) -> Option<&str> {
         self.list.get(self.first_ambiguous?).map(|(name, _)| name.as_ref())
     }
@@ -144,7 +149,8 @@ impl<'de> Visitor<'de> for HeadersVisitor {
     }
 }
 
-/// Returns whether `text` is padded or decodes to readable text. Plain text almost never does either.
+/// Returns whether `text` is padded or decodes to readable text. Plain text almost never does
+/// either.
 fn is_evidently_base64(text: &str, decoded: &[u8]) -> bool {
     let is_readable = str::from_utf8(decoded).is_ok_and(|it| !it.contains(char::is_control));
     text.ends_with('=') || (text.len().is_multiple_of(4) && is_readable)

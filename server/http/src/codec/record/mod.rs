@@ -1,5 +1,6 @@
-//! Conversion between records and JSON. Neither direction builds an intermediate tree: a record is copied from the
-//! request body straight into its batch, and from its batch straight into the response.
+//! Conversion between records and JSON. Neither direction builds an intermediate tree: a record is
+//! copied from the request body straight into its batch, and from its batch straight into the
+//! response.
 //!
 //! | format | key or value in a request | in a response |
 //! |---|---|---|
@@ -8,10 +9,11 @@
 //! | v2 binary | a base64 string | a base64 string |
 //! | v2 text | a string is stored as UTF-8 | a string |
 //!
-//! `null` means null in every format. JSON stored as source text is normalized first ([`protocol::canonical`]). In both
-//! directions, `key_encoding` and `value_encoding` override the format's default encoding of a string: `utf8` for its
-//! text, `base64` for its decoded bytes. A fetched record can therefore be produced again without any change to its
-//! bytes. That includes a record that was read with `decode` (see [`decoded`]).
+//! `null` means null in every format. JSON stored as source text is normalized first
+//! ([`protocol::canonical`]). In both directions, `key_encoding` and `value_encoding` override the
+//! format's default encoding of a string: `utf8` for its text, `base64` for its decoded bytes. A
+//! fetched record can therefore be produced again without any change to its bytes. That includes a
+//! record that was read with `decode` (see [`decoded`]).
 
 use super::media::MediaType;
 

@@ -1,5 +1,5 @@
-//! Parsing of JSON into records. Each record is passed to a callback while the document is still being parsed. A record
-//! needs no allocation unless it has escapes, base64 or headers.
+//! Parsing of JSON into records. Each record is passed to a callback while the document is still
+//! being parsed. A record needs no allocation unless it has escapes, base64 or headers.
 
 use super::headers::Encoding;
 use super::{BASE64, Headers, JsonRecordFormat, decoded};
@@ -78,7 +78,8 @@ struct RawJsonRecord<'a> {
     value_schema: Option<&'a RawValue>,
     #[serde(borrow, default)]
     topic: Option<&'a RawValue>,
-    // The other fields are ignored, so that a record from a fetch or a queue can be produced again unchanged.
+    // The other fields are ignored, so that a record from a fetch or a queue can be produced again
+    // unchanged.
     #[serde(default, rename = "offset")]
     _offset: Option<IgnoredAny>,
     #[serde(default, rename = "receipt")]
@@ -119,7 +120,8 @@ pub(crate) struct RecordParser<F> {
     count: usize,
     key: Vec<u8>,
     value: Vec<u8>,
-    /// The error that rejected a record. It is kept here because a JSON parser error cannot carry it.
+    /// The error that rejected a record. It is kept here because a JSON parser error cannot carry
+    /// it.
     rejection: Option<Error>,
 }
 
@@ -143,7 +145,8 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
         self.parse_document_ignoring(body, ignored)
     }
 
-    /// Parses the `records` of a document whose other fields are among `ignored`, and returns the number of records.
+    /// Parses the `records` of a document whose other fields are among `ignored`, and returns the
+    /// number of records.
     pub(crate) fn parse_document_ignoring(
         mut self,
         body: &[u8],
@@ -166,7 +169,8 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
                 continue;
             }
             let raw: RawJsonRecord<'_> = strict_json::from_slice(line).map_err(|error| {
-                // The parser sees each line as a separate document, so replace its line number with the real one.
+                // The parser sees each line as a separate document, so replace its line number with
+                // the real one.
                 let text = error.to_string();
                 let reason =
                     text.rsplit_once(" at line ").map_or(text.as_str(), |(reason, _)| reason);
@@ -261,7 +265,8 @@ impl KeyValueError {
     }
 }
 
-/// Converts a key or value to bytes, borrowing from the input where possible and otherwise writing to `scratch`.
+/// Converts a key or value to bytes, borrowing from the input where possible and otherwise writing
+/// to `scratch`.
 fn decode_bytes<'a>(
     raw: Option<&'a RawValue>,
     conversion: JsonConversion,
@@ -323,7 +328,8 @@ fn canonical_json<'a>(
     Ok(scratch)
 }
 
-/// Returns the canonical bytes of a JSON value from REST Proxy v3, so that all APIs store JSON identically.
+/// Returns the canonical bytes of a JSON value from REST Proxy v3, so that all APIs store JSON
+/// identically.
 pub(crate) fn json_bytes(json: &RawValue, depth_max: usize) -> Result<Vec<u8>, Error> {
     let mut scratch = Vec::new();
     let bytes = canonical_json(json.get(), depth_max, &mut scratch)
@@ -341,7 +347,8 @@ fn parse_time(field: &str, json: Option<&RawValue>) -> Result<Option<i64>, Error
     })
 }
 
-/// A visitor for `{"records": […]}`. It also accepts the schema fields of v2 clients and the fields of a fetched page.
+/// A visitor for `{"records": […]}`. It also accepts the schema fields of v2 clients and the fields
+/// of a fetched page.
 struct RecordsBodyVisitor<'r, F> {
     ignored: &'static [&'static str],
     reader: &'r mut RecordParser<F>,

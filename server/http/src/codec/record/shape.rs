@@ -1,11 +1,12 @@
-//! The JSON schemas of records, for the OpenAPI description only. Parsing (`read.rs`) and rendering (`write.rs`) do not
-//! use these types.
+//! The JSON schemas of records, for the OpenAPI description only. Parsing (`read.rs`) and rendering
+//! (`write.rs`) do not use these types.
 #![allow(dead_code, reason = "the fields are used only by the OpenAPI description")]
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Records to append. A fetched page is accepted unchanged; its fields other than `records` are ignored.
+/// Records to append. A fetched page is accepted unchanged; its fields other than `records` are
+/// ignored.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Records {
@@ -18,33 +19,38 @@ pub(crate) struct Records {
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Record {
-    /// The key. A string is stored as UTF-8, and other JSON as its source text. If null or omitted, the record has no
-    /// key.
+    /// The key. A string is stored as UTF-8, and other JSON as its source text. If null or omitted,
+    /// the record has no key.
     #[serde(default)]
     key: serde_json::Value,
-    /// The value. A string is stored as UTF-8, and other JSON as its source text. If null or omitted, the record is a
-    /// tombstone.
+    /// The value. A string is stored as UTF-8, and other JSON as its source text. If null or
+    /// omitted, the record is a tombstone.
     #[serde(default)]
     value: serde_json::Value,
-    /// The headers, in order; duplicate names are allowed. The short form `{"name": "value"}` is also accepted.
+    /// The headers, in order; duplicate names are allowed. The short form `{"name": "value"}` is
+    /// also accepted.
     #[serde(default)]
     headers: Vec<Header>,
     /// Milliseconds since the Unix epoch, or an RFC 3339 string. Defaults to the time of arrival.
     #[serde(default)]
     timestamp: Option<i64>,
-    /// The time before which no queue delivers the record, in the same forms. It is stored as the header `ottla-deliver-at`.
+    /// The time before which no queue delivers the record, in the same forms. It is stored as the
+    /// header `ottla-deliver-at`.
     #[serde(default)]
     deliver_at: Option<i64>,
-    /// The target partition. By default it is derived from the key, and the records without a key share one partition.
+    /// The target partition. By default it is derived from the key, and the records without a key
+    /// share one partition.
     #[serde(default)]
     partition: Option<u32>,
     /// Set to `base64` if the key is a base64 string.
     #[serde(default)]
     key_encoding: Option<Encoding>,
-    /// Set to `base64` if the value is a base64 string, or to `json` to store a JSON string or null as its source text.
+    /// Set to `base64` if the value is a base64 string, or to `json` to store a JSON string or null
+    /// as its source text.
     #[serde(default)]
     value_encoding: Option<ValueEncoding>,
-    /// With the encoding `json`, the text to store in place of `value`, provided that it is the same JSON.
+    /// With the encoding `json`, the text to store in place of `value`, provided that it is the
+    /// same JSON.
     #[serde(default)]
     value_source: Option<String>,
     /// Without a `key`, the JSON that the node encodes as the key. Otherwise it is ignored.
@@ -53,8 +59,8 @@ pub(crate) struct Record {
     /// Without a `value`, the JSON that the node encodes as the value. Otherwise it is ignored.
     #[serde(default)]
     value_schema: Option<SchemaEncoding>,
-    /// The target topic, which a transaction requires. A produce request ignores it, so that a fetched record can be
-    /// produced again unchanged.
+    /// The target topic, which a transaction requires. A produce request ignores it, so that a
+    /// fetched record can be produced again unchanged.
     #[serde(default)]
     topic: Option<String>,
     /// Ignored, so that a fetched record can be produced again unchanged.
@@ -74,7 +80,8 @@ pub(crate) struct Record {
 /// A key or value to encode with a schema of the built-in registry.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(crate) struct SchemaEncoding {
-    /// The id of the schema as a number, or its GUID as a string. Without it, `subject` and `version` select one.
+    /// The id of the schema as a number, or its GUID as a string. Without it, `subject` and
+    /// `version` select one.
     id: Option<serde_json::Value>,
     /// The subject. Defaults to `TOPIC-key` or `TOPIC-value`.
     subject: Option<String>,
@@ -140,11 +147,13 @@ pub(crate) struct OffsetOrError {
     partition: u32,
     /// The record's offset; null with `acks=none` or on an error.
     offset: Option<u64>,
-    /// For a pre-built batch, the number of records in it. `offset` is then the offset of its first record.
+    /// For a pre-built batch, the number of records in it. `offset` is then the offset of its first
+    /// record.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     records: Option<u32>,
-    /// True if the record had already been appended by the same producer or with the same idempotency key.
+    /// True if the record had already been appended by the same producer or with the same
+    /// idempotency key.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     duplicate: Option<bool>,
@@ -160,7 +169,8 @@ pub(crate) struct OffsetOrError {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     retriable: Option<bool>,
-    /// Whether the failed record was definitely not appended or its outcome is unknown. Same as in an error response.
+    /// Whether the failed record was definitely not appended or its outcome is unknown. Same as in
+    /// an error response.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     outcome: Option<String>,
@@ -236,10 +246,11 @@ pub(crate) struct Fetched {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     key_encoding: Option<Encoding>,
-    /// Any JSON if `value_encoding` is `json`, which needs `decode=json`. Otherwise a string, which is base64 if
-    /// `value_encoding` is `base64`, or null for a tombstone.
+    /// Any JSON if `value_encoding` is `json`, which needs `decode=json`. Otherwise a string, which
+    /// is base64 if `value_encoding` is `base64`, or null for a tombstone.
     value: serde_json::Value,
-    /// The encoding of the value: `base64` if it is not valid UTF-8, or `json` (only with `decode=json`). Omitted for text.
+    /// The encoding of the value: `base64` if it is not valid UTF-8, or `json` (only with
+    /// `decode=json`). Omitted for text.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     value_encoding: Option<ValueEncoding>,
@@ -247,11 +258,13 @@ pub(crate) struct Fetched {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     value_source: Option<String>,
-    /// The decoded key. Present only with `decode=schema`, for a key in the wire format of a schema registry.
+    /// The decoded key. Present only with `decode=schema`, for a key in the wire format of a schema
+    /// registry.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     key_schema: Option<SchemaDecoding>,
-    /// The decoded value. Present only with `decode=schema`, for a value in the wire format of a schema registry.
+    /// The decoded value. Present only with `decode=schema`, for a value in the wire format of a
+    /// schema registry.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     value_schema: Option<SchemaDecoding>,
@@ -303,14 +316,15 @@ pub(crate) struct V2Records {
     key_schema: Option<String>,
     /// The id of the keys' schema, in place of `key_schema`.
     key_schema_id: Option<i32>,
-    /// For the formats with schemas: the schema of the values, which is registered under `TOPIC-value`.
+    /// For the formats with schemas: the schema of the values, which is registered under
+    /// `TOPIC-value`.
     value_schema: Option<String>,
     /// The id of the values' schema, in place of `value_schema`.
     value_schema_id: Option<i32>,
 }
 
-/// A record in the REST Proxy v2 format. Depending on the content type, its key and value are JSON, base64 strings
-/// (binary) or plain strings (text).
+/// A record in the REST Proxy v2 format. Depending on the content type, its key and value are JSON,
+/// base64 strings (binary) or plain strings (text).
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct V2Record {
@@ -320,7 +334,8 @@ pub(crate) struct V2Record {
     /// The value of the record.
     #[serde(default)]
     value: serde_json::Value,
-    /// The target partition. By default it is derived from the key, and the records without a key share one partition.
+    /// The target partition. By default it is derived from the key, and the records without a key
+    /// share one partition.
     #[serde(default)]
     partition: Option<u32>,
     /// The headers, in order; duplicate names are allowed.
@@ -329,12 +344,12 @@ pub(crate) struct V2Record {
     /// Milliseconds since the Unix epoch, or an RFC 3339 string. Defaults to the time of arrival.
     #[serde(default)]
     timestamp: Option<i64>,
-    /// Overrides the content type's encoding of the key: the string is stored as its text (`utf8`) or decoded
-    /// (`base64`).
+    /// Overrides the content type's encoding of the key: the string is stored as its text (`utf8`)
+    /// or decoded (`base64`).
     #[serde(default)]
     key_encoding: Option<Encoding>,
-    /// Overrides the content type's encoding of the value: the string is stored as its text (`utf8`) or decoded
-    /// (`base64`).
+    /// Overrides the content type's encoding of the value: the string is stored as its text
+    /// (`utf8`) or decoded (`base64`).
     #[serde(default)]
     value_encoding: Option<Encoding>,
     /// Ignored, so that a fetched record can be produced again unchanged.
@@ -362,15 +377,15 @@ pub(crate) struct V2Fetched {
     topic: String,
     /// The key: JSON, or a string with the binary and text content types.
     key: serde_json::Value,
-    /// Present only if the key does not fit the content type: `utf8` if it is text but not JSON, `base64` if it is not
-    /// valid text.
+    /// Present only if the key does not fit the content type: `utf8` if it is text but not JSON,
+    /// `base64` if it is not valid text.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     key_encoding: Option<Encoding>,
     /// The value: JSON, or a string with the binary and text content types.
     value: serde_json::Value,
-    /// Present only if the value does not fit the content type: `utf8` if it is text but not JSON, `base64` if it is
-    /// not valid text.
+    /// Present only if the value does not fit the content type: `utf8` if it is text but not JSON,
+    /// `base64` if it is not valid text.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     value_encoding: Option<Encoding>,

@@ -10,7 +10,8 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
 
-/// The maximum depth of a value that is returned as JSON. Common parsers reject a response that is deeper than 128.
+/// The maximum depth of a value that is returned as JSON. Common parsers reject a response that is
+/// deeper than 128.
 const VALUE_DEPTH_MAX: usize = 100;
 
 /// A key or value in the wire format of a schema registry.
@@ -92,7 +93,8 @@ fn native_from_partition(
     buf.put_u8(b'}');
 }
 
-/// Returns valid JSON without the whitespace between its tokens, since a line break would end a line or an event.
+/// Returns valid JSON without the whitespace between its tokens, since a line break would end a
+/// line or an event.
 fn compact_json(bytes: &[u8]) -> Option<Cow<'_, str>> {
     let text = std::str::from_utf8(bytes).ok()?;
     serde_json::from_str::<IgnoredAny>(text).ok()?;
@@ -188,7 +190,8 @@ fn field_name(buf: &mut BytesMut, name: &str) {
     buf.put_slice(b"\":");
 }
 
-/// Writes a field such as `,"NAME_encoding":"utf8"`, which overrides the format's default encoding of `NAME`.
+/// Writes a field such as `,"NAME_encoding":"utf8"`, which overrides the format's default encoding
+/// of `NAME`.
 fn encoding_field(buf: &mut BytesMut, name: &str, encoding: &str) {
     buf.put_slice(b",\"");
     buf.put_slice(name.as_bytes());
@@ -209,8 +212,9 @@ fn text_field(buf: &mut BytesMut, name: &str, bytes: Option<&[u8]>) {
     }
 }
 
-/// Writes the bytes unchanged if they are valid JSON, otherwise as a string with an encoding field. One invalid record
-/// therefore does not make the whole page unreadable, and cannot be mistaken for a JSON string.
+/// Writes the bytes unchanged if they are valid JSON, otherwise as a string with an encoding field.
+/// One invalid record therefore does not make the whole page unreadable, and cannot be mistaken for
+/// a JSON string.
 fn json_field(buf: &mut BytesMut, name: &str, bytes: &[u8]) {
     let text = std::str::from_utf8(bytes).ok();
     if text.is_some_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok()) {
@@ -224,8 +228,8 @@ fn json_field(buf: &mut BytesMut, name: &str, bytes: &[u8]) {
     }
 }
 
-/// Writes the headers in the format of Karapace and the Strimzi bridge. The field is omitted if there are no headers,
-/// because other v2 clients do not know it.
+/// Writes the headers in the format of Karapace and the Strimzi bridge. The field is omitted if
+/// there are no headers, because other v2 clients do not know it.
 fn v2_headers(buf: &mut BytesMut, record: &RecordRef<'_>) {
     let mut prefix: &[u8] = b",\"headers\":[{\"key\":";
     for (name, value) in record.headers() {

@@ -29,7 +29,8 @@ pub(super) enum Fetches {
     /// The server fetches the records, and the member receives them with `GET …/records`.
     #[default]
     Server,
-    /// The member fetches from its partitions directly. It must send heartbeats and acknowledge generations.
+    /// The member fetches from its partitions directly. It must send heartbeats and acknowledge
+    /// generations.
     Client,
 }
 
@@ -55,37 +56,41 @@ pub(super) struct NewMember {
     /// Exclude topics whose full name matches this pattern from the subscription.
     #[schema(max_length = 1024, example = "orders-test-.*")]
     exclude_pattern: Option<String>,
-    /// Manually assign exactly these partitions, instead of sharing a subscription with other members.
+    /// Manually assign exactly these partitions, instead of sharing a subscription with other
+    /// members.
     #[schema(max_items = 4000)]
     partitions: Option<Vec<PlaceView>>,
-    /// The preferred assignor: `sticky`, `roundrobin` or `range`. The group uses the one that most members prefer, or
-    /// `sticky` if no member has a preference.
+    /// The preferred assignor: `sticky`, `roundrobin` or `range`. The group uses the one that most
+    /// members prefer, or `sticky` if no member has a preference.
     #[schema(example = "sticky")]
     assignor: Option<String>,
-    /// How long the member may go without a heartbeat before it is removed, in milliseconds. Defaults to 45000.
+    /// How long the member may go without a heartbeat before it is removed, in milliseconds.
+    /// Defaults to 45000.
     #[schema(minimum = 100, maximum = 3_600_000)]
     session_timeout_ms: Option<u32>,
-    /// How long the member may take to release revoked partitions, in milliseconds. Defaults to 60000.
+    /// How long the member may take to release revoked partitions, in milliseconds. Defaults
+    /// to 60000.
     #[schema(minimum = 100, maximum = 2_147_483_647)]
     rebalance_timeout_ms: Option<u32>,
-    /// A static member name that is stable across restarts. A member that rejoins with the same name takes over the
-    /// previous assignment without a rebalance.
+    /// A static member name that is stable across restarts. A member that rejoins with the same
+    /// name takes over the previous assignment without a rebalance.
     #[schema(max_length = 255)]
     instance_id: Option<String>,
-    /// Where to start in partitions without a committed offset. The default, `latest`, starts at the end offset at the
-    /// time of the join and stores that offset for the group. Partitions created later are read from their first
-    /// record.
+    /// Where to start in partitions without a committed offset. The default, `latest`, starts at
+    /// the end offset at the time of the join and stores that offset for the group. Partitions
+    /// created later are read from their first record.
     #[schema(inline)]
     auto_offset_reset: Option<OffsetReset>,
-    /// Whether each request for records commits the previous delivery. Applies only to `delivery: server`.
+    /// Whether each request for records commits the previous delivery. Applies only to
+    /// `delivery: server`.
     auto_commit: bool,
     /// Whether the member fetches its records itself or the server fetches them for it.
     delivery: Fetches,
     /// A human-readable name for the client.
     #[schema(max_length = 255)]
     client_id: String,
-    /// The member's id; generated if omitted. If the id is in use, the join is rejected with 409 and that member's
-    /// unconfirmed records are delivered again.
+    /// The member's id; generated if omitted. If the id is in use, the join is rejected with 409
+    /// and that member's unconfirmed records are delivered again.
     #[schema(max_length = 255)]
     member_id: Option<String>,
 }
@@ -117,8 +122,8 @@ pub(super) struct Share {
     generation: u32,
     /// The partitions that the member may read.
     assigned: Vec<PlaceView>,
-    /// The partitions that the member must stop reading. It can commit offsets for them until it acknowledges the
-    /// generation.
+    /// The partitions that the member must stop reading. It can commit offsets for them until it
+    /// acknowledges the generation.
     revoke: Vec<PlaceView>,
     /// The partitions that the member will receive once other members have released them.
     awaited: Vec<PlaceView>,
@@ -139,7 +144,8 @@ pub(super) struct Member {
     /// The member's partition assignment.
     #[serde(flatten)]
     share: Share,
-    /// The subscribed topics that do not exist. The member reads them once they are created. Omitted if there are none.
+    /// The subscribed topics that do not exist. The member reads them once they are created.
+    /// Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unknown_topics: Vec<String>,
 }
@@ -166,7 +172,8 @@ impl NewMember {
         let requested = apply_exclusion(requested, self.exclude_pattern.as_deref())?;
         let mut settings = BTreeMap::new();
         if let (Fetches::Client, Some(reset)) = (self.delivery, self.auto_offset_reset) {
-            // A member that fetches for itself chooses its own start offset, unless it specifies a reset policy.
+            // A member that fetches for itself chooses its own start offset, unless it specifies a
+            // reset policy.
             settings.insert(AUTO_OFFSET_RESET.to_owned(), reset.as_str().to_owned());
         }
         let timeout = |ms: Option<u32>| ms.map(|ms| Duration::from_millis(u64::from(ms)));
@@ -189,9 +196,9 @@ impl NewMember {
 
 /// Joins a consumer group.
 ///
-/// The member is removed after `session_timeout_ms` without a heartbeat, or when it leaves with `DELETE`. With
-/// `delivery: server`, it receives records with `GET …/records`, which also counts as a heartbeat. With `delivery:
-/// client`, it must send heartbeats explicitly.
+/// The member is removed after `session_timeout_ms` without a heartbeat, or when it leaves with
+/// `DELETE`. With `delivery: server`, it receives records with `GET …/records`, which also counts
+/// as a heartbeat. With `delivery: client`, it must send heartbeats explicitly.
 #[utoipa::path(
     post, path = "/v1/groups/{group}/members", tag = "groups",
     params(("group" = String, Path, description = "The group; created if it does not exist"), TimeParams),

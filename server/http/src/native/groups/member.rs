@@ -17,7 +17,8 @@ use server_core::error::{Error, ErrorKind};
 use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
 
-/// A new subscription for a member. Specify exactly one of `topics`, `topic_pattern` and `partitions`.
+/// A new subscription for a member. Specify exactly one of `topics`, `topic_pattern` and
+/// `partitions`.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct OtherWish {
@@ -39,8 +40,8 @@ pub(super) struct OtherWish {
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Beat {
-    /// The generation to acknowledge. The member confirms that it has stopped reading the partitions that this
-    /// generation revoked.
+    /// The generation to acknowledge. The member confirms that it has stopped reading the
+    /// partitions that this generation revoked.
     generation: Option<u32>,
     /// How long to wait for an assignment change before responding, in milliseconds.
     #[schema(minimum = 0, maximum = 30000)]
@@ -52,8 +53,8 @@ pub(super) struct Beat {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct LeaveParams {
-    /// Whether the last delivery of a member with `auto_commit` is committed; true if omitted. Pass false if its records
-    /// were not all processed.
+    /// Whether the last delivery of a member with `auto_commit` is committed; true if omitted. Pass
+    /// false if its records were not all processed.
     commit: Option<bool>,
     /// The timeout of the request in milliseconds, at most 120000; 30000 if omitted.
     #[param(minimum = 0, maximum = 120_000)]

@@ -1,5 +1,5 @@
-//! Group membership that is tied to a connection. The node sends heartbeats for the member regardless of how fast the
-//! client reads, and removes the member when the connection closes.
+//! Group membership that is tied to a connection. The node sends heartbeats for the member
+//! regardless of how fast the client reads, and removes the member when the connection closes.
 
 use crate::state::HttpState;
 use server_broker::Heartbeat;
@@ -19,7 +19,8 @@ pub(super) struct Membership {
     pub(super) group: GroupName,
     /// The id of the member that represents the connection.
     pub(super) member: MemberId,
-    /// Whether the member leaves when its connection closes. If false, it may reconnect within its session timeout.
+    /// Whether the member leaves when its connection closes. If false, it may reconnect within its
+    /// session timeout.
     pub(super) leave_on_close: bool,
 }
 
@@ -38,7 +39,8 @@ impl Membership {
         token.drop_guard()
     }
 
-    /// Sends heartbeats until the member no longer exists. The member's next poll reports that to the client.
+    /// Sends heartbeats until the member no longer exists. The member's next poll reports that to
+    /// the client.
     async fn heartbeat_loop(&self, state: &HttpState, interval: Duration) {
         loop {
             sleep(interval).await;

@@ -1,4 +1,5 @@
-//! Consumer groups in the native API, under `/v1/groups`. Each member is an HTTP resource that every node can serve.
+//! Consumer groups in the native API, under `/v1/groups`. Each member is an HTTP resource that
+//! every node can serve.
 //!
 //! ```text
 //!   group      list, describe, delete, lag

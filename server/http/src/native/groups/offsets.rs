@@ -1,5 +1,5 @@
-//! `GET`, `PUT` and `DELETE /v1/groups/{group}/offsets`, and `POST …/members/{member}/offsets`: a group's committed
-//! offsets.
+//! `GET`, `PUT` and `DELETE /v1/groups/{group}/offsets`, and `POST …/members/{member}/offsets`: a
+//! group's committed offsets.
 
 use crate::auth::RequestPrincipal;
 use crate::extract::document::JsonBody;
@@ -46,7 +46,8 @@ pub(super) struct Commit {
     /// The offsets to store.
     #[schema(min_items = 1)]
     offsets: Vec<CommitIn>,
-    /// The committing member. If omitted, the commit is accepted only for partitions that are not assigned to a member.
+    /// The committing member. If omitted, the commit is accepted only for partitions that are not
+    /// assigned to a member.
     #[serde(default)]
     member_id: Option<String>,
     /// The generation that the member has acknowledged. If omitted, the generation is not checked.
@@ -58,7 +59,8 @@ pub(super) struct Commit {
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct MemberCommit {
-    /// The offsets to store. Defaults to the offsets after all records that the member has received.
+    /// The offsets to store. Defaults to the offsets after all records that the member has
+    /// received.
     offsets: Option<Vec<CommitIn>>,
     /// The generation that the member has acknowledged.
     generation: Option<u32>,
@@ -111,7 +113,8 @@ pub(in crate::native) fn validate_offsets(
     Ok(offsets)
 }
 
-/// Returns the partitions in which a group has committed offsets, of the topics that the caller may describe.
+/// Returns the partitions in which a group has committed offsets, of the topics that the caller may
+/// describe.
 pub(super) async fn visible_partitions(
     state: &HttpState,
     principal: &RequestPrincipal,
@@ -124,8 +127,8 @@ pub(super) async fn visible_partitions(
 
 /// Returns a group's committed offsets.
 ///
-/// If a transaction is about to change one of them, the request waits briefly for it to end, and then fails with the
-/// retriable error 50309.
+/// If a transaction is about to change one of them, the request waits briefly for it to end, and
+/// then fails with the retriable error 50309.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/offsets", tag = "groups",
     params(("group" = String, Path, description = "The group"), PartitionFilterParams),

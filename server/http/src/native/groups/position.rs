@@ -1,4 +1,5 @@
-//! `GET` and `POST /v1/groups/{group}/members/{member}/positions`: reading and changing a member's positions.
+//! `GET` and `POST /v1/groups/{group}/members/{member}/positions`: reading and changing a member's
+//! positions.
 
 use crate::auth::RequestPrincipal;
 use crate::codec::offset;
@@ -29,7 +30,8 @@ struct Position {
     topic: String,
     /// The number of the partition within its topic.
     partition: u32,
-    /// The next offset to read; null if the member has not started reading and no offset is committed.
+    /// The next offset to read; null if the member has not started reading and no offset is
+    /// committed.
     offset: Option<u64>,
 }
 

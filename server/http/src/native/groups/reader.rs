@@ -1,5 +1,5 @@
-//! The page loop of a group stream. It polls for the records of the connection's member and tracks the client's
-//! progress.
+//! The page loop of a group stream. It polls for the records of the connection's member and tracks
+//! the client's progress.
 
 use super::join::Share;
 use crate::auth::RequestPrincipal;
@@ -32,7 +32,8 @@ use tokio_util::sync::DropGuard;
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of an offset commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum size of an event id. The client sends the id back in a request header, whose size is limited.
+/// The maximum size of an event id. The client sends the id back in a request header, whose size is
+/// limited.
 const ID_BYTES_MAX: usize = 16 * 1024;
 
 /// The state of a running group stream.
@@ -49,7 +50,8 @@ pub(super) struct GroupStream {
     pub(super) reported: Option<MemberAssignment>,
     /// The positions delivered on this connection, for the partitions currently assigned.
     pub(super) position: StreamPosition<EventIdPartition>,
-    /// The positions from the client's last event id, for partitions that have not been assigned to the member since.
+    /// The positions from the client's last event id, for partitions that have not been assigned to
+    /// the member since.
     pub(super) resume_from: StreamPosition<EventIdPartition>,
     /// The auto-commit state, or `None` if auto-commit is off.
     pub(super) auto_commit: Option<AutoCommit>,
@@ -78,8 +80,8 @@ pub(super) struct GroupStream {
 pub(super) struct AutoCommit {
     committed: BTreeMap<EventIdPartition, u64>,
     last_commit: Instant,
-    /// The connection's flush count when pages were handed to it, and the positions after those pages, which may not be
-    /// written yet.
+    /// The connection's flush count when pages were handed to it, and the positions after those
+    /// pages, which may not be written yet.
     unwritten: Option<(u64, StreamPosition<EventIdPartition>)>,
     /// The positions after the pages that are known to be written.
     written: StreamPosition<EventIdPartition>,
@@ -144,8 +146,8 @@ impl GroupStream {
         self.framing.end_chunk(reason).map(|last| (last, self))
     }
 
-    /// Returns the next page. The stream's position advances only once the page is complete, so the same records are
-    /// requested again after a failure.
+    /// Returns the next page. The stream's position advances only once the page is complete, so the
+    /// same records are requested again after a failure.
     async fn next_chunk(&mut self) -> Result<Bytes, Error> {
         let commit_pending = self.commit_written().await?;
         let heartbeat = self.state.limits.heartbeat;
@@ -202,7 +204,8 @@ impl GroupStream {
         })
     }
 
-    /// Renders as many polled records as fit. Returns the page and the next offset of each partition.
+    /// Renders as many polled records as fit. Returns the page and the next offset of each
+    /// partition.
     fn render_page(&self, polled: &Polled, decoded: &Decoded) -> Result<(Page, Vec<u64>), Error> {
         self.principal.check_polled(&self.state, polled)?;
         let mut page = Page {
@@ -249,7 +252,8 @@ impl GroupStream {
                     });
                 });
             let end = PageEnd::empty_if_busy(filled, found.from, page.records)?;
-            // The position also passes holes, such as transaction markers, so that the lag reaches 0.
+            // The position also passes holes, such as transaction markers, so that the lag
+            // reaches 0.
             if end.next > found.from {
                 page.position.0.insert(key, end.next);
                 page.records += end.records;
@@ -279,9 +283,9 @@ impl GroupStream {
         }
     }
 
-    /// Seeks the member to this connection's positions after a coordinator change, and returns whether a seek was
-    /// needed. A new coordinator starts from the committed offsets, which may be far behind if the client has confirmed
-    /// nothing.
+    /// Seeks the member to this connection's positions after a coordinator change, and returns
+    /// whether a seek was needed. A new coordinator starts from the committed offsets, which may be
+    /// far behind if the client has confirmed nothing.
     async fn seek_after_failover(
         &mut self,
         assignment: &MemberAssignment,
@@ -298,14 +302,16 @@ impl GroupStream {
         }
         match self.state.broker.groups().seek(&self.group, &self.member, targets).await {
             Ok(()) => self.coordinator_term = Some(coordinator_term),
-            // A partition was just reassigned. The next poll returns the new assignment, and the seek is retried.
+            // A partition was just reassigned. The next poll returns the new assignment, and the
+            // seek is retried.
             Err(error) if error.kind == ErrorKind::NotOwner => {}
             Err(error) => return Err(error),
         }
         Ok(true)
     }
 
-    /// Commits the positions from the client's last event id, for the partitions now assigned to the member.
+    /// Commits the positions from the client's last event id, for the partitions now assigned to
+    /// the member.
     async fn commit_resumed(&self, assignment: &MemberAssignment) -> Result<(), Error> {
         let resumed: Vec<(TopicPartition, u64)> = self
             .resume_from
@@ -330,7 +336,8 @@ impl GroupStream {
         self.commit(offsets).await
     }
 
-    /// Commits the written pages if auto-commit is on and a commit is due. Returns whether a commit is still pending.
+    /// Commits the written pages if auto-commit is on and a commit is due. Returns whether a commit
+    /// is still pending.
     async fn commit_written(&mut self) -> Result<bool, Error> {
         let Some(auto_commit) = &mut self.auto_commit else { return Ok(false) };
         let flushes = self.tracker.flushes();
@@ -387,8 +394,9 @@ impl GroupStream {
     }
 }
 
-/// Returns whether a client can have received the records before offset `next`. An event id beyond the high watermark
-/// comes from an earlier topic with the same name, or is fabricated, so it acknowledges nothing.
+/// Returns whether a client can have received the records before offset `next`. An event id beyond
+/// the high watermark comes from an earlier topic with the same name, or is fabricated, so it
+/// acknowledges nothing.
 fn is_within_log(next: u64, tail: &LogEnds) -> bool {
     next <= tail.high_watermark
 }

@@ -1,7 +1,7 @@
 //! `GET /v1/groups/{group}/members/{member}/records`: polling for a member's records.
 //!
-//! A delivery has a number. A client confirms a delivery by sending that number with its next request. An older number
-//! means that a response was lost, and those records are delivered again.
+//! A delivery has a number. A client confirms a delivery by sending that number with its next
+//! request. An older number means that a response was lost, and those records are delivered again.
 
 use crate::auth::RequestPrincipal;
 use crate::codec::media::MediaType;
@@ -41,21 +41,22 @@ pub(super) struct PollParams {
     /// How long to wait for the first record, in milliseconds. Defaults to 0.
     #[param(minimum = 0, maximum = 30000)]
     wait_ms: Option<u64>,
-    /// Maximum bytes of batches, measured as stored. At least one batch is returned. Defaults to 1048576.
+    /// Maximum bytes of batches, measured as stored. At least one batch is returned. Defaults
+    /// to 1048576.
     #[param(minimum = 1, maximum = 67_108_864)]
     max_bytes: Option<usize>,
     /// Maximum number of records to return.
     #[param(minimum = 1)]
     max_records: Option<u64>,
-    /// The number of the last delivery that the client received. If the server has made a later delivery, that one was
-    /// lost and its records are delivered again. If omitted, the last delivery counts as received if its response was
-    /// written completely.
+    /// The number of the last delivery that the client received. If the server has made a later
+    /// delivery, that one was lost and its records are delivered again. If omitted, the last
+    /// delivery counts as received if its response was written completely.
     delivery: Option<u64>,
-    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may be slightly behind the
-    /// leader. In every other case the leader serves the read.
+    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may
+    /// be slightly behind the leader. In every other case the leader serves the read.
     rack: Option<String>,
-    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
-    /// wire format of the node's schema registry.
+    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and
+    /// `value_schema` to records in the wire format of the node's schema registry.
     #[param(inline)]
     decode: Option<Decode>,
 }
@@ -93,8 +94,9 @@ impl PollParams {
 
 /// Polls for records from the partitions assigned to a member.
 ///
-/// The request counts as a heartbeat and takes part in rebalances. If the member joined with `auto_commit`, it also
-/// commits the previous delivery. Responds as soon as records are available, or without records after `wait_ms`.
+/// The request counts as a heartbeat and takes part in rebalances. If the member joined with
+/// `auto_commit`, it also commits the previous delivery. Responds as soon as records are available,
+/// or without records after `wait_ms`.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/members/{member}/records", tag = "groups",
     params(

@@ -28,8 +28,8 @@ pub(super) struct Reset {
     /// Reset all partitions of these topics.
     #[serde(default)]
     topics: Vec<String>,
-    /// Reset these partitions. If neither topics nor partitions are given, the reset covers all committed offsets in
-    /// topics that the caller may describe.
+    /// Reset these partitions. If neither topics nor partitions are given, the reset covers all
+    /// committed offsets in topics that the caller may describe.
     #[serde(default)]
     partitions: Vec<PlaceView>,
     /// Report the result without changing any offsets.
@@ -104,7 +104,8 @@ impl Target {
     }
 }
 
-/// Parses an ISO 8601 duration such as `P1DT2H`. A day is 24 hours. Months are rejected because their length varies.
+/// Parses an ISO 8601 duration such as `P1DT2H`. A day is 24 hours. Months are rejected because
+/// their length varies.
 fn parse_duration(text: &str) -> Option<Duration> {
     let span: jiff::Span = text.parse().ok()?;
     let days = jiff::SpanRelativeTo::days_are_24_hours();

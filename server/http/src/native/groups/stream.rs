@@ -1,14 +1,15 @@
-//! `GET /v1/groups/{group}/records`: a stream whose connection is a member of the group while it is open.
+//! `GET /v1/groups/{group}/records`: a stream whose connection is a member of the group while it is
+//! open.
 //!
 //! ```text
 //!   join ── poll ── page ── connection ── poll ── …        in parallel: heartbeats, until the connection closes
 //!                    └ event ids: the client's position
 //! ```
 //!
-//! Data written to a connection may never be read by the client. The group's offsets therefore advance only when the
-//! client confirms records, either by reconnecting with `Last-Event-ID` or by committing as the member that the stream
-//! reports. With `auto_commit`, a page is committed once it has been written to the connection, so records in transit
-//! can be lost.
+//! Data written to a connection may never be read by the client. The group's offsets therefore
+//! advance only when the client confirms records, either by reconnecting with `Last-Event-ID` or by
+//! committing as the member that the stream reports. With `auto_commit`, a page is committed once
+//! it has been written to the connection, so records in transit can be lost.
 
 use super::membership::Membership;
 use super::reader::{AutoCommit, GroupStream};
@@ -37,8 +38,8 @@ use std::time::Duration;
 use utoipa::IntoParams;
 
 const OFFERED: &[MediaType] = &[MediaType::EventStream, MediaType::Ndjson];
-/// The default session timeout. The node sends a heartbeat every third of it, regardless of how fast the client reads.
-/// If the node dies, the member's partitions are reassigned after this time.
+/// The default session timeout. The node sends a heartbeat every third of it, regardless of how
+/// fast the client reads. If the node dies, the member's partitions are reassigned after this time.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const MEMBER_ID: HeaderName = HeaderName::from_static("member-id");
 
@@ -57,7 +58,8 @@ pub(super) struct StreamParams {
     /// Where to start in partitions without a committed offset. Defaults to `latest`.
     #[param(inline)]
     auto_offset_reset: Option<OffsetReset>,
-    /// Whether a page is committed once it has been completely written to the connection. Defaults to false.
+    /// Whether a page is committed once it has been completely written to the connection. Defaults
+    /// to false.
     auto_commit: Option<bool>,
     /// Maximum bytes of batches per page, measured as stored. Defaults to 1048576.
     #[param(minimum = 1, maximum = 67_108_864)]
@@ -65,22 +67,24 @@ pub(super) struct StreamParams {
     /// The number of records after which the stream ends.
     #[param(minimum = 1)]
     max_records: Option<u64>,
-    /// Resume the stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
+    /// Resume the stream after this event, for clients that cannot send `Last-Event-ID`. The header
+    /// takes precedence.
     #[param(example = "orders/0:41")]
     last_event_id: Option<String>,
     /// A human-readable name for the client.
     client_id: Option<String>,
-    /// A static member name. A client that reconnects with it within the session timeout keeps its assignment without a
-    /// rebalance.
+    /// A static member name. A client that reconnects with it within the session timeout keeps its
+    /// assignment without a rebalance.
     instance_id: Option<String>,
-    /// How long the member stays in the group after its node dies, in milliseconds. Defaults to 10000.
+    /// How long the member stays in the group after its node dies, in milliseconds. Defaults
+    /// to 10000.
     #[param(minimum = 100, maximum = 3_600_000)]
     session_timeout_ms: Option<u32>,
-    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may be slightly behind the
-    /// leader. In every other case the leader serves the read.
+    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may
+    /// be slightly behind the leader. In every other case the leader serves the read.
     rack: Option<String>,
-    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
-    /// wire format of the node's schema registry.
+    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and
+    /// `value_schema` to records in the wire format of the node's schema registry.
     #[param(inline)]
     decode: Option<Decode>,
 }
@@ -102,10 +106,11 @@ impl FromRequestParts<HttpState> for StreamConnection {
 
 /// Streams a group's records; the connection is a member of the group while it is open.
 ///
-/// Each event id holds the stream's position so far (`orders/0:41,orders/1:7`). Reconnecting with the last id in
-/// `Last-Event-ID` commits that position and resumes after it. `event: member` gives the member's id, with which the
-/// client can commit through `POST …/members/{member}/offsets`. `event: assignment` lists the assigned partitions.
-/// `event: error` and `event: end` give the reason why the stream ends.
+/// Each event id holds the stream's position so far (`orders/0:41,orders/1:7`). Reconnecting with
+/// the last id in `Last-Event-ID` commits that position and resumes after it. `event: member` gives
+/// the member's id, with which the client can commit through `POST …/members/{member}/offsets`.
+/// `event: assignment` lists the assigned partitions. `event: error` and `event: end` give the
+/// reason why the stream ends.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/records", tag = "groups",
     params(
@@ -141,7 +146,8 @@ pub(super) async fn stream(
     let source = state.broker.replicas().read_source(query.rack.as_deref());
     let join = principal.attach_origin(query.into_join(group.clone())?);
     principal.authorize_subscription(&state, &join.subscription)?;
-    // A static member stays in the group after a disconnect, so that it can return to its assignment.
+    // A static member stays in the group after a disconnect, so that it can return to its
+    // assignment.
     let leave_on_close = join.instance.is_none();
     let joined = state.broker.groups().join(join, state.deadline(None)?).await?;
     let Joined { member, heartbeat_interval, .. } = joined;
@@ -199,7 +205,8 @@ impl StreamParams {
             delivery: Delivery::Server,
             session_timeout: Some(session_timeout.unwrap_or(SESSION_TIMEOUT)),
             rebalance_timeout: None,
-            // The broker would commit every delivery, but only the stream's reader knows which ones reached the client.
+            // The broker would commit every delivery, but only the stream's reader knows which ones
+            // reached the client.
             auto_commit: false,
             auto_offset_reset: self.auto_offset_reset.unwrap_or_default(),
             settings: BTreeMap::new(),

@@ -26,10 +26,12 @@ use utoipa::ToSchema;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct QueueDefinition {
-    /// All topics that the queue reads. Any other topic is removed, with its progress. `PUT` requires this field.
+    /// All topics that the queue reads. Any other topic is removed, with its progress. `PUT`
+    /// requires this field.
     #[schema(max_items = 100)]
     topics: Option<Vec<String>>,
-    /// Topics to add, whatever else the queue reads. `PATCH` accepts this field instead of `topics`.
+    /// Topics to add, whatever else the queue reads. `PATCH` accepts this field instead of
+    /// `topics`.
     #[schema(max_items = 100)]
     add_topics: Option<Vec<String>>,
     /// Topics to remove, with their progress. `PATCH` accepts this field instead of `topics`.
@@ -50,7 +52,8 @@ pub(super) struct QueueDefinition {
     /// The maximum number of locked records per partition. Defaults to 2000.
     #[schema(minimum = 1, maximum = 10_000)]
     locks_max: Option<u64>,
-    /// The delay before the second delivery, in milliseconds. It doubles with each further delivery. Defaults to 0.
+    /// The delay before the second delivery, in milliseconds. It doubles with each further
+    /// delivery. Defaults to 0.
     #[schema(maximum = 604_800_000)]
     backoff_ms: Option<u64>,
     /// The upper bound of the back-off, in milliseconds. Defaults to 3600000.
@@ -59,10 +62,12 @@ pub(super) struct QueueDefinition {
     /// How long after its timestamp a record is first delivered, in milliseconds. Defaults to 0.
     #[schema(maximum = 31_622_400_000_u64)]
     delay_ms: Option<u64>,
-    /// An existing topic that gets a copy of each dead record. An empty name means none, which is the default.
+    /// An existing topic that gets a copy of each dead record. An empty name means none, which is
+    /// the default.
     #[serde(default, deserialize_with = "null_as_empty")]
     dead_letter_topic: Option<String>,
-    /// Whether a record waits until the earlier records with its key are acknowledged or dead. Defaults to false.
+    /// Whether a record waits until the earlier records with its key are acknowledged or dead.
+    /// Defaults to false.
     order_by_key: Option<bool>,
     /// Settings by their names in Kafka's group configuration. Null restores a default.
     #[schema(value_type = Option<BTreeMap<String, Option<String>>>)]
@@ -99,8 +104,9 @@ impl QueueDefinition {
         Ok(changes)
     }
 
-    /// Returns the change that sets the given fields, if the caller may read all topics before and after it, and write
-    /// to the dead-letter topic. `defaults` are the settings to restore unless they are given.
+    /// Returns the change that sets the given fields, if the caller may read all topics before and
+    /// after it, and write to the dead-letter topic. `defaults` are the settings to restore unless
+    /// they are given.
     fn authorized_edit(
         &self,
         state: &HttpState,
@@ -146,8 +152,8 @@ impl QueueDefinition {
 
 /// Creates a queue, or replaces its topics and settings.
 ///
-/// Absent settings get their defaults. Those that have no field of their own are replaced only if `overrides` is given.
-/// The queue keeps its progress in the topics that it already reads.
+/// Absent settings get their defaults. Those that have no field of their own are replaced only if
+/// `overrides` is given. The queue keeps its progress in the topics that it already reads.
 #[utoipa::path(
     put, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueDefinition,

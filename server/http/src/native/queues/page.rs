@@ -1,5 +1,5 @@
-//! The response to a receive. Its records are already locked, so each one is either rendered or given back, and none
-//! keeps the others out of the response.
+//! The response to a receive. Its records are already locked, so each one is either rendered or
+//! given back, and none keeps the others out of the response.
 
 use crate::codec::decompress::{self, RecordDecodeError};
 use crate::codec::record::{Decodings, native_with_topic};
@@ -18,8 +18,8 @@ use server_core::error::{Error, ErrorKind};
 use server_core::queue::DeliveryReceipt;
 use std::fmt::Write;
 
-/// A record is sure to fit only into a budget of this many times its size, because JSON can grow it sixfold and
-/// its decompressed batch is charged too.
+/// A record is sure to fit only into a budget of this many times its size, because JSON can grow it
+/// sixfold and its decompressed batch is charged too.
 const OVERSIZE_FACTOR: usize = 16;
 
 /// A response under construction, and the deliveries that it omits.
@@ -28,7 +28,8 @@ pub(super) struct QueuePage {
     pub(super) records: u64,
     /// The records for which this response has no room. Their deliveries must not count.
     pub(super) postponed: Vec<DeliveryReceipt>,
-    /// The records that may not fit into any response. Their deliveries count, or they would block the queue forever.
+    /// The records that may not fit into any response. Their deliveries count, or they would block
+    /// the queue forever.
     pub(super) failed: Vec<DeliveryReceipt>,
     /// Why the last record was omitted.
     error: Option<Error>,
@@ -37,7 +38,8 @@ pub(super) struct QueuePage {
 }
 
 impl QueuePage {
-    /// Starts a response. It fails if the budget is exhausted, so that no records are locked in vain.
+    /// Starts a response. It fails if the budget is exhausted, so that no records are locked in
+    /// vain.
     pub(super) fn new(budget: &Budget, limits: &Limits) -> Result<Self, Error> {
         const PREFIX: &[u8] = b"{\"records\":[";
         let mut buf = ResponseBuffer::new(budget);
@@ -172,7 +174,8 @@ impl QueuePage {
     }
 }
 
-/// Returns the records in the form that the schema decoder takes. It does not use the ends of the log.
+/// Returns the records in the form that the schema decoder takes. It does not use the ends of the
+/// log.
 fn as_fetched(acquired: &Acquired) -> Fetched {
     let tail = LogEnds { log_start: 0, high_watermark: 0, leader: NodeId(0), leader_epoch: 0 };
     Fetched { from: 0, batches: acquired.batches.clone(), tail }

@@ -36,7 +36,8 @@ pub(super) struct ImportParams {
     /// The `version` that the progress had there before it was exported.
     #[param(max_length = 64)]
     version: Option<String>,
-    /// Replaces the progress although workers have received records in this cluster. They must hold none now.
+    /// Replaces the progress although workers have received records in this cluster. They must hold
+    /// none now.
     rewind: Option<bool>,
     /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
@@ -79,8 +80,8 @@ pub(super) async fn status(
 
 /// Exports the state of every record of a queue in one partition.
 ///
-/// Intended for backups and mirrors. The format is opaque, and every later release can import it. The caller also needs
-/// `Read` on the topic. Requires feature level 4.
+/// Intended for backups and mirrors. The format is opaque, and every later release can import it.
+/// The caller also needs `Read` on the topic. Requires feature level 4.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/progress/{topic}/{partition}", tag = "queues",
     params(QueuePath, TopicPath, ("partition" = u32, Path, description = "The partition"), ExportParams),
@@ -110,8 +111,9 @@ pub(super) async fn export(
 
 /// Replaces the progress of a queue in one partition with an exported one.
 ///
-/// Intended for backups and mirrors, whose partitions have the offsets of their source. Records that were locked are ready
-/// again, and those that the partition does not have yet count as unread. Requires feature level 4.
+/// Intended for backups and mirrors, whose partitions have the offsets of their source. Records
+/// that were locked are ready again, and those that the partition does not have yet count as
+/// unread. Requires feature level 4.
 #[utoipa::path(
     put, path = "/v1/queues/{queue}/progress/{topic}/{partition}", tag = "queues",
     params(QueuePath, TopicPath, ("partition" = u32, Path, description = "The partition"), ImportParams),

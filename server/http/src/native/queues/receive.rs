@@ -25,7 +25,8 @@ use tokio::time::Instant;
 use utoipa::{IntoParams, ToSchema};
 
 const DEFAULT_BYTES: usize = 1 << 20;
-/// How long a response waits for other records to be settled. It is short, because the locks of its own are running.
+/// How long a response waits for other records to be settled. It is short, because the locks of its
+/// own are running.
 const SETTLE_TIMEOUT_MS: u64 = 5000;
 
 /// The query parameters of a receive.
@@ -33,8 +34,8 @@ const SETTLE_TIMEOUT_MS: u64 = 5000;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ReceiveParams {
-    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
-    /// wire format of the node's schema registry.
+    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and
+    /// `value_schema` to records in the wire format of the node's schema registry.
     #[param(inline)]
     decode: Option<Decode>,
     /// The timeout of `ack` in milliseconds. Defaults to 5000.
@@ -49,7 +50,8 @@ pub(super) struct QueueReceive {
     /// The maximum number of records. Defaults to 1.
     #[schema(minimum = 1, maximum = 1000)]
     max: Option<usize>,
-    /// The size of keys, values and headers at which no more records are added. Defaults to 1048576.
+    /// The size of keys, values and headers at which no more records are added. Defaults
+    /// to 1048576.
     #[schema(minimum = 1, maximum = 8_388_608)]
     max_bytes: Option<usize>,
     /// How long to wait for the first record, in milliseconds. Defaults to 0.
@@ -107,8 +109,8 @@ impl QueueReceive {
 
 /// Receives records and locks them.
 ///
-/// Responds as soon as records are available, or without records after `wait_ms`. A record that is not acknowledged
-/// before its lock ends is delivered again.
+/// Responds as soon as records are available, or without records after `wait_ms`. A record that is
+/// not acknowledged before its lock ends is delivered again.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/receive", tag = "queues", params(QueuePath, ReceiveParams),
     request_body = QueueReceive,
@@ -131,7 +133,8 @@ pub(super) async fn receive(
     let mut page = QueuePage::new(&budget, &state.limits)?;
 
     let acknowledging = queues.settle(&queue, &receipts, &Disposition::Acknowledge, deadline);
-    // The acknowledgements share a replication round with the receive, unless they decide what it gets.
+    // The acknowledgements share a replication round with the receive, unless they decide what it
+    // gets.
     let acks;
     let mut result;
     if queue.settings.order_by_key {
@@ -149,7 +152,8 @@ pub(super) async fn receive(
             result = fill(&state, &principal, &name, parameters, query.decode, &mut page).await;
         }
     }
-    // An error would deny that the acknowledgements took effect. If it persists, the next request reports it.
+    // An error would deny that the acknowledgements took effect. If it persists, the next request
+    // reports it.
     if receipts.is_empty() {
         result?;
     }
@@ -164,8 +168,8 @@ pub(super) async fn receive(
     Ok(json(body))
 }
 
-/// Receives records into `page`. A long poll starts again when the queue's topics change, because the caller must be
-/// authorized for the new ones.
+/// Receives records into `page`. A long poll starts again when the queue's topics change, because
+/// the caller must be authorized for the new ones.
 fn fill<'a>(
     state: &'a HttpState,
     principal: &'a RequestPrincipal,
@@ -207,7 +211,8 @@ async fn find_held_back(
     HeldBack::of_topics(state, principal, &topics).await
 }
 
-/// Frees the records that were locked but are not in the response. If that fails, their locks expire.
+/// Frees the records that were locked but are not in the response. If that fails, their locks
+/// expire.
 async fn return_omitted(queues: &Queues, queue: &Queue, page: &QueuePage) {
     for (receipts, disposition) in [
         (&page.postponed, Disposition::Unlock),

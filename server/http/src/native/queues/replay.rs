@@ -1,4 +1,5 @@
-//! `POST /v1/queues/{queue}/redrive` and `POST /v1/queues/{queue}/reset`: delivering finished records again.
+//! `POST /v1/queues/{queue}/redrive` and `POST /v1/queues/{queue}/reset`: delivering finished
+//! records again.
 
 use super::queue::QueueDescription;
 use crate::auth::RequestPrincipal;
@@ -133,7 +134,8 @@ impl QueueReset {
 
 /// Delivers dead records again, with new delivery counts.
 ///
-/// The records are read from the queue's own topics. Their dead letters stay in the dead-letter topic.
+/// The records are read from the queue's own topics. Their dead letters stay in the dead-letter
+/// topic.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/redrive", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueRedrive,

@@ -1,4 +1,5 @@
-//! `POST /v1/queues/{queue}/ack`, `release`, `reject` and `extend`: what a worker does with the records that it holds.
+//! `POST /v1/queues/{queue}/ack`, `release`, `reject` and `extend`: what a worker does with the
+//! records that it holds.
 
 use crate::auth::RequestPrincipal;
 use crate::extract::document::JsonBody;
@@ -33,8 +34,9 @@ pub(super) struct QueueRelease {
     /// The delay before the next delivery, in milliseconds. Defaults to the queue's back-off.
     #[schema(maximum = 604_800_000)]
     delay_ms: Option<u64>,
-    /// With false, the delivery does not count toward `deliveries_max`, and the record is ready at once. Use it for records
-    /// that the worker has not tried to process, for example when it shuts down. Defaults to true.
+    /// With false, the delivery does not count toward `deliveries_max`, and the record is ready at
+    /// once. Use it for records that the worker has not tried to process, for example when it shuts
+    /// down. Defaults to true.
     count_delivery: Option<bool>,
 }
 

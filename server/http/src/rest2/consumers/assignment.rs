@@ -18,8 +18,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
-/// How long an assign request waits for the assignment to take effect, so that the instance can seek right afterwards.
-/// The instance may never receive partitions that are manually assigned to another one.
+/// How long an assign request waits for the assignment to take effect, so that the instance can
+/// seek right afterwards. The instance may never receive partitions that are manually assigned to
+/// another one.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The partitions of a member.
@@ -72,7 +73,8 @@ pub(super) async fn assign(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Waits until the member owns exactly the requested partitions, or `ASSIGNMENT_TIMEOUT` has elapsed.
+/// Waits until the member owns exactly the requested partitions, or `ASSIGNMENT_TIMEOUT` has
+/// elapsed.
 async fn wait_for_assignment(
     state: &HttpState,
     group: &GroupName,

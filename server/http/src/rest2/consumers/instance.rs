@@ -22,14 +22,15 @@ use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
-/// How long an instance may be idle before it is removed (`consumer.instance.timeout.ms` in the Confluent REST Proxy).
+/// How long an instance may be idle before it is removed (`consumer.instance.timeout.ms` in the
+/// Confluent REST Proxy).
 const SESSION_TIMEOUT: Duration = Duration::from_mins(5);
 /// The key under which an instance's format is stored in the member's settings.
 pub(super) const FORMAT_KEY: &str = "format";
 pub(super) const REQUEST_TIMEOUT_KEY: &str = "consumer.request.timeout.ms";
-/// The settings key for the meaning of committed offsets: the `last` processed offset, as in Confluent and Karapace, or
-/// the `next` offset to read, as in the Strimzi bridge. An instance created with the Strimzi option
-/// `enable.auto.commit` uses `next`.
+/// The settings key for the meaning of committed offsets: the `last` processed offset, as in
+/// Confluent and Karapace, or the `next` offset to read, as in the Strimzi bridge. An instance
+/// created with the Strimzi option `enable.auto.commit` uses `next`.
 pub(super) const COMMITS_KEY: &str = "commits";
 pub(super) const COMMITS_NEXT: &str = "next";
 
@@ -44,18 +45,21 @@ pub(super) struct NewInstance {
     /// A legacy alias of `name`.
     #[schema(max_length = 255)]
     id: Option<String>,
-    /// The embedded format: `binary` (default), `json`, `text`, `avro`, `protobuf` or `jsonschema`. Case-insensitive.
+    /// The embedded format: `binary` (default), `json`, `text`, `avro`, `protobuf` or `jsonschema`.
+    /// Case-insensitive.
     #[schema(example = "json")]
     format: Option<String>,
     /// Where to start without a committed offset: `earliest` or `latest` (default).
     #[serde(rename = "auto.offset.reset")]
     #[schema(example = "earliest")]
     auto_offset_reset: Option<String>,
-    /// Whether each request for records commits the records of the previous one. Defaults to `true`.
+    /// Whether each request for records commits the records of the previous one. Defaults to
+    /// `true`.
     #[serde(rename = "auto.commit.enable")]
     auto_commit_enable: Option<Word>,
-    /// The name that Kafka and the Strimzi bridge use for `auto.commit.enable`. If it is set, the instance commits the
-    /// next offset to read, as with the Strimzi bridge, instead of the last processed offset.
+    /// The name that Kafka and the Strimzi bridge use for `auto.commit.enable`. If it is set, the
+    /// instance commits the next offset to read, as with the Strimzi bridge, instead of the last
+    /// processed offset.
     #[serde(rename = "enable.auto.commit")]
     enable_auto_commit: Option<Word>,
     /// Accepted but has no effect, because uncommitted records are never visible.
@@ -64,7 +68,8 @@ pub(super) struct NewInstance {
     /// Accepted but has no effect: a request returns as soon as one record is available.
     #[serde(rename = "fetch.min.bytes")]
     fetch_min_bytes: Option<Word>,
-    /// How long a request for records waits by default, in milliseconds. 1000 if omitted or negative.
+    /// How long a request for records waits by default, in milliseconds. 1000 if omitted or
+    /// negative.
     #[serde(rename = "consumer.request.timeout.ms")]
     consumer_request_timeout_ms: Option<Word>,
 }
@@ -102,8 +107,8 @@ pub(super) struct Instance {
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct DeleteParams {
-    /// Whether the last records of an instance with automatic commits are committed; true if omitted. Pass false if they
-    /// were not all processed.
+    /// Whether the last records of an instance with automatic commits are committed; true if
+    /// omitted. Pass false if they were not all processed.
     commit: Option<bool>,
 }
 

@@ -1,5 +1,6 @@
-//! REST Proxy v2 consumers, under `/consumers/{group}/instances/{instance}`. An instance is a group member whose
-//! records the cluster fetches, so any node can serve it and it outlives the node that created it.
+//! REST Proxy v2 consumers, under `/consumers/{group}/instances/{instance}`. An instance is a group
+//! member whose records the cluster fetches, so any node can serve it and it outlives the node that
+//! created it.
 //!
 //! | other REST proxies | Ottla |
 //! |---|---|
@@ -58,8 +59,8 @@ impl<S: Send + Sync> FromRequestParts<S> for InstancePath {
     }
 }
 
-/// Maps a broker error to REST Proxy v2, which reports an unknown group, an unknown member and a fenced member alike as
-/// not found.
+/// Maps a broker error to REST Proxy v2, which reports an unknown group, an unknown member and a
+/// fenced member alike as not found.
 fn v2_error(error: Error) -> Error {
     let not_found = [ErrorKind::UnknownGroup, ErrorKind::UnknownMember, ErrorKind::FencedInstance];
     if not_found.contains(&error.kind) {

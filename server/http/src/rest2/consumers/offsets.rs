@@ -23,8 +23,8 @@ use utoipa::{IntoParams, ToSchema};
 #[schema(as = V2Commit)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Commit {
-    /// The offset of the last processed record in each partition. For an instance created with `enable.auto.commit`,
-    /// the next offset to read instead, as in the Strimzi bridge.
+    /// The offset of the last processed record in each partition. For an instance created with
+    /// `enable.auto.commit`, the next offset to read instead, as in the Strimzi bridge.
     offsets: Option<Vec<OffsetIn>>,
     /// The next offset to read in each partition, as in Redpanda.
     partitions: Option<Vec<OffsetIn>>,
@@ -113,8 +113,8 @@ fn parse_offsets(offsets: Vec<OffsetIn>, increment: u64) -> Result<Vec<NewOffset
 
 /// Commits offsets; an empty body commits all records that the instance has read.
 ///
-/// Each entry in `offsets` is the offset of the last processed record. The offset that is committed, and later read
-/// back, is one higher.
+/// Each entry in `offsets` is the offset of the last processed record. The offset that is
+/// committed, and later read back, is one higher.
 #[utoipa::path(
     post, path = "/consumers/{group}/instances/{instance}/offsets", tag = "v2",
     params(

@@ -115,7 +115,8 @@ fn embedded_format(view: &MemberView) -> MediaType {
     }
 }
 
-/// Negotiates the content type of the response. The body uses the instance's format, whichever type is chosen.
+/// Negotiates the content type of the response. The body uses the instance's format, whichever type
+/// is chosen.
 fn negotiate(headers: &HeaderMap, format: MediaType) -> Result<MediaType, Error> {
     let offered = [format, MediaType::V2, MediaType::Json];
     MediaType::negotiate(headers, &offered).map_err(|error| {

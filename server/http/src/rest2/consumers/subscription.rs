@@ -1,4 +1,5 @@
-//! `POST`, `GET` and `DELETE …/subscription`: subscriptions to topics whose partitions the group's instances share.
+//! `POST`, `GET` and `DELETE …/subscription`: subscriptions to topics whose partitions the group's
+//! instances share.
 
 use super::{InstancePath, respond, v2_error};
 use crate::auth::RequestPrincipal;
@@ -31,7 +32,8 @@ pub(super) struct Wish {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = V2Subscribed)]
 pub(super) struct Subscribed {
-    /// The subscribed topics. With a pattern, the topics in which the instance is assigned partitions.
+    /// The subscribed topics. With a pattern, the topics in which the instance is assigned
+    /// partitions.
     topics: Vec<String>,
 }
 

@@ -1,5 +1,5 @@
-//! `ConsumerGroupHeartbeat` (KIP-848): group membership with server-side assignment. These members share their groups
-//! with HTTP consumers.
+//! `ConsumerGroupHeartbeat` (KIP-848): group membership with server-side assignment. These members
+//! share their groups with HTTP consumers.
 //!
 //! ```text
 //!   epoch  0        join, or rejoin after a lost response
@@ -123,8 +123,8 @@ async fn try_heartbeat(
     })
 }
 
-/// Renews the session of a static member that is shutting down, so that it has time to return, and releases its revoked
-/// partitions.
+/// Renews the session of a static member that is shutting down, so that it has time to return, and
+/// releases its revoked partitions.
 ///
 /// The member stops regardless of the response. If this fails, its earlier timeouts apply.
 async fn leave_temporarily(client: &Client, group: &GroupName, id: &MemberId) {
@@ -153,8 +153,8 @@ fn validate_heartbeat(request: &Request) -> Result<(), HeartbeatError> {
     Err((ErrorCode::INVALID_REQUEST, reason.to_owned()))
 }
 
-/// Returns whether the member has something to acknowledge and has released all partitions revoked in the latest
-/// generation.
+/// Returns whether the member has something to acknowledge and has released all partitions revoked
+/// in the latest generation.
 fn may_acknowledge(client: &Client, request: &Request, current: &MemberAssignment) -> bool {
     if current.epoch == current.generation
         && current.awaited.is_empty()
@@ -263,7 +263,8 @@ fn parse_assignor(name: &str) -> Result<Assignor, HeartbeatError> {
     }
 }
 
-/// Returns the member's subscription if this heartbeat sets or changes it. A field that is null keeps its value.
+/// Returns the member's subscription if this heartbeat sets or changes it. A field that is null
+/// keeps its value.
 fn updated_subscription(
     client: &Client,
     group: &GroupName,

@@ -1,4 +1,5 @@
-//! Group administration: `ListGroups`, `DescribeGroups`, `ConsumerGroupDescribe` and `DeleteGroups`.
+//! Group administration: `ListGroups`, `DescribeGroups`, `ConsumerGroupDescribe` and
+//! `DeleteGroups`.
 
 use crate::api::share;
 use crate::errors;
@@ -48,7 +49,8 @@ fn state_and_type(group: &CurrentGroup) -> GroupStateAndType {
                 protocol_type: group.protocol_type.clone(),
             }
         }
-        // A group that only has committed offsets has no protocol yet. Clients expect it as an empty classic group.
+        // A group that only has committed offsets has no protocol yet. Clients expect it as an
+        // empty classic group.
         CurrentGroup::Native(group) if !group.was_joined() => {
             GroupStateAndType { state: "Empty", is_classic: true, protocol_type: String::new() }
         }
@@ -68,8 +70,8 @@ fn native_state(state: GroupState) -> &'static str {
     }
 }
 
-/// Handles a `ListGroups` request. It lists only the groups that this node coordinates, because clients query every
-/// broker.
+/// Handles a `ListGroups` request. It lists only the groups that this node coordinates, because
+/// clients query every broker.
 pub(crate) async fn list(
     client: &Client,
     _: i16,
@@ -204,7 +206,8 @@ fn describe_members(
     }
 }
 
-/// Rewrites a classic consumer's subscription and assignment without the topics that the client may not describe.
+/// Rewrites a classic consumer's subscription and assignment without the topics that the client may
+/// not describe.
 fn hide_topics(client: &Client, metadata: &mut Bytes, assignment: &mut Bytes) {
     let permissions = client.permissions();
     let is_visible =
@@ -241,8 +244,8 @@ fn visible_by_topic(client: &Client, partitions: &Partitions) -> Vec<(String, Ve
         .collect()
 }
 
-/// Handles a `ConsumerGroupDescribe` request for groups with server-side assignment. Clients use `DescribeGroups` for
-/// classic groups.
+/// Handles a `ConsumerGroupDescribe` request for groups with server-side assignment. Clients use
+/// `DescribeGroups` for classic groups.
 pub(crate) async fn describe_consumer(
     client: &Client,
     _: i16,

@@ -12,7 +12,8 @@ use server_core::coordinator::classic::{
 use server_core::security::Operation;
 use uuid::Uuid;
 
-/// The maximum number of characters of a client id that are stored and used as the prefix of the member id.
+/// The maximum number of characters of a client id that are stored and used as the prefix of the
+/// member id.
 const CLIENT_ID_CHARS_MAX: usize = 100;
 
 /// Handles a `JoinGroup` request. The response is sent once the join phase is complete.
@@ -90,7 +91,8 @@ fn join_request(client: &Client, version: i16, request: join_group::Request) -> 
     }
 }
 
-/// Handles a `SyncGroup` request. The response is sent once the group leader's assignment is stored.
+/// Handles a `SyncGroup` request. The response is sent once the group leader's assignment is
+/// stored.
 pub(crate) async fn sync(
     client: &Client,
     _: i16,

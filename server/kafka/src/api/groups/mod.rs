@@ -16,7 +16,8 @@ use server_core::security::Operation;
 const TRANSACTIONS_DISABLED: &str =
     "transactions need feature level 2; upgrade all nodes, then run `ottla cluster finalize`";
 
-/// The coordinator key types in the Kafka protocol: consumer groups, transactional ids and share group state.
+/// The coordinator key types in the Kafka protocol: consumer groups, transactional ids and share
+/// group state.
 const KEY_TYPE_GROUP: i8 = 0;
 const KEY_TYPE_TRANSACTION: i8 = 1;
 const KEY_TYPE_SHARE: i8 = 2;

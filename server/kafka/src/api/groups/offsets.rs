@@ -1,4 +1,5 @@
-//! `OffsetCommit`, `OffsetFetch` and `OffsetDelete`. Committed offsets are shared with the HTTP API.
+//! `OffsetCommit`, `OffsetFetch` and `OffsetDelete`. Committed offsets are shared with the HTTP
+//! API.
 
 use crate::api::offsets::{EARLIEST, LATEST};
 use crate::errors;
@@ -19,7 +20,8 @@ use uuid::Uuid;
 
 /// The timeout for committing or deleting offsets.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
-/// The first version of `OffsetCommit` that carries a member epoch, and so the first that a KIP-848 member may use.
+/// The first version of `OffsetCommit` that carries a member epoch, and so the first that a KIP-848
+/// member may use.
 const MEMBER_EPOCH_VERSION_MIN: i16 = 9;
 
 /// Handles an `OffsetCommit` request. The offsets that pass validation are stored atomically.
@@ -82,7 +84,8 @@ pub(crate) async fn commit(
             let number = lookup::partition(partition.partition_index);
             let error = match &result {
                 Err(error) => *error,
-                // With this code, a consumer reports to its application that the partition was reassigned.
+                // With this code, a consumer reports to its application that the partition was
+                // reassigned.
                 Ok(_) if lost.contains(&(name.as_str(), number)) => ErrorCode::UNKNOWN_MEMBER_ID,
                 Ok(_) => continue,
             };
@@ -108,8 +111,8 @@ pub(crate) async fn validate_offset(
     }
     let topic_partition = TopicPartition::new(topic.clone(), partition);
     let offset = match entry.committed_offset {
-        // kafkajs commits the `ListOffsets` sentinels for the log end and log start. Resolve them to the current
-        // offsets.
+        // kafkajs commits the `ListOffsets` sentinels for the log end and log start. Resolve them
+        // to the current offsets.
         LATEST => client.broker().groups().find_offset(&topic_partition, FetchFrom::Latest).await,
         EARLIEST => {
             client.broker().groups().find_offset(&topic_partition, FetchFrom::Earliest).await

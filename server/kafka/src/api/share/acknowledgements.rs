@@ -1,5 +1,5 @@
-//! The acknowledgements in a `ShareFetch` or `ShareAcknowledge` request. Those of one partition take effect together or
-//! not at all.
+//! The acknowledgements in a `ShareFetch` or `ShareAcknowledge` request. Those of one partition
+//! take effect together or not at all.
 
 use super::ShareError;
 use super::partitions::{LeaderLookup, PartitionResults, message_of};
@@ -43,7 +43,8 @@ pub(super) struct Acknowledgements {
 }
 
 impl Acknowledgements {
-    /// Applies the acknowledgements of a request. Their replication continues if the client disconnects.
+    /// Applies the acknowledgements of a request. Their replication continues if the client
+    /// disconnects.
     pub(super) fn apply(
         client: &Client,
         queue: &GroupName,

@@ -1,7 +1,9 @@
-//! The reading half of `ShareFetch`: locks records in the partitions of a session, and waits if there are none.
+//! The reading half of `ShareFetch`: locks records in the partitions of a session, and waits if
+//! there are none.
 //!
-//! A response has exactly the locked records and never more than `max_records`, which satisfies both acquire modes of
-//! KIP-1206. It does not wait for `min_bytes`, because the locks of its first records would run meanwhile.
+//! A response has exactly the locked records and never more than `max_records`, which satisfies
+//! both acquire modes of KIP-1206. It does not wait for `min_bytes`, because the locks of its first
+//! records would run meanwhile.
 
 use super::partitions::{LeaderLookup, PartitionResults, message_of};
 use crate::share_sessions::SessionView;
@@ -25,7 +27,8 @@ const RECORDS_MAX: usize = 10_000;
 const WAIT_MAX: Duration = Duration::from_mins(5);
 /// The timeout for reading records and replicating their locks.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a waiting fetch looks for changes to the queue's definition and to the client's permissions.
+/// How often a waiting fetch looks for changes to the queue's definition and to the client's
+/// permissions.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a failed fetch is held at most, because clients repeat it without a delay.
 const FAILURE_DELAY: Duration = Duration::from_millis(100);

@@ -1,4 +1,5 @@
-//! `ShareGroupDescribe`, and the share groups in `ListGroups` and `DeleteGroups`. HTTP workers are not members.
+//! `ShareGroupDescribe`, and the share groups in `ListGroups` and `DeleteGroups`. HTTP workers are
+//! not members.
 
 use super::heartbeat::assignment;
 use super::{EDIT_TIMEOUT, ShareError, authorize, coordinator_error, error_fields, on_coordinator};
@@ -22,7 +23,8 @@ const SHARE: &str = "share";
 const ASSIGNOR: &str = "simple";
 /// How long a member may need to find a new coordinator.
 const REDISCOVERY_TIME: Duration = Duration::from_secs(3);
-/// How long a request waits for the members of a previous coordinator. The client retries if that is not enough.
+/// How long a request waits for the members of a previous coordinator. The client retries if that
+/// is not enough.
 const REJOIN_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Handles a `ShareGroupDescribe` request.
@@ -118,7 +120,8 @@ pub(super) async fn check_empty(client: &Client, name: &GroupName) -> Result<(),
             let message = format!("share group {name} has members; stop them first");
             return Err((ErrorCode::NON_EMPTY_GROUP, message));
         }
-        // A new coordinator knows that the group is empty only once its members have had the time to send a heartbeat.
+        // A new coordinator knows that the group is empty only once its members have had the time
+        // to send a heartbeat.
         let known_at =
             taken_over_at.zip(rejoin_time).map(|(at, time)| Instant::from_std(at) + time);
         let Some(known_at) = known_at.filter(|at| *at > Instant::now()) else { return Ok(()) };

@@ -1,5 +1,5 @@
-//! `ShareGroupHeartbeat`: membership in a share group. A heartbeat also creates the queue and adds the member's topics to
-//! it, so the start offsets are fixed before the member gets its assignment.
+//! `ShareGroupHeartbeat`: membership in a share group. A heartbeat also creates the queue and adds
+//! the member's topics to it, so the start offsets are fixed before the member gets its assignment.
 
 use super::{EDIT_TIMEOUT, ShareError, authorize, coordinator_error, error_fields, on_coordinator};
 use crate::state::Client;
@@ -62,7 +62,8 @@ async fn try_heartbeat(client: &Client, request: &Request) -> Result<Response, S
         Ok(Response {
             member_epoch: group.epoch,
             heartbeat_interval_ms: queue.settings.get(names::HEARTBEAT_INTERVAL),
-            // Every response includes the assignment, so the next one compensates for a lost response.
+            // Every response includes the assignment, so the next one compensates for a lost
+            // response.
             assignment: Nullable(Some(Assignment { topic_partitions })),
             ..Response::default()
         })
@@ -88,8 +89,8 @@ fn validate(request: &Request) -> Result<MemberId, String> {
 
 /// Returns the member's topics, all of which the client must be allowed to read.
 ///
-/// Clients repeat their subscription after a failed heartbeat. A new coordinator therefore takes over the members
-/// without making them rejoin, which would interrupt their work.
+/// Clients repeat their subscription after a failed heartbeat. A new coordinator therefore takes
+/// over the members without making them rejoin, which would interrupt their work.
 fn subscription(
     client: &Client,
     request: &Request,

@@ -1,4 +1,5 @@
-//! The share group APIs (KIP-932). A share group is a queue, so its consumers and HTTP workers take the same records.
+//! The share group APIs (KIP-932). A share group is a queue, so its consumers and HTTP workers take
+//! the same records.
 //!
 //! ```text
 //!   on the group's coordinator             on the leaders of the partitions
@@ -32,7 +33,8 @@ const EDIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The error code and message of a failed request, or of a part of one.
 type ShareError = (ErrorCode, String);
 
-/// Checks that the client may perform `operation` on a share group, and that the cluster has share groups.
+/// Checks that the client may perform `operation` on a share group, and that the cluster has share
+/// groups.
 pub(crate) fn authorize(
     client: &Client,
     name: &str,
@@ -42,7 +44,8 @@ pub(crate) fn authorize(
         (code, format!("invalid or unauthorized group {:?}", format!("{name:.60}")))
     })?;
     let cluster = client.broker().cluster();
-    // The error is fatal to clients, so a node that may not know the feature level yet must not return it.
+    // The error is fatal to clients, so a node that may not know the feature level yet must not
+    // return it.
     if cluster.check_caught_up().is_ok() {
         let enabled = cluster.metadata().require_queues();
         enabled.map_err(|error| (ErrorCode::UNSUPPORTED_VERSION, error.message))?;
@@ -50,7 +53,8 @@ pub(crate) fn authorize(
     Ok(group)
 }
 
-/// Runs `work` with the share groups and the session time of a group's coordinator, which must be this node.
+/// Runs `work` with the share groups and the session time of a group's coordinator, which must be
+/// this node.
 async fn on_coordinator<T>(
     client: &Client,
     group: &GroupName,

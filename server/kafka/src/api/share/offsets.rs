@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Handles a `DescribeShareGroupOffsets` request. A partition that the group does not read has the offset -1.
+/// Handles a `DescribeShareGroupOffsets` request. A partition that the group does not read has the
+/// offset -1.
 pub(crate) async fn describe_offsets(
     client: &Client,
     _: i16,
@@ -69,7 +70,8 @@ async fn describe_group(
             let mut row = describe::ResponsePartition { partition_index, ..Default::default() };
             match partition_of(&topic, partition_index) {
                 Ok(at) if is_read => {
-                    // The Java client skips a partition with an error, so a partial result would look complete.
+                    // The Java client skips a partition with an error, so a partial result would
+                    // look complete.
                     let view =
                         views.get(&(topic_name.as_str(), at.partition.0)).ok_or_else(|| {
                             (ErrorCode::COORDINATOR_NOT_AVAILABLE, format!("{at} has no leader"))
@@ -100,7 +102,8 @@ fn visible_topics(client: &Client, image: &Image, queue: &Queue) -> Vec<describe
         .collect()
 }
 
-/// Handles an `AlterShareGroupOffsets` request. It creates the group and adds the topics if necessary.
+/// Handles an `AlterShareGroupOffsets` request. It creates the group and adds the topics if
+/// necessary.
 pub(crate) async fn alter_offsets(
     client: &Client,
     _: i16,

@@ -29,7 +29,8 @@ impl<'a> LeaderLookup<'a> {
         Self { client, queue, image: client.broker().cluster().metadata(), topics: BTreeMap::new() }
     }
 
-    /// Returns the leader in a partition, or `None` if this node knows of no such queue on the topic.
+    /// Returns the leader in a partition, or `None` if this node knows of no such queue on the
+    /// topic.
     pub(super) fn get(
         &mut self,
         key: PartitionKey,
@@ -66,8 +67,8 @@ impl PartitionResults {
             .or_insert_with(|| PartitionData { partition_index: key.1, ..PartitionData::default() })
     }
 
-    /// Fills in the current leader of each partition that this node does not lead, and returns the addresses of those
-    /// leaders (KIP-951).
+    /// Fills in the current leader of each partition that this node does not lead, and returns the
+    /// addresses of those leaders (KIP-951).
     pub(super) async fn redirect(&mut self, client: &Client) -> Vec<NodeEndpoint> {
         let image = client.broker().cluster().metadata();
         let mut placements = Vec::new();

@@ -1,4 +1,5 @@
-//! `ShareFetch` and `ShareAcknowledge`. As in Kafka, they need a share session but no membership in the group.
+//! `ShareFetch` and `ShareAcknowledge`. As in Kafka, they need a share session but no membership in
+//! the group.
 
 use super::acknowledgements::Acknowledgements;
 use super::acquire::{FetchLimits, acquire};
@@ -56,7 +57,8 @@ async fn try_fetch(
     }
     let session = client.share_sessions.advance(&key, epoch, &named, &forgotten)?;
 
-    // The acknowledgements are awaited last, so that they and the new locks are replicated together.
+    // The acknowledgements are awaited last, so that they and the new locks are replicated
+    // together.
     let holder = session.locks.holder;
     let acknowledgements =
         Acknowledgements::apply(client, &key.group, holder, request.topics, request.is_renew_ack);
@@ -141,7 +143,8 @@ fn session_key(
     Ok(SessionKey { group, member, user: client.login.user() })
 }
 
-/// Returns the partitions of a request, and an empty result for each. Clients treat a missing one as a failure.
+/// Returns the partitions of a request, and an empty result for each. Clients treat a missing one
+/// as a failure.
 fn named_partitions(topics: &[share_fetch::Topic]) -> (Vec<PartitionKey>, PartitionResults) {
     let mut keys = Vec::new();
     let mut results = PartitionResults::default();

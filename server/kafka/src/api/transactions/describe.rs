@@ -1,4 +1,5 @@
-//! `DescribeTransactions` and `ListTransactions` (KIP-664). A node answers for the coordinators that it leads.
+//! `DescribeTransactions` and `ListTransactions` (KIP-664). A node answers for the coordinators
+//! that it leads.
 
 use crate::errors::{self, TransactionApi};
 use crate::state::Client;
@@ -141,7 +142,8 @@ async fn matching_summaries(
     let summaries = client.broker().transactions().list_local().await;
     let mut summaries = summaries.map_err(|failure| errors::of_transaction_list(&failure))?;
     let permissions = client.permissions();
-    // Matching a pattern and the ACLs against every id of the node takes too long for an async task.
+    // Matching a pattern and the ACLs against every id of the node takes too long for an async
+    // task.
     let matching = blocking(move || {
         summaries.retain(|it| {
             let id = &it.transactional_id;

@@ -1,5 +1,6 @@
-//! The transaction APIs. The version of each request selects the protocol: in the first, clients add partitions and
-//! groups explicitly; in the second (KIP-890), writes add them and every transaction has its own epoch.
+//! The transaction APIs. The version of each request selects the protocol: in the first, clients
+//! add partitions and groups explicitly; in the second (KIP-890), writes add them and every
+//! transaction has its own epoch.
 
 pub(crate) mod describe;
 pub(crate) mod offsets;
@@ -11,12 +12,14 @@ use protocol::kafka::ErrorCode;
 use server_core::security::Operation;
 use server_core::transaction::{Protocol, TransactionalId};
 
-/// Returns the protocol of a request, given the first version of its API that uses the second protocol.
+/// Returns the protocol of a request, given the first version of its API that uses the second
+/// protocol.
 const fn protocol_of(version: i16, second_protocol_since: i16) -> Protocol {
     if version >= second_protocol_since { Protocol::V2 } else { Protocol::V1 }
 }
 
-/// Checks that the client may act as the producer of a transactional id, and returns the validated id.
+/// Checks that the client may act as the producer of a transactional id, and returns the validated
+/// id.
 fn authorize_producer(client: &Client, id: &str) -> Result<TransactionalId, ErrorCode> {
     if !client.broker().transactions().is_enabled() {
         return Err(client.no_transactions_code());

@@ -38,7 +38,8 @@ pub(crate) async fn commit(client: &Client, version: i16, mut request: Request) 
     Response { topics, ..Response::default() }
 }
 
-/// Returns the result of validating each partition, and the valid offsets. With a `denial`, all partitions fail.
+/// Returns the result of validating each partition, and the valid offsets. With a `denial`, all
+/// partitions fail.
 async fn validate(
     client: &Client,
     requested: Vec<Topic>,

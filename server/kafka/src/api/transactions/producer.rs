@@ -1,5 +1,5 @@
-//! The requests of a producer to its transaction coordinator: `InitProducerId` with a transactional id,
-//! `AddPartitionsToTxn`, `AddOffsetsToTxn` and `EndTxn`.
+//! The requests of a producer to its transaction coordinator: `InitProducerId` with a transactional
+//! id, `AddPartitionsToTxn`, `AddOffsetsToTxn` and `EndTxn`.
 
 use super::{authorize_producer, protocol_of};
 use crate::errors::{self, TransactionApi};
@@ -32,7 +32,8 @@ fn producer_request<'a>(
     ProducerRequest { id, producer, connection: client.connection }
 }
 
-/// Handles an `InitProducerId` request for the transactional id `id`, which fences the id's earlier producers.
+/// Handles an `InitProducerId` request for the transactional id `id`, which fences the id's earlier
+/// producers.
 pub(crate) async fn init(
     client: &Client,
     version: i16,
@@ -50,8 +51,8 @@ pub(crate) async fn init(
     result.map_err(|failure| errors::of_transaction(&failure, TransactionApi::Init, version))
 }
 
-/// Handles an `AddPartitionsToTxn` request. Kafka reserves the batched versions for brokers, but some clients send
-/// them, so they are served with the caller's permissions.
+/// Handles an `AddPartitionsToTxn` request. Kafka reserves the batched versions for brokers, but
+/// some clients send them, so they are served with the caller's permissions.
 pub(crate) async fn add_partitions(
     client: &Client,
     version: i16,

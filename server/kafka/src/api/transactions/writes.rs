@@ -26,8 +26,9 @@ pub(crate) fn authorize(
     if matches!(acks, Acks::Quorum) { Ok(id) } else { Err(ErrorCode::INVALID_REQUIRED_ACKS) }
 }
 
-/// Prepares the write of the transactional batches in the authorized `topics`, so that the coordinator is asked at
-/// most once for all of them. The first of these batches names the producer. Fails if there is none.
+/// Prepares the write of the transactional batches in the authorized `topics`, so that the
+/// coordinator is asked at most once for all of them. The first of these batches names the
+/// producer. Fails if there is none.
 pub(crate) fn prepare(
     client: &Client,
     version: i16,

@@ -1,9 +1,10 @@
 //! The journal: one file that makes small writes to many segments durable with one sync.
 //!
-//! Without the journal, a barrier over many segments would sync each of their files. Instead, their unsynced bytes are
-//! copied sequentially into the journal, and only the journal is synced. The segments hold the same bytes in the page
-//! cache. When the journal is full, they are synced and the journal starts a new lap from its beginning. Bytes that the
-//! segments lose in a power loss are replayed from the journal at the next start.
+//! Without the journal, a barrier over many segments would sync each of their files. Instead, their
+//! unsynced bytes are copied sequentially into the journal, and only the journal is synced. The
+//! segments hold the same bytes in the page cache. When the journal is full, they are synced and
+//! the journal starts a new lap from its beginning. Bytes that the segments lose in a power loss
+//! are replayed from the journal at the next start.
 //!
 //! ```text
 //!   write ──▶ segment files, in the page cache
@@ -12,8 +13,9 @@
 //!   open ────▶ the journal is replayed into the segment files, then the next lap
 //! ```
 //!
-//! Code that modifies bytes that may be in the journal, as opposed to appending, must first settle the segment.
-//! Settling syncs the file and ensures that its earlier journal records are never replayed.
+//! Code that modifies bytes that may be in the journal, as opposed to appending, must first settle
+//! the segment. Settling syncs the file and ensures that its earlier journal records are never
+//! replayed.
 
 mod record;
 
@@ -38,15 +40,16 @@ use std::sync::Arc;
 const BYTES_MAX: u64 = 8 << 20;
 /// The minimum size of the journal.
 const BYTES_MIN: u64 = 64 << 10;
-/// The most bytes that a barrier of a few files copies to the journal. Above this, writing them twice costs more than
-/// syncing each file.
+/// The most bytes that a barrier of a few files copies to the journal. Above this, writing them
+/// twice costs more than syncing each file.
 const JOURNALED_BYTES_MAX: u64 = 256 << 10;
 /// The largest average number of bytes per file that one barrier copies to the journal.
 const BYTES_PER_FILE_MAX: u64 = 64 << 10;
-/// Up to this average number of bytes per file, a barrier uses the journal whatever its total size, because it saves
-/// one sync per file.
+/// Up to this average number of bytes per file, a barrier uses the journal whatever its total size,
+/// because it saves one sync per file.
 const SMALL_BYTES_PER_FILE: u64 = 16 << 10;
-/// The space that barriers leave free, so that segments can still be settled when the journal is full.
+/// The space that barriers leave free, so that segments can still be settled when the journal is
+/// full.
 const RESERVED_BYTES: u64 = 4 * PAGE_BYTES;
 
 /// Returns whether copying `bytes` to the journal is cheaper than syncing `files` files.
@@ -75,7 +78,8 @@ struct State {
     next_number: u64,
     /// The number of the last durable record, plus one.
     durable_end: u64,
-    /// The segments that have bytes in this lap. Each holds its file until the file itself has been synced.
+    /// The segments that have bytes in this lap. Each holds its file until the file itself has been
+    /// synced.
     segments: BTreeMap<SegmentId, Option<Arc<SegmentFile>>>,
 }
 
@@ -138,8 +142,9 @@ impl Journal {
         state.next_lap()
     }
 
-    /// Makes the unsynced bytes of `files` durable through the journal, if they are small enough, and returns whether
-    /// it did. `sync` is used to sync the segment files if the journal fills up.
+    /// Makes the unsynced bytes of `files` durable through the journal, if they are small enough,
+    /// and returns whether it did. `sync` is used to sync the segment files if the journal fills
+    /// up.
     pub(super) fn try_commit(
         &self,
         files: &[Arc<SegmentFile>],
@@ -159,13 +164,14 @@ impl Journal {
             return Ok(false);
         }
         for file in files {
-            // Register the file before writing, because a record may survive a crash even if its sync fails.
+            // Register the file before writing, because a record may survive a crash even if its
+            // sync fails.
             state.segments.insert(file.id, Some(Arc::clone(file)));
         }
         match state.write_ranges(&ranges) {
             Ok(()) => {}
-            // The journal is sparse until it has been filled once, so it can run out of space. The segment files
-            // already have space for these bytes, so sync them instead.
+            // The journal is sparse until it has been filled once, so it can run out of space. The
+            // segment files already have space for these bytes, so sync them instead.
             Err(error) if Fault::of(&error) == Fault::NoSpace => return Ok(false),
             Err(error) => {
                 for file in files {
@@ -181,8 +187,8 @@ impl Journal {
         Ok(true)
     }
 
-    /// Creates the journal file if it does not exist, and returns whether it exists afterwards. Without a journal,
-    /// files are synced individually.
+    /// Creates the journal file if it does not exist, and returns whether it exists afterwards.
+    /// Without a journal, files are synced individually.
     fn ensure_file(&self, state: &mut State) -> bool {
         if state.file.is_some() {
             return true;
@@ -202,8 +208,8 @@ impl Journal {
         created.is_ok()
     }
 
-    /// Starts a new lap if the next barrier might not fit. This fails while any journaled file cannot be synced,
-    /// because the journal holds the only durable copy of that file's bytes.
+    /// Starts a new lap if the next barrier might not fit. This fails while any journaled file
+    /// cannot be synced, because the journal holds the only durable copy of that file's bytes.
     fn restart_if_full(
         &self,
         state: &mut State,
@@ -239,8 +245,8 @@ impl Journal {
         self.restart_if_full(&mut state, sync);
     }
 
-    /// Syncs the file and marks its journal records as obsolete, so that they are never replayed. Call it before
-    /// modifying existing bytes of the file.
+    /// Syncs the file and marks its journal records as obsolete, so that they are never replayed.
+    /// Call it before modifying existing bytes of the file.
     pub(super) fn settle(&self, file: &SegmentFile) -> io::Result<()> {
         let mut state = self.state.lock();
         if !state.segments.contains_key(&file.id) {
@@ -269,8 +275,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Replays a segment's journal records into its file before the segment is recovered. After a failed sync, the
-    /// journal may hold the only copy.
+    /// Replays a segment's journal records into its file before the segment is recovered. After a
+    /// failed sync, the journal may hold the only copy.
     pub(super) fn recover(&self, segment: SegmentId, file: &dyn DiskFile) -> io::Result<()> {
         let mut state = self.state.lock();
         let (true, Some(journal)) = (state.segments.contains_key(&segment), state.file.clone())
@@ -381,8 +387,8 @@ fn unsettled_writes(
     Ok(segments)
 }
 
-/// Writes `writes` to `file` and syncs it. Skips pieces that belong to a different segment or to a previous use of the
-/// file.
+/// Writes `writes` to `file` and syncs it. Skips pieces that belong to a different segment or to a
+/// previous use of the file.
 fn restore(file: &dyn DiskFile, segment: SegmentId, writes: &JournaledWrites) -> io::Result<()> {
     let FileHeaderOutcome::Header(header) = FileHeader::read(file)? else { return Ok(()) };
     let seed = ChecksumSeed::from_salt(header.salt);

@@ -7,18 +7,19 @@
 //!           data …
 //! ```
 //!
-//! Integers are little-endian. A lap is one pass through the journal from its beginning. Laps alternate between the two
-//! headers, so one header stays valid if the other is torn. `durable_end` is the number of the last earlier record that was
-//! durable, plus one. A missing record that a later record refers to in this way indicates corruption, whereas a record
-//! whose sync failed may be missing.
+//! Integers are little-endian. A lap is one pass through the journal from its beginning. Laps
+//! alternate between the two headers, so one header stays valid if the other is torn. `durable_end`
+//! is the number of the last earlier record that was durable, plus one. A missing record that a
+//! later record refers to in this way indicates corruption, whereas a record whose sync failed may
+//! be missing.
 
 use super::super::frame::{ChecksumSeed, to_u64, to_usize};
 use crate::engine::SegmentId;
 use crate::{GroupId, Index, planted};
 use std::io;
 
-/// The unit of journal writes. Records never share a page, so a write never overwrites a durable record of the same
-/// lap.
+/// The unit of journal writes. Records never share a page, so a write never overwrites a durable
+/// record of the same lap.
 pub(super) const PAGE_BYTES: u64 = 4096;
 /// The file position of the first record.
 pub(super) const RECORDS_POSITION: u64 = 2 * PAGE_BYTES;
@@ -40,7 +41,8 @@ pub(super) struct JournalHeader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct JournalSegmentEntry {
     pub(super) segment: SegmentId,
-    /// The seed of the segment's file, which distinguishes it from other files that had the same name.
+    /// The seed of the segment's file, which distinguishes it from other files that had the same
+    /// name.
     pub(super) seed: ChecksumSeed,
     pub(super) kind: JournalEntryKind,
 }
@@ -149,7 +151,8 @@ impl JournalRecordBuilder {
         Self { bytes }
     }
 
-    /// Appends `len` bytes of data, which `fill` writes. `fill` returns the number of bytes that it wrote.
+    /// Appends `len` bytes of data, which `fill` writes. `fill` returns the number of bytes that it
+    /// wrote.
     pub(super) fn add(
         &mut self,
         len: u64,
@@ -179,8 +182,8 @@ pub(super) fn record_bytes(entries: usize, data_bytes: u64) -> u64 {
     (to_u64(RECORD_HEADER_BYTES + entries * ENTRY_BYTES) + data_bytes).next_multiple_of(PAGE_BYTES)
 }
 
-/// Returns all records of a lap, in order. Fails if a record is missing although a later record shows that it was
-/// durable.
+/// Returns all records of a lap, in order. Fails if a record is missing although a later record
+/// shows that it was durable.
 pub(super) fn read_records(journal: &[u8], header: JournalHeader) -> io::Result<Vec<Record>> {
     let mut records: Vec<Record> = Vec::new();
     let mut position = RECORDS_POSITION;

@@ -30,7 +30,8 @@ pub fn named(name: &str) -> String {
     format!("{name}-{:x}", *RUN)
 }
 
-/// Runs a test case, prints its result and returns whether it passed. Panics are caught so that later cases still run.
+/// Runs a test case, prints its result and returns whether it passed. Panics are caught so that
+/// later cases still run.
 pub async fn part(client: &str, name: &str, does: impl Future<Output = Outcome>) -> bool {
     let start = Instant::now();
     // The panic hook has already printed the panic message.

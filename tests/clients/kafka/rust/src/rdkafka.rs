@@ -1,4 +1,5 @@
-//! Tests with `rdkafka`, the Rust binding of librdkafka: producing, consumer groups, offsets and administration.
+//! Tests with `rdkafka`, the Rust binding of librdkafka: producing, consumer groups, offsets and
+//! administration.
 
 use futures::future::try_join_all;
 use kafka_clients::{DEADLINE, Outcome, ended, named, now, part, server};

@@ -1,4 +1,5 @@
-//! Tests of all features of `rskafka`, which supports neither consumer groups nor idempotent producers.
+//! Tests of all features of `rskafka`, which supports neither consumer groups nor idempotent
+//! producers.
 
 use chrono::{DateTime, TimeDelta, Utc};
 use futures::future::try_join_all;
