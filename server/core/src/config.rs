@@ -669,6 +669,7 @@ pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
 #[cfg(test)]
 mod tests {
     use super::*;
+    use clap::FromArgMatches;
     use clap::builder::Str;
 
     fn parse(args: &[&str]) -> Config {

@@ -1,6 +1,5 @@
 //! `ottla dev` serves requests as soon as it has printed its addresses, and cleans up after itself.
 
-use crate::harness::DEADLINE;
 use crate::harness::cli::{code_and_stderr, ottla};
 use crate::harness::http::client_builder;
 use rustix::process::{Pid, Signal, kill_process};

@@ -46,7 +46,7 @@ async fn a_json_log_line_has_both_released_paths_of_its_module() {
 #[ignore = "run by tests/releases/capture"]
 async fn write_release_names() {
     let variable = |name| std::env::var(name).unwrap();
-    let binary = Binary::at(variable("RELEASE_BINARY"));
+    let binary = Binary::at(Path::new(&variable("RELEASE_BINARY")));
     let mut node = Deployment::prepare(binary, Layout::ALL[0]);
     node.start().await;
     let names = names(Path::new(&variable("RELEASE_SOURCES")), &node.get("/openapi.json").await);

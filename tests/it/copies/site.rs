@@ -4,7 +4,7 @@
 use crate::harness::cli::{ottla, output_of};
 use crate::harness::http::metric_value;
 use crate::harness::{Cluster, Options, eventually};
-use reqwest::{Method, StatusCode};
+use reqwest::StatusCode;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};

@@ -1,7 +1,6 @@
 //! Checks the dependency rules that Cargo cannot enforce.
 
 use super::sources::{assert_no_violations, root, sources};
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
