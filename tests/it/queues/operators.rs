@@ -42,10 +42,14 @@ async fn a_letter_says_that_compaction_has_removed_its_record() {
         )
         .await;
     let job = json!({ "records": [{ "key": "k", "value": "v" }] });
-    worker.call("POST topics/t/records", job.clone()).await;
+    worker.call("POST topics/t/records", job).await;
     let held = worker.receive(1).await;
+    // The log start moves only if that frees a segment, so several are filled at once.
+    let large = json!({ "records": [{ "key": "k", "value": "v".repeat(70_000) }] });
     eventually("the log start passes the job", async || {
-        worker.call("POST topics/t/records", job.clone()).await;
+        for _ in 0..3 {
+            worker.call("POST topics/t/records", large.clone()).await;
+        }
         (worker.0.json("/v1/topics/t").await["partitions"][0]["log_start_offset"] != 0)
             .then_some(())
     })

@@ -20,9 +20,10 @@ impl Tiered {
         producer.abort().await;
         site.wait_for_stable_offset(4).await;
         site.fill_segments(3).await;
-        site.produce("t", 0, "k=local").await;
         site.run_ok(&format!("topic alter t {EVICTING}")).await;
         tiered.wait_for_eviction(7).await;
+        // Written last, so that it cannot share an object with the evicted jobs.
+        site.produce("t", 0, "k=local").await;
         (tiered, receipt)
     }
 
