@@ -13,8 +13,8 @@ const FORMAT_VERSIONED: u8 = 2;
 /// cause.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 
-fn config() -> impl bincode::config::Config {
-    bincode::config::standard().with_limit::<VALUE_BYTES_MAX>()
+fn config<const BYTES_MAX: usize>() -> impl bincode::config::Config {
+    bincode::config::standard().with_limit::<BYTES_MAX>()
 }
 
 /// Encodes a value, prefixed with its format byte.
@@ -23,7 +23,7 @@ fn config() -> impl bincode::config::Config {
 /// Panics if the value's `Serialize` implementation fails, which never happens for Ottla's types.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = vec![FORMAT_BINCODE_2];
-    bincode::serde::encode_into_std_write(value, &mut bytes, config())
+    bincode::serde::encode_into_std_write(value, &mut bytes, config::<VALUE_BYTES_MAX>())
         .expect("writing to a Vec cannot fail and our types serialize");
     bytes
 }
@@ -32,7 +32,7 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 /// the type's layout and starts at 2.
 pub fn encode_versioned<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut bytes = vec![FORMAT_VERSIONED, version];
-    bincode::serde::encode_into_std_write(value, &mut bytes, config())
+    bincode::serde::encode_into_std_write(value, &mut bytes, config::<VALUE_BYTES_MAX>())
         .expect("writing to a Vec cannot fail and our types serialize");
     bytes
 }
@@ -48,6 +48,13 @@ pub fn version_of(bytes: &[u8]) -> u8 {
 /// Decodes a value written by [`encode`] or [`encode_versioned`]. Fails with `InvalidData` and the
 /// reason if the bytes are invalid.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    decode_within::<T, VALUE_BYTES_MAX>(bytes)
+}
+
+/// Decodes as [`decode`] does, with another limit. The limit counts each integer at the full width
+/// of its type, so a value of many small integers reaches it long before its encoding does.
+#[doc(hidden)]
+pub fn decode_within<T: DeserializeOwned, const BYTES_MAX: usize>(bytes: &[u8]) -> io::Result<T> {
     let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
     let body = match bytes {
         [FORMAT_BINCODE_2, body @ ..] | [FORMAT_VERSIONED, _, body @ ..] => Some(body),
@@ -55,7 +62,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     };
     match (bytes.first(), body) {
         (_, Some(body)) => {
-            let (value, used) = bincode::serde::decode_from_slice(body, config())
+            let (value, used) = bincode::serde::decode_from_slice(body, config::<BYTES_MAX>())
                 .map_err(|error| invalid(format!("value of {} bytes: {error}", bytes.len())))?;
             if used == body.len() {
                 Ok(value)

@@ -204,11 +204,15 @@ impl Database {
         self.device_flushes.load(Ordering::Relaxed)
     }
 
+    /// Returns the size of the data file, including the space that sled has freed.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.file.file.metadata().map_or(0, |metadata| metadata.len())
+    }
+
     /// Estimates the memory used by the page cache as the file size, capped at the cache capacity.
     /// sled does not report its actual usage.
     pub(crate) fn memory(&self, name: &'static str) -> MemoryPart {
-        let file_bytes = self.file.file.metadata().map_or(0, |metadata| metadata.len());
-        MemoryPart { name, bytes: file_bytes.min(CACHE_BYTES), limit: Some(CACHE_BYTES) }
+        MemoryPart { name, bytes: self.file_bytes().min(CACHE_BYTES), limit: Some(CACHE_BYTES) }
     }
 
     /// Registers `hook` to run after every durable flush. Tests use it to snapshot the state that a

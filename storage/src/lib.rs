@@ -7,6 +7,7 @@
 //!     ├── commit ── one thread: drain → write → one barrier → votes → every callback
 //!     ├── engine ── stores the frames: `segment` (files) or `sled`
 //!     ├── State ── sled: votes, committed, purge points, checkpoints, catalogue, identity
+//!     ├── shrink ── rewrites a state store that is mostly empty
 //!     ├── space ── tracks free disk space and keeps a reserve
 //!     └── disk ── the file system abstraction, with a seeded faulty disk for tests
 //!   pack ── entries that hold the remaining records of a compacted prefix
@@ -36,6 +37,7 @@ mod log;
 mod memory;
 pub mod pack;
 mod roll;
+mod shrink;
 mod space;
 mod state;
 mod store;
@@ -47,6 +49,8 @@ pub use entry::{Entry, EntryKind, Header, Marker, StoredEntry};
 pub use fault::Fault;
 pub use flush::FlushPolicy;
 pub use ids::{GroupId, Index, Offset, Position, Term};
+#[doc(hidden)]
+pub use log::surplus_checkpoints;
 pub use log::{CompletionCallback, Log, LogState, SealedEnd};
 pub use memory::MemoryPart;
 pub use planted::{self as sabotage, planted};

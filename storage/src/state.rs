@@ -38,6 +38,18 @@ pub enum Table {
     Aborts,
 }
 
+impl Table {
+    pub(crate) const ALL: [Self; 7] = [
+        Self::Votes,
+        Self::Committed,
+        Self::Purged,
+        Self::Checkpoints,
+        Self::Catalogue,
+        Self::Node,
+        Self::Aborts,
+    ];
+}
+
 /// A key with its new value, or with `None` to delete the row.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
 
@@ -184,6 +196,11 @@ impl State {
     /// Returns the number of durable flushes so far.
     pub fn flushes(&self) -> u64 {
         self.inner.database.device_flushes()
+    }
+
+    /// Returns the size of the database file, including the space that sled has freed.
+    pub fn file_bytes(&self) -> u64 {
+        self.inner.database.file_bytes()
     }
 
     /// Returns the memory used by sled's page cache.

@@ -10,6 +10,7 @@ use crate::engine::sled::SledEngine;
 use crate::log::{
     LogCore, OpKind, RunPending, SharedLogResources, interrupted_removals, remove_group,
 };
+use crate::shrink::open_shrunk;
 use crate::space::{DiskSpaceMonitor, ReservedDisk};
 use crate::{
     Clock, DiskSpace, DiskState, Fault, GroupId, Log, MemoryPart, SpaceOptions, State, Table,
@@ -18,7 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -108,13 +109,20 @@ impl Store {
     /// Opens the store without a disk reserve, and starts its commit thread. Locks the directory,
     /// so that only one process uses it at a time.
     pub fn open(options: StoreOptions) -> io::Result<Self> {
-        Self::open_with(options, SpaceOptions { reserve: Some(0), ..SpaceOptions::default() })
+        let space = SpaceOptions { reserve: Some(0), ..SpaceOptions::default() };
+        // Tools use this function, and a rewrite would leave files that their user owns.
+        Self::start(open_shared(options, space, HelperThreadMode::Threads, |dir, _| {
+            State::open(dir)
+        })?)
     }
 
     /// Opens the store with the given free space thresholds and reserve, locks its directory and
-    /// starts its commit thread.
+    /// starts its commit thread. A state store that is mostly empty is rewritten first.
     pub fn open_with(options: StoreOptions, space: SpaceOptions) -> io::Result<Self> {
-        let shared = open_shared(options, space, HelperThreadMode::Threads)?;
+        Self::start(open_shared(options, space, HelperThreadMode::Threads, open_shrunk)?)
+    }
+
+    fn start(shared: Arc<SharedLogResources<LogCore>>) -> io::Result<Self> {
         let driver = CommitDriver::Thread(CommitThread::start(Arc::clone(&shared))?);
         Ok(Self { inner: Arc::new(Inner { shared, driver, logs: Mutex::default() }) })
     }
@@ -128,7 +136,8 @@ impl Store {
         clock: fn() -> Instant,
         on_work: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Self, CommitCycles)> {
-        let shared = open_shared(options, space, HelperThreadMode::None)?;
+        let shared =
+            open_shared(options, space, HelperThreadMode::None, |dir, _| State::open(dir))?;
         let manual = Arc::new(ManualCommitDriver::new(&shared, clock));
         shared.queue.set_notifier(Box::new(on_work));
         shared.manual_driver.get_or_init(|| Arc::<ManualCommitDriver>::downgrade(&manual));
@@ -279,18 +288,19 @@ impl Drop for Inner {
 }
 
 /// Opens the resources that all logs share, and finishes the removals that an earlier process left
-/// incomplete.
+/// incomplete. `open_state` gets the directory of the state store and the free disk space.
 fn open_shared(
     options: StoreOptions,
     space: SpaceOptions,
     helpers: HelperThreadMode,
+    open_state: fn(&Path, u64) -> io::Result<State>,
 ) -> io::Result<Arc<SharedLogResources<LogCore>>> {
     let directory = Directory::lock(&options.dir)?;
     let space = DiskSpaceMonitor::open(Arc::clone(&options.disk), &options.dir, space)?;
     if space.current().state == DiskState::Full {
         discard_leftovers(&*options.disk, &options.dir)?;
     }
-    let state = State::open(&directory.state_path())?;
+    let state = open_state(&directory.state_path(), space.current().free)?;
     check_engine_kind(&state, &options)?;
     let space = Arc::new(space);
     let engine: Arc<dyn Engine> = match options.engine {

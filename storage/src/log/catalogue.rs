@@ -224,6 +224,12 @@ impl Catalogue {
         }
     }
 
+    /// Returns the sealed segment whose last entry is at `end`.
+    pub(crate) fn sealed_at(&mut self, end: Index) -> Option<&mut SealedSegmentMeta> {
+        let found = self.sealed.binary_search_by_key(&end, |sealed| sealed.end.position.index);
+        self.sealed.get_mut(found.ok()?)
+    }
+
     /// Returns the first sealed segment that ends after `offset`.
     pub(crate) fn sealed_containing_offset(&self, offset: Offset) -> Option<&SealedSegmentMeta> {
         let position = self.sealed.partition_point(|sealed| sealed.end.next_offset <= offset);

@@ -1,20 +1,24 @@
 //! State machine checkpoints of up to 16 MiB, split into rows.
 //!
 //! Row 0 holds the term, the total length and the CRC-32C of the rows that follow, so an incomplete
-//! checkpoint is treated as absent.
+//! checkpoint is treated as absent. Checkpoints are listed and read by key, so that no operation
+//! holds more than one in memory.
 
 use super::core::LogCore;
 use crate::fault::with_log_name;
 use crate::state::{Change, group_key};
 use crate::{GroupId, Index, Position, State, Table, Term, codec};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io;
+use std::ops::{ControlFlow, Range};
 
 /// The maximum size of a checkpoint.
 const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
 /// The number of checkpoint bytes per row. The rest of the row limit is left for the key.
 const CHUNK_BYTES: usize = State::ROW_BYTES_MAX - 64;
+
+/// Every index at which a checkpoint can be.
+pub(super) const ALL_INDEXES: Range<Index> = Index::ZERO..Index::new(u64::MAX);
 
 /// The first row of a checkpoint.
 #[derive(Serialize, Deserialize)]
@@ -54,19 +58,9 @@ impl LogCore {
         state.durable_flush()
     }
 
-    pub(super) fn checkpoints(&self) -> io::Result<Vec<(Position, Vec<u8>)>> {
-        let rows = self.shared.state.scan(Table::Checkpoints, &group_key(self.group()))?;
-        let mut rows_by_index: BTreeMap<Index, Vec<Vec<u8>>> = BTreeMap::new();
-        for (key, row) in rows {
-            let index = key.get(8..16).and_then(|index| index.try_into().ok());
-            let Some(index) = index.map(u64::from_be_bytes) else { continue };
-            rows_by_index.entry(Index::new(index)).or_default().push(row);
-        }
-        Ok(rows_by_index.into_iter().filter_map(|(index, rows)| assemble(index, &rows)).collect())
-    }
-
-    pub(super) fn drop_checkpoints_below(&self, index: Index) -> io::Result<()> {
-        self.drop_checkpoints(|checkpoint| checkpoint < index)
+    pub(super) fn checkpoint(&self, index: Index) -> io::Result<Option<(Position, Vec<u8>)>> {
+        let prefix = checkpoint_prefix(self.group(), index);
+        Ok(assemble(index, self.shared.state.scan(Table::Checkpoints, &prefix)?))
     }
 
     /// Removes checkpoints that are ahead of the log. They occur when a power loss discards entries
@@ -74,26 +68,58 @@ impl LogCore {
     /// would discard the log to close the gap, so the checkpoint is removed instead.
     pub(super) fn drop_checkpoints_beyond_the_log(&self) -> io::Result<()> {
         let next = self.lock().next_index();
-        self.drop_checkpoints(|checkpoint| checkpoint >= next)
-    }
-
-    fn drop_checkpoints(&self, should_drop: impl Fn(Index) -> bool) -> io::Result<()> {
-        let state = &self.shared.state;
-        let mut changes: Vec<Change> = Vec::new();
-        for (key, _) in state.scan(Table::Checkpoints, &group_key(self.group()))? {
-            let index = key.get(8..16).and_then(|index| index.try_into().ok());
-            if index.map(u64::from_be_bytes).is_some_and(|index| should_drop(Index::new(index))) {
-                changes.push((key, None));
-            }
-        }
-        if changes.is_empty() { Ok(()) } else { state.change(Table::Checkpoints, changes) }
+        drop_checkpoints(&self.shared.state, self.group(), next..ALL_INDEXES.end)
     }
 }
 
-fn assemble(index: Index, rows: &[Vec<u8>]) -> Option<(Position, Vec<u8>)> {
-    let (header, chunks) = rows.split_first()?;
-    let header: CheckpointHeader = codec::decode(header).ok()?;
-    let bytes = chunks.concat();
+/// Returns the position and the size of each checkpoint of a group, in ascending order. It reads
+/// only their first rows.
+pub(crate) fn checkpoint_sizes(state: &State, group: GroupId) -> io::Result<Vec<(Position, u64)>> {
+    let mut sizes = Vec::new();
+    let mut from = Index::ZERO;
+    loop {
+        let keys = checkpoint_keys(group, from..ALL_INDEXES.end);
+        let mut first_row = None;
+        state.visit(Table::Checkpoints, &keys.start[..]..&keys.end[..], |key, row| {
+            first_row = Some((key.to_vec(), codec::decode::<CheckpointHeader>(row).ok()));
+            Ok(ControlFlow::Break(()))
+        })?;
+        let Some((key, header)) = first_row else { return Ok(sizes) };
+        let Some(index) = key.get(8..16).and_then(|index| index.try_into().ok()) else {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "a checkpoint key is too short",
+            ));
+        };
+        let index = Index::new(u64::from_be_bytes(index));
+        // An interrupted removal leaves rows without their header.
+        if let Some(header) = header.filter(|_| key == chunk_key(group, index, 0)) {
+            sizes.push((Position::new(header.term, index), header.bytes));
+        }
+        from = index.next();
+    }
+}
+
+/// Removes the checkpoints of a group in a range. Each loses its header first, so a crash leaves it
+/// complete or absent.
+pub(super) fn drop_checkpoints(
+    state: &State,
+    group: GroupId,
+    indexes: Range<Index>,
+) -> io::Result<()> {
+    let keys = checkpoint_keys(group, indexes);
+    state.delete_range(Table::Checkpoints, &keys.start[..]..&keys.end[..])
+}
+
+/// Returns the keys of the rows of a group's checkpoints in a range.
+pub(crate) fn checkpoint_keys(group: GroupId, indexes: Range<Index>) -> Range<Vec<u8>> {
+    checkpoint_prefix(group, indexes.start)..checkpoint_prefix(group, indexes.end)
+}
+
+fn assemble(index: Index, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Option<(Position, Vec<u8>)> {
+    let mut rows = rows.into_iter().map(|(_, row)| row);
+    let header: CheckpointHeader = codec::decode(&rows.next()?).ok()?;
+    let bytes = rows.collect::<Vec<_>>().concat();
     let is_complete = u64::try_from(bytes.len()).is_ok_and(|bytes| bytes == header.bytes)
         && crc32c::crc32c(&bytes) == header.crc;
     is_complete.then_some((Position::new(header.term, index), bytes))

@@ -21,6 +21,7 @@ mod shared;
 mod summaries;
 mod tail_cache;
 mod terms;
+mod thinning;
 mod watermarks;
 mod write;
 
@@ -29,12 +30,14 @@ use catalogue::ActiveSegmentMeta;
 #[cfg(fuzzing)]
 pub(crate) use catalogue::SegmentRow;
 pub(crate) use catalogue::{SealedSegmentMeta, TruncationEffect};
+pub(crate) use checkpoint::{checkpoint_keys, checkpoint_sizes};
 pub use op::CompletionCallback;
 pub(crate) use op::{AppendStep, Completion, Op, OpKind};
 pub(crate) use open::{interrupted_removals, remove_group};
 pub(crate) use queue::DrainResult;
 use rewrite::Rewritten;
 pub(crate) use shared::{RunPending, SharedLogResources};
+pub use thinning::surplus_checkpoints;
 
 use crate::pack::PackIndex;
 use crate::state::group_key;
@@ -294,14 +297,34 @@ impl Log {
     pub fn put_checkpoint(&self, position: Position, state: &[u8]) -> io::Result<()> {
         self.core.put_checkpoint(position, state)
     }
-    /// Returns the stored checkpoints in ascending order: at most one per sealed segment, plus one
-    /// for the purge point.
+    /// Returns all stored checkpoints in ascending order. [`Log::checkpoint`] reads only one.
     pub fn checkpoints(&self) -> io::Result<Vec<(Position, Vec<u8>)>> {
-        self.core.checkpoints()
+        let sizes = self.checkpoint_sizes()?.into_iter();
+        sizes.filter_map(|(position, _)| self.checkpoint(position.index).transpose()).collect()
+    }
+    /// Returns the position and the size of each checkpoint in ascending order, without reading or
+    /// verifying them.
+    pub fn checkpoint_sizes(&self) -> io::Result<Vec<(Position, u64)>> {
+        checkpoint_sizes(&self.core.shared.state, self.group())
+    }
+    /// Returns the checkpoint at `index`, unless it is missing or incomplete.
+    pub fn checkpoint(&self, index: Index) -> io::Result<Option<(Position, Vec<u8>)>> {
+        self.core.checkpoint(index)
+    }
+    /// Returns the newest complete checkpoint.
+    pub fn last_checkpoint(&self) -> io::Result<Option<(Position, Vec<u8>)>> {
+        let mut newest_first = self.checkpoint_sizes()?.into_iter().rev();
+        newest_first
+            .find_map(|(position, _)| self.checkpoint(position.index).transpose())
+            .transpose()
+    }
+    /// Removes the checkpoint at `index`.
+    pub fn drop_checkpoint(&self, index: Index) -> io::Result<()> {
+        checkpoint::drop_checkpoints(&self.core.shared.state, self.group(), index..index.next())
     }
     /// Removes the checkpoints below `index`.
     pub fn drop_checkpoints_below(&self, index: Index) -> io::Result<()> {
-        self.core.drop_checkpoints_below(index)
+        checkpoint::drop_checkpoints(&self.core.shared.state, self.group(), Index::ZERO..index)
     }
     /// Returns the ends of the sealed segments, in ascending order.
     pub fn sealed_ends(&self) -> Vec<SealedEnd> {
@@ -310,9 +333,14 @@ impl Log {
     /// Returns the last index of each sealed segment that ends at or after `from`, in ascending
     /// order.
     pub fn sealed_from(&self, from: Index) -> Vec<Index> {
+        self.sealed_ends_from(from).iter().map(|end| end.marker.position.index).collect()
+    }
+
+    /// Returns the ends of the sealed segments that end at or after `from`, in ascending order.
+    pub fn sealed_ends_from(&self, from: Index) -> Vec<SealedEnd> {
         let sealed = &self.core.lock().catalogue.sealed;
-        let end = |sealed: &SealedSegmentMeta| sealed.end.position.index;
-        sealed.range(sealed.partition_point(|sealed| end(sealed) < from)..).map(end).collect()
+        let first = sealed.partition_point(|sealed| sealed.end.position.index < from);
+        sealed.range(first..).map(SealedSegmentMeta::sealed_end).collect()
     }
 
     /// Returns a consistent snapshot of the ends of the sealed segments, and of the end that the
@@ -342,6 +370,36 @@ impl Log {
     /// Returns the number that [`Log::put_record_count`] stored for exactly this range.
     pub fn record_count(&self, offsets: Range<Offset>) -> io::Result<Option<u64>> {
         self.core.record_count(offsets)
+    }
+
+    /// Remembers the number of records in a range that compaction has changed. `state` identifies
+    /// how far the log is compacted.
+    #[doc(hidden)]
+    pub fn put_compacted_count(
+        &self,
+        offsets: Range<Offset>,
+        state: u64,
+        count: u64,
+    ) -> io::Result<()> {
+        self.core.put_compacted_count(offsets, state, count)
+    }
+
+    /// Returns the number that [`Log::put_compacted_count`] stored for this range and state.
+    #[doc(hidden)]
+    pub fn compacted_count(&self, offsets: Range<Offset>, state: u64) -> io::Result<Option<u64>> {
+        self.core.compacted_count(offsets, state)
+    }
+
+    /// Stores durably how far the log is compacted.
+    #[doc(hidden)]
+    pub fn put_compaction_progress(&self, progress: &[u8]) -> io::Result<()> {
+        self.core.put_compaction_progress(progress)
+    }
+
+    /// Returns what [`Log::put_compaction_progress`] stored.
+    #[doc(hidden)]
+    pub fn compaction_progress(&self) -> io::Result<Option<Vec<u8>>> {
+        self.core.compaction_progress()
     }
 
     /// Returns the index range of each segment, in ascending order.

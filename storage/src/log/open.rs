@@ -11,6 +11,7 @@
 //! | a durable mark beyond the last entry | rejected |
 
 use super::catalogue::{ActiveSegmentMeta, Catalogue, SegmentRow};
+use super::checkpoint::{ALL_INDEXES, drop_checkpoints};
 use super::core::{Inner, LogCore, durable_mark, row_key};
 use super::packed::packs_key;
 use super::shared::SharedLogResources;
@@ -104,7 +105,7 @@ impl<'a> LogOpener<'a> {
             }
         }
         let missing = self.rows.iter().find(|(first, row)| {
-            !remaining.contains(*first)
+            remaining.binary_search(first).is_err()
                 && match row {
                     SegmentRow::Sealed(sealed) => sealed.end.position.index >= log_start,
                     SegmentRow::Created { .. } => **first >= log_start,
@@ -262,10 +263,9 @@ pub(crate) fn remove_group(engine: &dyn Engine, state: &State, group: GroupId) -
     state.durable_flush()?;
     engine.remove_group(group)?;
     let key = group_key(group);
-    for table in [Table::Checkpoints, Table::Catalogue] {
-        let rows = state.scan(table, &key)?;
-        state.change(table, rows.into_iter().map(|(key, _)| (key, None)).collect())?;
-    }
+    drop_checkpoints(state, group, ALL_INDEXES)?;
+    let rows = state.scan(Table::Catalogue, &key)?;
+    state.change(Table::Catalogue, rows.into_iter().map(|(key, _)| (key, None)).collect())?;
     let next_group = group.get().saturating_add(1).to_be_bytes();
     state.delete_range(Table::Aborts, key.as_slice()..next_group.as_slice())?;
     for table in [Table::Votes, Table::Committed, Table::Purged] {

@@ -63,9 +63,9 @@ impl LogCore {
 
     /// Returns the sealed segment that ends at `end`, if the commit thread has made it durable.
     fn sealed_at(&self, end: Index) -> Option<SealedSegmentMeta> {
-        let inner = self.lock();
-        let found = inner.catalogue.sealed.iter().find(|sealed| sealed.end.position.index == end);
-        found.filter(|_| end < inner.watermarks.durable()).cloned()
+        let mut inner = self.lock();
+        let is_durable = end < inner.watermarks.durable();
+        inner.catalogue.sealed_at(end).filter(|_| is_durable).cloned()
     }
 
     fn rewrite_sealed(
@@ -119,7 +119,7 @@ impl LogCore {
         let last = updated.end.position.index;
         let below = last.next().min(inner.watermarks.written());
         inner.tail.evict(below);
-        let current = inner.catalogue.sealed.iter_mut().find(|sealed| sealed.end == updated.end);
+        let current = inner.catalogue.sealed_at(last).filter(|sealed| sealed.end == updated.end);
         let Some(current) = current.filter(|_| self.failure().is_none()) else { return Ok(()) };
         *current = updated.clone();
         // Write the row under the lock. A removal must first take the segment out of the catalogue,

@@ -1,5 +1,5 @@
-//! What a log remembers about its segments beyond the catalogue: the size of their batches, and
-//! their records.
+//! What a log remembers about its segments beyond the catalogue: the size of their batches, their
+//! records, and how far they are compacted.
 //!
 //! These rows can be computed again from the log. They are separate from the catalogue, whose rows
 //! earlier releases must be able to read.
@@ -17,6 +17,10 @@ const BATCH_BYTES: &[u8] = b"batch-bytes/";
 /// The rows that have the start of a range of offsets and the number of its records, by the end of
 /// the range.
 const RECORD_COUNTS: &[u8] = b"record-counts/";
+/// The same rows for compacted ranges. Each also names the state of compaction in which it holds.
+const COMPACTED_COUNTS: &[u8] = b"compacted-counts/";
+/// The row that has the progress of compaction.
+const COMPACTION_PROGRESS: &[u8] = b"compaction-progress/";
 /// The number of headers that are read at a time.
 const MEASURE_HEADERS: usize = 4096;
 
@@ -32,8 +36,9 @@ fn delete_below(state: &State, prefix: &[u8], group: GroupId, end: u64) -> io::R
 
 /// Removes all rows of a group.
 pub(super) fn remove_summaries(state: &State, group: GroupId) -> io::Result<()> {
-    delete_below(state, BATCH_BYTES, group, u64::MAX)?;
-    delete_below(state, RECORD_COUNTS, group, u64::MAX)
+    [BATCH_BYTES, RECORD_COUNTS, COMPACTED_COUNTS, COMPACTION_PROGRESS]
+        .into_iter()
+        .try_for_each(|prefix| delete_below(state, prefix, group, u64::MAX))
 }
 
 /// Adds the stored sizes to the sealed segments of a log that is being opened.
@@ -62,6 +67,7 @@ impl LogCore {
     pub(super) fn purge_summaries(&self, marker: &Marker) -> io::Result<()> {
         let state = &self.shared.state;
         delete_below(state, BATCH_BYTES, self.group(), marker.first_kept().get())?;
+        delete_below(state, COMPACTED_COUNTS, self.group(), marker.next_offset.get() + 1)?;
         delete_below(state, RECORD_COUNTS, self.group(), marker.next_offset.get() + 1)
     }
 
@@ -84,6 +90,40 @@ impl LogCore {
         let row = self.shared.state.get(Table::Node, &key)?;
         let stored: Option<(Offset, u64)> = row.map(|row| codec::decode(&row)).transpose()?;
         Ok(stored.filter(|(start, _)| *start == offsets.start).map(|(_, count)| count))
+    }
+
+    pub(super) fn put_compacted_count(
+        &self,
+        offsets: Range<Offset>,
+        state: u64,
+        count: u64,
+    ) -> io::Result<()> {
+        self.check()?;
+        let key = key(COMPACTED_COUNTS, self.group(), offsets.end.get());
+        self.shared.state.put(Table::Node, &key, &codec::encode(&((offsets.start, state), count)))
+    }
+
+    pub(super) fn compacted_count(
+        &self,
+        offsets: Range<Offset>,
+        state: u64,
+    ) -> io::Result<Option<u64>> {
+        let key = key(COMPACTED_COUNTS, self.group(), offsets.end.get());
+        let row = self.shared.state.get(Table::Node, &key)?;
+        let stored: Option<((Offset, u64), u64)> =
+            row.map(|row| codec::decode(&row)).transpose()?;
+        Ok(stored.filter(|(subject, _)| *subject == (offsets.start, state)).map(|(_, count)| count))
+    }
+
+    pub(super) fn put_compaction_progress(&self, progress: &[u8]) -> io::Result<()> {
+        self.check()?;
+        let state = &self.shared.state;
+        state.put(Table::Node, &key(COMPACTION_PROGRESS, self.group(), 0), progress)?;
+        state.durable_flush()
+    }
+
+    pub(super) fn compaction_progress(&self) -> io::Result<Option<Vec<u8>>> {
+        self.shared.state.get(Table::Node, &key(COMPACTION_PROGRESS, self.group(), 0))
     }
 
     pub(super) fn record_ends(&self) -> io::Result<(Vec<SealedEnd>, Option<SealedEnd>)> {
@@ -124,7 +164,9 @@ impl LogCore {
         for sealed in unmeasured {
             let batch_bytes = self.sum_batch_bytes(sealed.first..sealed.end.first_kept())?;
             let mut inner = self.lock();
-            if let Some(current) = inner.catalogue.sealed.iter_mut().find(|it| **it == sealed) {
+            if let Some(current) =
+                inner.catalogue.sealed_at(sealed.end.position.index).filter(|it| **it == sealed)
+            {
                 current.batch_bytes = Some(batch_bytes);
                 self.put_batch_bytes(current)?;
             }

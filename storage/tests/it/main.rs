@@ -25,3 +25,4 @@ mod log_shortages;
 mod log_stepped;
 mod log_store;
 mod logs;
+mod state_shrink;

@@ -218,7 +218,11 @@ impl SegmentEngine {
 
     fn ensure_group_dir(&self, group: GroupId) -> io::Result<PathBuf> {
         let dir = self.group_dir(group);
-        if none_if_missing(self.disk.list(&dir))?.is_none() {
+        // Listing the directory takes time in proportion to the length of the log.
+        let from = SegmentId { group, first: Index::ZERO };
+        let has_segment =
+            self.slots().range(from..).next().is_some_and(|(id, _)| id.group == group);
+        if !has_segment && none_if_missing(self.disk.list(&dir))?.is_none() {
             self.disk.create_dir(&dir)?;
             self.disk.sync_dir(&self.segments_dir)?;
         }
