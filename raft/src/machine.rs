@@ -37,6 +37,15 @@ pub trait Machine: Send + 'static {
         None
     }
 
+    /// Returns a machine in the initial state whose effects reach nothing outside it.
+    ///
+    /// A replica keeps a bounded number of checkpoints. To purge its log up to a segment without
+    /// one, it replays the entries into such a machine. If there is none, it purges in larger
+    /// steps.
+    fn detached(&self) -> Option<Box<dyn Machine>> {
+        None
+    }
+
     /// Serializes the complete state so that it can be restored on any replica.
     fn checkpoint(&self) -> Vec<u8>;
     /// Replaces the state with a checkpoint. An error indicates corruption and stops the group.
@@ -50,6 +59,9 @@ pub struct NoCommands;
 impl Machine for NoCommands {
     fn apply(&mut self, _position: Position, _command: &[u8]) -> std::io::Result<Vec<u8>> {
         Ok(Vec::new())
+    }
+    fn detached(&self) -> Option<Box<dyn Machine>> {
+        Some(Box::new(Self))
     }
     fn checkpoint(&self) -> Vec<u8> {
         Vec::new()

@@ -34,7 +34,7 @@ pub fn read_membership(log: &Log) -> io::Result<Membership> {
         }
         end = start;
     }
-    let Some((_, newest)) = log.checkpoints()?.pop() else { return Ok(Membership::default()) };
+    let Some((_, newest)) = log.last_checkpoint()? else { return Ok(Membership::default()) };
     Ok(Membership::from_raft(Checkpoint::decode(&newest)?.membership.membership()))
 }
 

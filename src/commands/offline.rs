@@ -144,7 +144,7 @@ pub(crate) fn load_image(store: &Store) -> io::Result<Image> {
     let log = store.log(METADATA_GROUP)?;
     let mut image = Image::default();
     let mut applied = None;
-    if let Some((position, checkpoint)) = log.checkpoints()?.last() {
+    if let Some((position, checkpoint)) = &log.last_checkpoint()? {
         image = Image::decode(&raft::machine_state(checkpoint)?)?;
         applied = Some(position.index);
     }

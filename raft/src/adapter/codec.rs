@@ -22,7 +22,7 @@ use openraft::raft::AppendEntriesRequest;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::io;
 use std::time::Duration;
-use storage::{EntryKind, planted};
+use storage::{EntryKind, Offset, planted};
 
 /// The version of the AppendEntries format described in the module documentation.
 const FORMAT: u8 = 1;
@@ -46,6 +46,8 @@ pub(crate) enum RpcKind {
     TransferLeader,
     Append,
     Marker,
+    /// Nodes before version 0.5 reject it as unknown.
+    Release,
 }
 
 impl RpcKind {
@@ -63,11 +65,12 @@ impl RpcKind {
             Self::TransferLeader => 3,
             Self::Append => 4,
             Self::Marker => 5,
+            Self::Release => 8,
         }
     }
 
     pub(crate) fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Vote, Self::PreVote, Self::TransferLeader, Self::Append, Self::Marker]
+        [Self::Vote, Self::PreVote, Self::TransferLeader, Self::Append, Self::Marker, Self::Release]
             .into_iter()
             .find(|kind| kind.byte() == byte)
     }
@@ -90,6 +93,13 @@ pub(crate) fn take_incarnation(request: &mut Bytes) -> io::Result<u32> {
 pub(crate) struct SnapshotMarker {
     pub(crate) vote: Vote,
     pub(crate) checkpoint: Checkpoint,
+}
+
+/// Tells a follower with a full disk that the records below an offset are no longer needed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Release {
+    pub(crate) vote: Vote,
+    pub(crate) below: Offset,
 }
 
 /// Encodes an AppendEntries request as a list of buffers: the headers, then the unmodified

@@ -43,7 +43,7 @@ impl LogStore {
 
     /// Reads the entries of `range` that exist in the log. Data entries contain only their batch
     /// header, except for transaction markers, whose decision is in their record.
-    fn headers(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
+    pub(crate) fn headers(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         let mut next = range.start;
         while next < range.end {

@@ -8,17 +8,22 @@
 //!   replica     state shared by the parts of one replica: log, watermark, purge point
 //!   log_store   RaftLogStorage   over storage::Log
 //!   machine     RaftStateMachine over Machine: applies headers, advances watermarks
+//!   applied     the state that the applied entries produce
+//!   replay      computes a checkpoint that was not kept
 //!   checkpoint  machine state at a segment boundary; also used as the snapshot
 //!   codec       zero-copy AppendEntries; all other messages use storage::codec
 //!   append      measures and splits AppendEntries requests
 //!   pipeline    the window of AppendEntries requests to one follower
+//!   full_followers  frees followers whose disks are full
 //!   network     RaftNetworkV2    over Transport
 //! ```
 
 pub(crate) mod append;
+pub(crate) mod applied;
 pub(crate) mod checkpoint;
 pub(crate) mod codec;
 pub(crate) mod config;
+pub(crate) mod full_followers;
 pub(crate) mod handle;
 #[cfg(test)]
 mod handle_tests;
@@ -26,6 +31,7 @@ pub(crate) mod log_store;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod pipeline;
+pub(crate) mod replay;
 pub(crate) mod replica;
 #[cfg(test)]
 mod tests;

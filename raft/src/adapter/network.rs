@@ -10,6 +10,7 @@ use crate::adapter::append::{request_bytes, split_first_chunk};
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::{Types, Vote, position};
+use crate::adapter::full_followers::DISK_FULL;
 use crate::adapter::pipeline::{
     self, AppendResult, Follower, Link, Links, Route, ServiceTime, StreamItem, Window,
 };
@@ -154,11 +155,19 @@ impl PeerClient {
         let entries =
             bounds.map(|(first, last)| position(&first.log_id())..=position(&last.log_id()));
         let term = Term::new(request.vote.leader_id.term);
+        if self.network.replica.full_followers.is_silent(term) {
+            return Err(Unreachable::from_string("the leader waits to be replaced").into());
+        }
+        let vote = request.vote;
         let sent_at = Instant::now();
         let body = codec::encode_append(request);
-        let result = self.call_timed(route.class, RpcKind::Append, body, timeout).await;
-        self.observed().has_failed = result.is_err();
-        let (response, store_time) = result?;
+        let reply = self.exchange(route.class, RpcKind::Append, body, timeout).await;
+        self.observed().has_failed = !matches!(reply, Ok((Ok(_), _)));
+        let (response, store_time) = reply?;
+        if response.as_ref().is_err_and(|reason| reason == DISK_FULL) {
+            Box::pin(self.relieve_full_follower(vote)).await;
+        }
+        let response = response.map_err(Unreachable::from_string)?;
         let last_index = entries.as_ref().map(|entries| entries.end().index);
         let previous = previous.map(|previous| Index::new(previous.index));
         self.detect_lost_entries(term, previous, last_index, &response);
@@ -166,6 +175,32 @@ impl PeerClient {
             self.record_timing(entries, sent_at, store_time.unwrap_or_default());
         }
         Ok(response)
+    }
+
+    /// Helps a follower that has refused records to free its disk.
+    async fn relieve_full_follower(&self, vote: Vote) {
+        let Network { replica, timing, .. } = &self.network;
+        let term = Term::new(vote.leader_id.term);
+        if self.is_voter()
+            && replica.full_followers.record_refusal(
+                term,
+                self.target,
+                replica.voter_count(),
+                *timing,
+            )
+        {
+            tracing::warn!(
+                "{}: the disks of most replicas are full; giving up the leadership, so that \
+                 uncommitted records do not block trims and evictions",
+                replica.log.name()
+            );
+        }
+        // The purge has made the releasing entries durable here. Packed records are purged too, but
+        // are still needed.
+        let Some(purged) = replica.log.state().purged else { return };
+        let below = purged.next_offset.min(replica.released_by_entries());
+        // The next refusal repeats a request that fails.
+        drop(self.call_control::<()>(RpcKind::Release, &codec::Release { vote, below }).await);
     }
 
     /// Records the duration of a successful request, of which the follower spent `store_time` on
@@ -251,18 +286,19 @@ impl PeerClient {
         body: Vec<Bytes>,
         timeout: Duration,
     ) -> Result<T, RPCError<Types>> {
-        Ok(self.call_timed(class, kind, body, timeout).await?.0)
+        let (response, _) = self.exchange(class, kind, body, timeout).await?;
+        Ok(response.map_err(Unreachable::from_string)?)
     }
 
-    /// Sends a request. Returns the response and, for entries, the time the peer took to store
-    /// them.
-    async fn call_timed<T: DeserializeOwned>(
+    /// Sends a request. Returns the response or the reason for its rejection, and for entries the
+    /// time the peer took to store them.
+    async fn exchange<T: DeserializeOwned>(
         &self,
         class: ConnectionClass,
         kind: RpcKind,
         body: Vec<Bytes>,
         timeout: Duration,
-    ) -> Result<(T, Option<Duration>), RPCError<Types>> {
+    ) -> Result<(Result<T, String>, Option<Duration>), RPCError<Types>> {
         let Network { transport, replica, .. } = &self.network;
         let deadline = Instant::now() + timeout;
         let body = codec::prefix_incarnation(self.target.incarnation, body);
@@ -275,11 +311,7 @@ impl PeerClient {
                 // The peer was reachable, so openraft retries without backing off.
                 CallError::Unanswered { .. } => RPCError::Network(NetworkError::from_string(error)),
             })?;
-        match codec::decode_reply(&encoded) {
-            Ok((Ok(response), store_time)) => Ok((response, store_time)),
-            Ok((Err(reason), _)) => Err(Unreachable::from_string(reason).into()),
-            Err(error) => Err(Unreachable::from_string(error).into()),
-        }
+        Ok(codec::decode_reply(&encoded).map_err(Unreachable::from_string)?)
     }
 
     async fn call_control<T: DeserializeOwned>(

@@ -1,17 +1,19 @@
 //! The state shared by a replica's log store, state machine and group handle.
 
+use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config::StoredMembership;
+use crate::adapter::full_followers::FullFollowers;
 use crate::adapter::pipeline::Window;
 use crate::counters::Counter;
 use crate::followers::{FollowerObserver, Followers};
 use crate::prompt_commits::PromptCommits;
-use crate::{Member, Watermark};
+use crate::{Machine, Member, Watermark};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
-use storage::{GroupId, Index, Log, Marker, Position};
+use storage::{GroupId, Index, Log, Marker, Offset, Position, surplus_checkpoints};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -21,7 +23,7 @@ pub(crate) struct Replica {
     pub(crate) log: Log,
     /// Written only by the state machine.
     pub(crate) watermark: watch::Sender<Watermark>,
-    /// Whether this replica cannot serve all records from the group's log start on. Written only by
+    /// Whether this replica cannot serve all records from the group's log start on. Cleared only by
     /// the state machine.
     pub(crate) lacks_log_start: AtomicBool,
     /// The offset below which records are no longer needed. Written only by the state machine.
@@ -32,15 +34,18 @@ pub(crate) struct Replica {
     /// The new start of the log after a snapshot marker was installed, until the log is purged up
     /// to it.
     installed_marker: Mutex<Option<Marker>>,
-    /// The index up to which the supervisor wants the log purged. The checkpoint at that index
-    /// becomes the next snapshot.
-    purge_target: Mutex<Option<Index>>,
-    /// The indices of the durable checkpoints.
-    checkpointed: Mutex<BTreeSet<Index>>,
+    /// The offset below which the leader has purged its records, or 0. It tells only a replica that
+    /// is too full to receive the entries which release them.
+    released_by_leader: AtomicU64,
+    checkpoints: Mutex<Checkpoints>,
+    /// A detached machine in its initial state, from which those for replays are made.
+    prototype: Mutex<Option<Box<dyn Machine>>>,
     /// The voters in the last applied membership.
     voters: RwLock<BTreeSet<u64>>,
     /// The followers' replication progress while this replica is leader.
     pub(crate) followers: Followers,
+    /// The followers that refuse records while this replica is leader.
+    pub(crate) full_followers: FullFollowers,
     /// The index after the last entry that was appended since the replica was opened.
     pub(crate) log_end: watch::Sender<u64>,
     /// The number of appends, of one or more entries each, since the replica was opened.
@@ -50,6 +55,16 @@ pub(crate) struct Replica {
     pub(crate) prompt_commits: PromptCommits,
     /// Notified when more of the log may have become purgeable.
     pub(crate) purgeable: Notify,
+}
+
+/// The durable checkpoints of a replica. One lock covers both fields, so that the checkpoint at the
+/// purge target is never removed.
+#[derive(Default)]
+struct Checkpoints {
+    sizes: BTreeMap<Index, u64>,
+    /// The index up to which the log should be purged. The checkpoint at that index becomes the
+    /// next snapshot.
+    purge_target: Option<Index>,
 }
 
 /// How long the window of a follower counts while only other followers respond.
@@ -69,8 +84,10 @@ impl Replica {
             lacks_log_start: AtomicBool::new(false),
             released: AtomicU64::new(0),
             installed_marker: Mutex::default(),
-            purge_target: Mutex::default(),
-            checkpointed: Mutex::default(),
+            released_by_leader: AtomicU64::new(0),
+            checkpoints: Mutex::default(),
+            prototype: Mutex::default(),
+            full_followers: FullFollowers::default(),
             voters: RwLock::default(),
             followers: Followers::default(),
             log_end: watch::Sender::new(0),
@@ -113,13 +130,30 @@ impl Replica {
         self.followers.observe(index, followers, observer);
     }
 
-    /// Returns whether the log contains exactly this entry or starts right after it.
-    pub(crate) fn log_contains(&self, position: Position) -> io::Result<bool> {
-        let state = self.log.state();
-        if state.purged.is_some_and(|purged| purged.position == position) {
-            return Ok(true);
+    /// Returns the number of voters.
+    pub(crate) fn voter_count(&self) -> usize {
+        self.voters.read().expect(UNPOISONED).len()
+    }
+
+    /// Returns the offset below which this replica's own entries have released the records.
+    pub(crate) fn released_by_entries(&self) -> Offset {
+        let log_start = self.watermark.borrow().log_start;
+        let released = Offset::new(self.released.load(Ordering::Acquire));
+        released.min(log_start).max(Offset::new(self.offloaded.load(Ordering::Acquire)))
+    }
+
+    pub(crate) fn released_by_leader(&self) -> Offset {
+        Offset::new(self.released_by_leader.load(Ordering::Acquire))
+    }
+
+    /// Lets the log be purged up to `below`, although the entries that allow it have not arrived.
+    /// Until they do, the replica lacks the start of its log, as it does after a snapshot.
+    pub(crate) fn release_early(&self, below: Offset) {
+        if below > self.released_by_entries().max(self.released_by_leader()) {
+            self.released_by_leader.fetch_max(below.get(), Ordering::AcqRel);
+            self.lacks_log_start.store(true, Ordering::Release);
+            self.purgeable.notify_one();
         }
-        Ok(self.log.header(position.index)?.is_some_and(|header| header.position == position))
     }
 
     pub(crate) fn install(&self, marker: Marker) {
@@ -132,27 +166,103 @@ impl Replica {
         installed.take_if(|marker| marker.position.index == index)
     }
 
-    pub(crate) fn set_purge_target(&self, upto: Index) {
-        *self.purge_target.lock().expect(UNPOISONED) = Some(upto);
+    pub(crate) fn set_prototype(&self, machine: Option<Box<dyn Machine>>) {
+        *self.prototype.lock().expect(UNPOISONED) = machine;
+    }
+
+    /// Returns whether a missing checkpoint can be computed from the log.
+    pub(crate) fn can_replay(&self) -> bool {
+        self.prototype.lock().expect(UNPOISONED).is_some()
+    }
+
+    /// Returns a new machine for a replay.
+    pub(crate) fn detached_machine(&self) -> Option<Box<dyn Machine>> {
+        self.prototype.lock().expect(UNPOISONED).as_ref()?.detached()
+    }
+
+    /// Asks for the log to be purged up to a checkpoint. Returns false if that was just removed.
+    pub(crate) fn set_purge_target(&self, upto: Index) -> bool {
+        let mut checkpoints = self.lock_checkpoints();
+        let is_stored = checkpoints.sizes.contains_key(&upto);
+        if is_stored {
+            checkpoints.purge_target = Some(upto);
+        }
+        is_stored
     }
 
     pub(crate) fn purge_target(&self) -> Option<Index> {
-        *self.purge_target.lock().expect(UNPOISONED)
+        self.lock_checkpoints().purge_target
     }
 
     /// Records a completed purge and clears the purge target, unless the target has advanced in the
     /// meantime.
     pub(crate) fn record_purge(&self, upto: Index) {
-        self.purge_target.lock().expect(UNPOISONED).take_if(|target| *target <= upto);
-        self.checkpointed.lock().expect(UNPOISONED).retain(|index| *index >= upto);
-    }
-
-    pub(crate) fn record_checkpoint(&self, index: Index) {
-        self.checkpointed.lock().expect(UNPOISONED).insert(index);
+        let mut checkpoints = self.lock_checkpoints();
+        checkpoints.purge_target.take_if(|target| *target <= upto);
+        checkpoints.sizes.retain(|index, _| *index >= upto);
         self.purgeable.notify_one();
     }
 
+    /// Returns the indices of the durable checkpoints.
     pub(crate) fn checkpoints(&self) -> BTreeSet<Index> {
-        self.checkpointed.lock().expect(UNPOISONED).clone()
+        self.lock_checkpoints().sizes.keys().copied().collect()
+    }
+
+    /// Lists the stored checkpoints that match the log, and returns the newest complete one.
+    pub(crate) fn recover_checkpoints(&self) -> io::Result<Option<Checkpoint>> {
+        let purged = self.log.state().purged.map(|marker| marker.position);
+        let terms = self.log.terms();
+        // The terms tell whether the log has an entry, without opening its segment.
+        let is_in_log = |position: Position| {
+            let covering = terms.get(terms.partition_point(|(_, last)| *last < position.index));
+            Some(position.index) > purged.map(|purged| purged.index)
+                && covering.is_some_and(|(term, _)| *term == position.term)
+        };
+        let mut sizes = self.log.checkpoint_sizes()?;
+        sizes.retain(|(position, _)| Some(*position) == purged || is_in_log(*position));
+        self.lock_checkpoints().sizes = sizes.iter().map(|(at, size)| (at.index, *size)).collect();
+        let mut newest_first = sizes.iter().rev();
+        let newest = newest_first.find_map(|(at, _)| self.load_checkpoint(at.index).transpose());
+        self.drop_surplus_checkpoints()?;
+        self.purgeable.notify_one();
+        newest.transpose()
+    }
+
+    /// Reads the checkpoint at `index`. One that is incomplete is no longer listed afterwards.
+    pub(crate) fn load_checkpoint(&self, index: Index) -> io::Result<Option<Checkpoint>> {
+        let Some((_, bytes)) = self.log.checkpoint(index)? else {
+            self.lock_checkpoints().sizes.remove(&index);
+            return Ok(None);
+        };
+        Checkpoint::decode(&bytes).map(Some)
+    }
+
+    /// Makes an encoded checkpoint durable, and removes those that it has made unnecessary.
+    pub(crate) fn store_checkpoint(&self, position: Position, bytes: &[u8]) -> io::Result<()> {
+        self.log.put_checkpoint(position, bytes)?;
+        let size = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        self.lock_checkpoints().sizes.insert(position.index, size);
+        self.drop_surplus_checkpoints()?;
+        self.purgeable.notify_one();
+        Ok(())
+    }
+
+    fn drop_surplus_checkpoints(&self) -> io::Result<()> {
+        let surplus = {
+            let mut checkpoints = self.lock_checkpoints();
+            // A purge clears its target under this lock, and only after the log has changed.
+            let purged = self.log.state().purged.map(|marker| marker.position.index);
+            let surplus =
+                surplus_checkpoints(&checkpoints.sizes, purged.max(checkpoints.purge_target));
+            for index in &surplus {
+                checkpoints.sizes.remove(index);
+            }
+            surplus
+        };
+        surplus.into_iter().try_for_each(|index| self.log.drop_checkpoint(index))
+    }
+
+    fn lock_checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
+        self.checkpoints.lock().expect(UNPOISONED)
     }
 }

@@ -99,7 +99,7 @@ impl MessageValidator {
 
     /// Returns whether `vote` belongs to the leader that this replica follows. A removed leader
     /// keeps leading until its removal is committed (Raft thesis, section 4.2.2).
-    fn is_current_leader(&self, vote: &Vote) -> bool {
+    pub(crate) fn is_current_leader(&self, vote: &Vote) -> bool {
         self.vote.is_committed() && self.vote.leader_id() == vote.leader_id()
     }
 

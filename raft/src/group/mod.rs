@@ -11,7 +11,8 @@
 //!   submit      holds small batches back while the node is busy
 //!   service     passes a peer's request to the core
 //!   guard       validates a peer's message
-//!   supervisor  publishes the role, bootstraps the group and purges its log
+//!   supervisor  publishes the role and bootstraps the group
+//!   purger      purges the log as its records are released
 //!   state       the state that all of the above share
 //!   budget      the limit on in-flight proposal bytes
 //!   loss        detects committed entries that are missing after a restart
@@ -30,6 +31,7 @@ mod merge;
 pub(crate) mod outcome;
 pub(crate) mod proposal;
 mod purge;
+mod purger;
 pub(crate) mod service;
 pub(crate) mod state;
 mod submit;

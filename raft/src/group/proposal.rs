@@ -3,9 +3,9 @@
 
 use super::state::{GroupHealth, Inner};
 use super::submit::submit;
+use crate::adapter::applied::trim_payload;
 use crate::adapter::config::{ApplyResult, ProposedData, Types};
 use crate::adapter::handle::Submission;
-use crate::adapter::machine::trim_payload;
 use crate::adapter::ticket::{
     AppendLockGuard, AssignedPosition, Completion, EarlyAckStage, ProposalObserver,
     ProposalResources, ProposalTracker, Timeline,

@@ -7,6 +7,7 @@ use crate::NodeId;
 use crate::adapter::append::{catch_up_bytes, has_produced_records};
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::Types;
+use crate::adapter::full_followers::DISK_FULL;
 use crate::adapter::log_store::blocking;
 use crate::transport::{HandlerResult, ProtocolViolation};
 use bytes::Bytes;
@@ -104,6 +105,18 @@ pub(crate) async fn serve(
                 raft.call(|raft| async move { raft.install_full_snapshot(vote, snapshot).await });
             encode_result(install.await)
         }
+        RpcKind::Release => {
+            let release: codec::Release = decode_body(group, &body)?;
+            if validator.is_from_removed(&release.vote) {
+                return reject_removed();
+            }
+            with_group_name(group, validator.check_vote(&release.vote))?;
+            // The message deletes records, so it counts only where it is needed.
+            if validator.is_current_leader(&release.vote) && !group.log.accepts_records() {
+                group.replica.release_early(release.below);
+            }
+            codec::encode_reply(Ok(()), None)
+        }
     };
     Ok(response)
 }
@@ -115,7 +128,7 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
     // The remaining disk space is reserved for writes needed to free space: trims, votes, metadata
     // and commits. Transaction markers may use it too, because a trim cannot overtake them.
     if request.entries.iter().any(has_produced_records) && !group.log.accepts_records() {
-        return reject("this node's disk is full and accepts no more records");
+        return reject(DISK_FULL);
     }
     let permit = match catch_up_bytes(&request) {
         Some(bytes) if !group.replica.is_voter(group.member) => {

@@ -1,19 +1,18 @@
 //! The supervisor task of each group. It watches openraft's state, publishes the role, purges the
 //! log, bootstraps a new group, and detects when the core stops.
 
-use super::purge::purge_point;
+use super::purger::purge_continually;
 use super::state::Inner;
 use crate::adapter::config::Types;
 use crate::role::RoleEvent;
-use crate::{Member, NodeId, Role, Watermark};
+use crate::{Member, NodeId, Role};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage::{Offset, Term};
+use storage::Term;
 use tokio::time::{Instant, sleep_until};
 
 /// How long the other voters of a new group wait for the preferred leader before they campaign.
@@ -21,9 +20,6 @@ pub(crate) const PREFERRED_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The initial delay before the preferred leader of a new group retries its election, since other
 /// voters may open the group slightly later. It doubles with each retry.
 const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(25);
-/// The delay between purge attempts. A leader postpones a purge while it is still replicating the
-/// affected entries.
-const PURGE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A placeholder delay for timers that are disabled.
 const FAR_FUTURE: Duration = Duration::from_hours(24);
 
@@ -33,7 +29,7 @@ pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bo
     let mut metrics = group.raft.server_metrics();
     let mut watermarks = group.replica.watermark.subscribe();
     let mut bootstrap_at = bootstrap_or_defer(&group, &voters, is_new).await;
-    let mut purge_at = None;
+    let mut purging = Box::pin(purge_continually(&group));
     let mut first_election =
         (is_new && voters.first() == Some(&group.node)).then(FirstElection::new);
     loop {
@@ -50,10 +46,7 @@ pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bo
             () = group.closing.cancelled() => break,
             changed = metrics.changed() => if changed.is_err() { break },
             changed = watermarks.changed(), if is_taking_over || group.loss.is_missing() => if changed.is_err() { break },
-            () = group.replica.purgeable.notified() => purge_at = purge(&group).await,
-            () = sleep_until(purge_at.unwrap_or(far_future)), if purge_at.is_some() => {
-                purge_at = purge(&group).await;
-            }
+            () = &mut purging => break,
             () = sleep_until(first_election.as_ref().map_or(far_future, |it| it.next_attempt)), if first_election.is_some() => {
                 // An error means that the core has stopped, which is reported after the loop.
                 drop(group.raft.elect(true).await);
@@ -205,30 +198,4 @@ async fn initialize(group: &Inner, voters: &[NodeId]) {
         // Another voter initialized the group first, with the same membership.
         tracing::debug!(group = %group.id, %error, "not initialized");
     }
-}
-
-/// Takes one step towards the purge point. Returns the time of the next check if it has not been
-/// reached.
-async fn purge(group: &Arc<Inner>) -> Option<Instant> {
-    let watermark = *group.replica.watermark.borrow();
-    let ends = group.log.sealed_ends();
-    let released = Offset::new(group.replica.released.load(Ordering::Acquire));
-    let offloaded = Offset::new(group.replica.offloaded.load(Ordering::Acquire));
-    let needed_from = released.min(watermark.log_start).max(offloaded);
-    let watermark = Watermark { log_start: needed_from, ..watermark };
-    let checkpoints = group.replica.checkpoints();
-    let packs = group.log.packs();
-    let target = purge_point(&ends, &checkpoints, watermark, packs.as_deref())?.position.index;
-    let purged = group.log.state().purged.map(|marker| marker.position.index);
-    if purged >= Some(target) {
-        return None;
-    }
-    group.replica.set_purge_target(target);
-    let snapshot = group.raft.metrics().borrow_watched().snapshot.map(|last| last.index);
-    let result = if snapshot >= Some(target.get()) {
-        group.raft.call(|raft| async move { raft.trigger().purge_log(target.get()).await }).await
-    } else {
-        group.raft.call(|raft| async move { raft.trigger().snapshot().await }).await
-    };
-    result.ok().map(|()| Instant::now() + PURGE_RETRY_INTERVAL)
 }
