@@ -4,7 +4,7 @@
 //! apply an entry differently. A released level never changes, so a new feature takes the next one.
 
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL: u32 = 5;
+pub const FEATURE_LEVEL: u32 = 6;
 
 /// Transactions, pending group offsets, and reads that stop at the last stable offset.
 pub const TRANSACTIONS_LEVEL: u32 = 2;
@@ -55,3 +55,8 @@ pub const REGISTRY_LEVEL: u32 = 5;
 pub const TIERING_LEVEL: u32 = 5;
 /// Topics with more than 1,000 partitions.
 pub const LARGE_TOPICS_LEVEL: u32 = 5;
+
+/// Coordinators with more than 1,000 groups or 50,000 offsets.
+pub const LARGE_COORDINATORS_LEVEL: u32 = 6;
+/// Move state that forgets removed brokers, and repairs beyond the size limit of the metadata.
+pub const BOUNDED_MOVES_LEVEL: u32 = 6;

@@ -310,7 +310,7 @@ FAULTS = [
         neglect_queue,
         lambda: ask(HTTP[1], "/v1/queues/work/reset", {"to": "latest"}),
     ),
-    (["OttlaFewFilesLeft"], limit_files(5), limit_files(5000)),
+    (["OttlaFewFilesLeft", "OttlaLimitNear"], limit_files(5), limit_files(5000)),
     (["OttlaShortOfProcessor"], stutter, end_stutter),
     (["OttlaReplicaStopped"], damage, mend),
     (["OttlaManyElections"], hang_in_turns, end_turns),

@@ -10,6 +10,7 @@ use super::groups::{
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
     GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
+use super::limits::GetLimits;
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
 use super::queues::{
     Acquire, AwaitRecords, ExportProgress, GetQueueDetails, GetQueueStats, ImportProgress,
@@ -68,6 +69,7 @@ pub const CALLS: &[Row] = &[
     codec::<GetInSync>(),
     codec::<GetLagHistory>(),
     codec::<GetLeaders>(),
+    codec::<GetLimits>(),
     codec::<GetPositions>(),
     codec::<GetStatus>(),
     codec::<GetTail>(),

@@ -34,6 +34,7 @@ mod copies;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod groups;
+mod limits;
 mod maintenance;
 mod memory;
 mod metrics;
@@ -67,6 +68,7 @@ pub use groups::{
     PolledPartition, Receipt, ResetOffsets, ResetTo, SeekTo,
 };
 pub use groups::{FIRST_EPOCH, member_host};
+pub use limits::LimitUse;
 pub use metrics::Metrics;
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
 pub use queues::PartitionDetails;
@@ -98,7 +100,7 @@ pub use transactions::{
     TransactionFilter, TransactionStats, TransactionalWrite, Transactions,
 };
 
-use maintenance::MemoryGauge;
+use maintenance::KeyMemory;
 use routing::Router;
 use server_core::tasks::Tasks;
 use std::fmt;
@@ -123,7 +125,7 @@ struct BrokerComponents {
     access: Arc<Access>,
     monitor: Arc<Monitor>,
     /// The memory used by the running compaction.
-    compaction: MemoryGauge,
+    compaction: KeyMemory,
     /// The maximum number of replicas per broker.
     replicas_max: usize,
     tasks: Tasks,

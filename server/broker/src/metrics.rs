@@ -40,6 +40,12 @@ pub struct Metrics {
 }
 
 impl Broker {
+    /// Returns the size of the database in `state/`.
+    #[doc(hidden)]
+    pub fn state_bytes(&self) -> u64 {
+        self.components.replicas.store().state().file_bytes()
+    }
+
     /// Returns the counters of pipelined replication by the leaders on this node.
     pub fn pipeline_counters(&self) -> raft::PipelineCounters {
         self.components.router.node().pipeline_counters()

@@ -12,6 +12,7 @@ use super::groups::{
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
     GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
+use super::limits::GetLimits;
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
 use super::queues::{
     Acquire, AwaitRecords, ExportProgress, GetQueueDetails, GetQueueStats, ImportProgress,
@@ -157,6 +158,7 @@ impl PeerService {
             Probe::KIND => raw.serve::<Probe>(cluster).await,
             GetActivity::KIND => raw.serve::<GetActivity>(&*components.monitor).await,
             GetLagHistory::KIND => raw.serve::<GetLagHistory>(&*components.monitor).await,
+            GetLimits::KIND => raw.serve::<GetLimits>(&*components).await,
             GetEvents::KIND => raw.serve::<GetEvents>(&*components.monitor).await,
             AwaitReconciliation::KIND => raw.serve::<AwaitReconciliation>(cluster).await,
             Join::KIND => raw.serve::<Join>(groups).await,

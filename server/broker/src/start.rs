@@ -7,7 +7,7 @@ use super::cluster::{
 use super::copies::Copies;
 use super::groups::ConsumerGroups;
 use super::maintenance::{
-    Balancer, Compactor, MemoryGauge, Mover, Reconciler, RetentionEnforcer, Scrubber, count_records,
+    Balancer, Compactor, KeyMemory, Mover, Reconciler, RetentionEnforcer, Scrubber, count_records,
 };
 use super::monitor::Monitor;
 use super::queues::Queues;
@@ -269,7 +269,7 @@ impl BrokerComponents {
             groups,
             transactions,
             queues,
-            compaction: MemoryGauge::default(),
+            compaction: KeyMemory::of_this_machine(),
             replicas_max,
             tasks,
         }
@@ -285,6 +285,7 @@ impl BrokerComponents {
         let groups = Arc::clone(groups);
         let transactions = Arc::clone(&self.transactions);
         tasks.spawn("orphaned transactions", Arc::clone(&transactions).sweep());
+        tasks.spawn("expired tokens", Arc::clone(&self.access).sweep_tokens(live.clone()));
         tasks.spawn("unfinished copies", replicas().sweep_copies());
         tasks.spawn("queue leaders", Arc::clone(&self.queues).sweep());
         tasks.spawn("deleted queues", Arc::clone(&self.queues).clean_up());

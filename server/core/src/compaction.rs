@@ -20,6 +20,8 @@
 //! | below that ratio | some are older than `delete.retention.ms` | keep `upto`, remove those tombstones |
 //! | below that ratio | none has expired | do nothing |
 //!
+//! A tombstone stays until every replica has received it.
+//!
 //! Segments that `min.compaction.lag.ms` still protects do not count. Records that
 //! `max.compaction.lag.ms` makes overdue are compacted regardless of this table, even in the active
 //! segment, which each replica then seals.
@@ -31,13 +33,15 @@
 mod keys;
 mod lag;
 mod pass;
+mod progress;
 mod repack;
 
-pub use keys::{KEYS_BYTES_MAX, KEYS_MAX, LatestKeys};
+pub use keys::{KEYS_BYTES_MAX, KEYS_MAX, LatestKeys, keys_within};
 pub use lag::AppendTimes;
 pub use lag::CompactionLag;
 pub(crate) use pass::AbortLookup;
 pub use pass::{CompactionResult, Pass};
+pub use progress::Progress;
 pub use repack::{PACKS_MAX, Packer, repack_range};
 
 use crate::retention::Extent;
@@ -104,6 +108,17 @@ impl Compactions {
             self.waiting.truncate(PENDING_EXPIRIES_MAX - 1);
             self.waiting.push((upto, compact.at_ms));
         }
+    }
+
+    /// Returns these decisions without the expiries of tombstones at or after `received`, the
+    /// offset that every replica has reached.
+    ///
+    /// A replica that got a tombstone only after its removal would keep the key's earlier value.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expiring_below(mut self, received: Offset) -> Self {
+        self.waiting.retain(|(upto, _)| *upto <= received);
+        self
     }
 
     /// Returns the offset below which tombstones have been retained for at least `retention`.
@@ -247,6 +262,16 @@ mod tests {
         let always = CompactionPolicy { dirty_ratio_min: 0.0, ..POLICY };
         assert_eq!(due(always, &sealed[..3], 0, 50, &before), Some(goal(30, 0)));
         assert_eq!(due(always, &sealed[..2], 0, 50, &before), None, "nothing is new");
+    }
+
+    #[test]
+    fn tombstones_expire_only_once_every_replica_has_them() {
+        let before = decided(&[(10, 0, 0), (20, 0, 0)]);
+        let due_at = |received| {
+            let decisions = before.clone().expiring_below(Offset::new(received));
+            due(POLICY, &[(10, 60), (20, 60)], 0, 20, &decisions)
+        };
+        assert_eq!([9, 19, 20].map(due_at), [None, Some(goal(20, 10)), Some(goal(20, 20))]);
     }
 
     #[test]

@@ -118,7 +118,9 @@ pub(super) fn for_route(method: &Method, route: &str) -> Option<RequiredPermissi
     }
     let row = ROUTE_PERMISSIONS.iter().find(|(methods, path, _)| {
         (*path == route || path.strip_suffix('*').is_some_and(|prefix| route.starts_with(prefix)))
-            && methods.split(' ').any(|allowed| allowed == method)
+            && methods
+                .split(' ')
+                .any(|allowed| allowed == method || (allowed, method) == ("HEAD", "GET"))
     });
     row.map(|(.., permission)| *permission)
 }
@@ -184,7 +186,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("DELETE", "/v1/topics/{topic}", RequiredPermission::Topic(Delete)),
     ("GET", "/v1/topics/{topic}/config", RequiredPermission::Topic(DescribeConfigs)),
     ("PATCH", "/v1/topics/{topic}/config", RequiredPermission::Topic(AlterConfigs)),
-    ("GET", "/v1/topics/{topic}/partitions/{partition}", RequiredPermission::Topic(Describe)),
+    ("HEAD", "/v1/topics/{topic}/partitions/{partition}", RequiredPermission::Topic(Describe)),
     ("POST", "/v1/topics/{topic}/partitions/{partition}/trim", RequiredPermission::Topic(Delete)),
     (
         "POST",

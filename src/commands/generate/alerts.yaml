@@ -103,6 +103,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open file limit."
+      - alert: OttlaLimitNear
+        expr: max by (job, cluster, namespace, limit) (ottla_limit_used / ottla_limit_max) >= 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The limit {{ $labels.limit }} is used to {{ $value | humanizePercentage }}. `ottla cluster health` says what to do.
       - alert: OttlaGroupBehind
         expr: ottla_group_lag_seconds > 600
         for: 5m

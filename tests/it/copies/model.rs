@@ -185,7 +185,8 @@ impl Model {
             self.back_up().await;
         }
         self.append("table", partition, &[None]).await;
-        if self.rng.random_bool(0.7) {
+        // Tombstones stay while a replica is down.
+        if self.rng.random_bool(0.7) && !self.is_lagging {
             println!("compact table-{partition}");
             self.source.wait_for_compaction("table", partition).await;
         }

@@ -23,6 +23,7 @@ on_engines! {
     compaction_keeps_the_latest_record_of_each_key_and_replicas_agree: segment sled;
     tombstones_are_removed_after_their_retention_time: segment sled;
     a_node_killed_while_it_compacts_loses_nothing: segment sled;
+    a_key_stays_deleted_on_a_replica_that_missed_the_tombstone: segment sled;
     // sled keeps freed space in its own free list, and returns it to the file system only later.
     disk_usage_is_bounded_under_constant_overwriting: segment;
 }
@@ -337,6 +338,45 @@ async fn tombstones_are_removed_after_their_retention_time(engine: &'static str)
     let remaining: BTreeSet<&String> = log.iter().map(|record| &record.key).collect();
     assert!(even.iter().all(|key| !remaining.contains(key)), "deleted keys leave no records");
     assert!(keys.iter().skip(1).step_by(2).all(|key| remaining.contains(key)), "other keys remain");
+}
+
+async fn a_key_stays_deleted_on_a_replica_that_missed_the_tombstone(engine: &'static str) {
+    let mut cluster = start_for_compaction(engine).await;
+    create_compacted_topic(&cluster, "t").await;
+    set_config_with_retries(&cluster, "t", "delete.retention.ms", "1").await;
+    let write = async |cluster: &Cluster, keys: std::ops::Range<u64>| {
+        for key in keys {
+            let record = json!({"key": key.to_string(), "value": numbered_value(key)});
+            cluster.produce_until_accepted(0, "t", &[record]).await;
+        }
+    };
+    let compacted = async |cluster: &Cluster, offset: u64| {
+        eventually("the log is compacted", async || {
+            let history = cluster.get(0, "/v1/topics/t/partitions/0/history").await?;
+            (history["compaction_applied"]["compacted_below"].as_u64()? > offset).then_some(())
+        })
+        .await;
+    };
+    // The other keys stay, so that no trim or repack replaces the log of the stopped replica.
+    write(&cluster, 0..100).await;
+    cluster.wait_until_in_sync("t").await;
+    cluster.terminate(2).await;
+    cluster.produce_until_accepted(0, "t", &[json!({"key": "1", "value": null})]).await;
+    // The tombstone expires after the first of these compactions, and the others would remove it.
+    for first in [100, 200, 300] {
+        write(&cluster, first..first + 100).await;
+        compacted(&cluster, first + 10).await;
+    }
+    let values_of_key = async |cluster: &Cluster| -> Vec<Option<u64>> {
+        let stored = read_from_any_node(&cluster.client, &cluster.http_addresses(), "t").await;
+        stored.iter().filter(|record| record.key == "1").map(|record| record.number).collect()
+    };
+    assert_eq!(values_of_key(&cluster).await, [None], "the tombstone waits for the third replica");
+
+    cluster.start_node(2);
+    eventually("it expires", async || values_of_key(&cluster).await.is_empty().then_some(())).await;
+    let log = wait_for_replicas_to_agree(&mut cluster, "t").await;
+    assert!(log.iter().all(|record| record.key != "1"));
 }
 
 async fn a_node_killed_while_it_compacts_loses_nothing(engine: &'static str) {

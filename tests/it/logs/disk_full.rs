@@ -350,3 +350,62 @@ async fn a_node_exits_with_one_error_line_and_a_distinct_code_if_state_sync_fail
         assert!(!log.contains(noise), "{log}");
     }
 }
+
+/// Starts three nodes, of which the last `count` have a small disk.
+async fn start_with_small_followers(count: usize) -> Option<(Cluster, Vec<SmallDisk>)> {
+    let disks: Option<Vec<SmallDisk>> = (0..count).map(|_| SmallDisk::mount()).collect();
+    let Some(disks) = disks else {
+        eprintln!("skipped: a small file system cannot be mounted here (needs root)");
+        return None;
+    };
+    let options = Options::three("segment").with_flag("--segment-bytes", 1 << 20);
+    let mut cluster = Cluster::prepare(options.with_flag("--retention-check-ms", 200));
+    for (node, disk) in cluster.nodes.iter_mut().rev().zip(&disks) {
+        node.data = disk.path().join("node");
+    }
+    for node in 0..3 {
+        cluster.start_node(node);
+    }
+    cluster.wait_until_healthy().await;
+    cluster.create_topic("t", 1, json!({})).await;
+    Some((cluster, disks))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_follower_applies_a_trim_that_it_cannot_receive_in_its_log() {
+    let Some((cluster, _disks)) = start_with_small_followers(1).await else { return };
+    let count = (DISK_BYTES + (8 << 20)) / VALUE_BYTES as u64;
+    let record = [json!({"value": "z".repeat(VALUE_BYTES)})];
+    for _ in 0..count {
+        cluster.produce_until_accepted(0, "t", &record).await;
+    }
+    cluster.http(2).wait_for_metrics(&["ottla_storage_disk_state 2"]).await;
+
+    // The trim ends inside the follower's log, so a snapshot cannot replace that log.
+    let trim = json!({"offset": count / 2});
+    cluster.http(0).call("POST /v1/topics/t/partitions/0/trim", &trim).await;
+    cluster.wait_until_in_sync("t").await;
+    cluster.wait_until_healthy().await;
+    assert_eq!(cluster.read_all(2, "t", 0).await[0].0, count / 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trim_frees_a_majority_of_full_followers() {
+    let Some((cluster, _disks)) = start_with_small_followers(2).await else { return };
+    let value = "z".repeat(9 * VALUE_BYTES);
+    let write_until_refused = async |_| while try_produce(&cluster, "t", &value).await.0 == 200 {};
+    eventually("a follower is full", async || {
+        futures::future::join_all((0..12).map(&write_until_refused)).await;
+        let health = cluster.get(0, "/v1/cluster/health").await?;
+        health["reasons"].to_string().contains("is full").then_some(())
+    })
+    .await;
+
+    eventually("a trim succeeds", async || {
+        let path = "/v1/topics/t/partitions/0/trim?timeout_ms=5000";
+        (call_node(&cluster, Method::POST, path, json!({"offset": 25})).await.0 < 300).then_some(())
+    })
+    .await;
+    wait_for_writes(&cluster, "t").await;
+    cluster.wait_until_healthy().await;
+}

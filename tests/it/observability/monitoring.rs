@@ -97,6 +97,22 @@ async fn traffic_lag_and_events_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_assigned_partition_without_a_commit_is_reported_apart_from_lag() {
+    let cluster = Cluster::start(Options::with_nodes(1)).await;
+    let node = cluster.http(0);
+    node.create_topic("changelog", json!({"partitions": 1})).await;
+    node.produce("changelog", &["a", "b"]).await;
+    let member = json!({"topics": ["changelog"], "auto_offset_reset": "earliest", "session_timeout_ms": 600_000});
+    node.call("POST /v1/groups/app/members", &member).await;
+    node.wait_for_metrics(&[
+        "ottla_group_uncommitted_offsets{group=\"app\",topic=\"changelog\"} 2",
+        "ottla_group_lag_records{group=\"app\",topic=\"changelog\"} 0",
+        "ottla_group_members{group=\"app\",topic=\"changelog\"} 1",
+    ])
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn applying_a_cluster_file_converges_and_is_idempotent() {
     let cluster = Cluster::start(Options::with_nodes(1)).await;
     stdout_at(&cluster.nodes[0].http, &["topic", "create", "orders", "-p", "2"]).await;

@@ -156,7 +156,7 @@ async fn each_http_route_requires_its_documented_permission() {
             let matches_route = |(requests, _): &(&str, &str)| {
                 let (methods, path) = requests.trim_end_matches('`').split_once(" `").unwrap();
                 let is_below = path.strip_suffix('*').is_some_and(|it| route.starts_with(it));
-                methods.contains(&method.replace("HEAD", "GET")) && (path == route || is_below)
+                methods.contains(&method) && (path == route || is_below)
             };
             let (_, required) =
                 documented_rows("| requests | required permission |").find(matches_route).unwrap();

@@ -12,6 +12,7 @@
 //!     ├── principal ── a client's permissions, and the checks on topics, groups and the cluster
 //!     ├── groups ── the topics that a group member may read, and that a group's description
 //!     │             reveals
+//!     ├── tokens ── the API tokens of users
 //!     ├── provider ── the keys of an identity provider that signs tokens
 //!     └── logins ── password checks on blocking threads; failures are counted per address
 //! ```
@@ -25,6 +26,7 @@ mod principal;
 mod provider;
 mod quotas;
 mod subjects;
+mod tokens;
 
 use super::cluster::{AccessChange, Change, Cluster};
 use super::replicas::Replicas;
@@ -41,10 +43,9 @@ use server_core::metadata::{AccessTable, Image, UserChange};
 use server_core::security::jwt::{ExpectedClaims, VerifiedToken};
 use server_core::security::quota::{Quota, QuotaKind, QuotaOwner};
 use server_core::security::{
-    Mechanism, Password, Permissions, Rule, Token, TokenHash, UserName, Verifier,
+    Mechanism, Password, Permissions, Rule, TokenHash, UserName, Verifier,
 };
 use server_core::tasks::{Tasks, blocking};
-use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -369,51 +370,6 @@ impl Access {
         deadline: Instant,
     ) -> Result<(), Error> {
         self.change(AccessChange::SetUser { name, change: Some(change) }, deadline).await
-    }
-
-    /// Creates an API token and returns its secret, which cannot be retrieved later.
-    pub async fn create_token(&self, token: Token, deadline: Instant) -> Result<String, Error> {
-        let (secret, hash) = TokenHash::generate();
-        self.change(AccessChange::SetToken { hash, token: Some(token) }, deadline).await?;
-        Ok(secret)
-    }
-
-    /// Replaces all of a user's tokens with `tokens`.
-    pub async fn replace_tokens(
-        &self,
-        user: &UserName,
-        tokens: BTreeMap<TokenHash, Token>,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        let table = self.table();
-        let current = table.tokens().filter(|(_, token)| token.user == *user);
-        let revoked = current.filter(|(hash, token)| tokens.get(hash) != Some(token));
-        let revoked: Vec<TokenHash> = revoked.map(|(hash, _)| *hash).collect();
-        for hash in revoked {
-            self.change(AccessChange::SetToken { hash, token: None }, deadline).await?;
-        }
-        for (hash, token) in tokens {
-            if table.token(&hash) != Some(&token) {
-                self.change(AccessChange::SetToken { hash, token: Some(token) }, deadline).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Deletes a user's token, which ends the sessions that authenticated with it.
-    pub async fn remove_token(
-        &self,
-        user: &UserName,
-        name: &str,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        let table = self.table();
-        let mut tokens = table.tokens();
-        let found = tokens.find(|(_, token)| token.user == *user && token.name == name);
-        let not_found =
-            || Error::new(ErrorKind::NotFound, format!("user {user} has no token {name:?}"));
-        let (hash, _) = found.ok_or_else(not_found)?;
-        self.change(AccessChange::SetToken { hash: *hash, token: None }, deadline).await
     }
 
     /// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The user may

@@ -31,6 +31,11 @@ pub fn connections_max() -> usize {
     (descriptor_limit() / CONNECTIONS_DIVISOR).max(1)
 }
 
+/// Returns the number of replicas that this process can open.
+pub(crate) fn open_replicas_max() -> usize {
+    descriptor_limit() / LOGS_DIVISOR
+}
+
 /// Rejects a command that would give a broker more replicas than it can open.
 pub(super) fn check(
     image: &Image,
@@ -41,14 +46,10 @@ pub(super) fn check(
     for node in new_replicas(image, command) {
         *added.entry(node).or_default() += 1;
     }
-    if added.is_empty() {
-        return Ok(());
-    }
-    let hosted = hosted_counts(image);
     for (node, added) in added {
         let descriptors = descriptors_of(node);
         let replicas_max = descriptors / LOGS_DIVISOR;
-        let hosted = hosted.get(&node).copied().unwrap_or(0);
+        let hosted = image.replica_count(node);
         if hosted + added > replicas_max {
             let message = format!(
                 "broker {node} holds {hosted} replicas and would get {added} more; its limit of {descriptors} open files \
@@ -58,18 +59,6 @@ pub(super) fn check(
         }
     }
     Ok(())
-}
-
-/// Returns the number of current and joining replicas on each broker.
-fn hosted_counts(image: &Image) -> BTreeMap<NodeId, usize> {
-    let partitions = image.topics().flat_map(|(_, topic)| &topic.partitions);
-    let mut counts = BTreeMap::new();
-    for placement in partitions.chain(image.coordinators().map(|(_, placement)| placement)) {
-        for node in placement.replicas.iter().chain(&placement.joining) {
-            *counts.entry(*node).or_default() += 1;
-        }
-    }
-    counts
 }
 
 /// Returns the broker of each replica that a command creates. New coordinators are not counted:

@@ -370,7 +370,8 @@ impl Cluster {
     fn unready_reasons(&self) -> Vec<String> {
         let image = self.image();
         let mut reasons = Vec::new();
-        if image.broker(self.router.id()).is_none() {
+        // A broker of a new cluster can register before the cluster has its id.
+        if image.broker(self.router.id()).is_none() || image.cluster().is_nil() {
             reasons.push("this node has not joined a cluster yet".to_owned());
         }
         if self.controller().is_none() {

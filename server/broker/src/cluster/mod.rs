@@ -70,12 +70,13 @@ pub use assignment::ReplicaAssignment;
 pub use blocked::BLOCKING_AGE_MS;
 pub(super) use blocked::GetBlockers;
 pub(super) use calls::{AwaitReconciliation, Change, GetReplicaEnds, GetStatus, Probe, Register};
+pub(super) use capacity::open_replicas_max;
 pub use capacity::{connections_max, descriptor_limit};
 pub(super) use certificates::{CheckTlsFiles, GetCertificates};
 pub(super) use in_sync::GetInSync;
 pub(super) use membership::VOTERS_MAX;
 pub use queue_plans::QUEUE_TOPICS_MAX;
-pub(super) use queue_plans::{QueueChange, QueueOffsets};
+pub(super) use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, QueueChange, QueueOffsets};
 pub use recovery::record_recovery;
 pub use relocation::{MoveRequest, PartitionMove};
 pub use request::{Created, NewTopic, REPLICATION_FACTORS};
@@ -230,7 +231,7 @@ impl Cluster {
             rack: broker.rack.clone(),
             alive: self.is_alive(broker.id),
             state: image.state_of(broker.id).name().to_owned(),
-            replicas: image.hosted_by(broker.id).count() + image.coordinators_on(broker.id).count(),
+            replicas: image.replica_count(broker.id),
             version: image.version_of(broker.id).map(|software| software.version.clone()),
             feature_level: image.version_of(broker.id).map(|software| software.level),
         };

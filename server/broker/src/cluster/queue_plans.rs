@@ -13,7 +13,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 /// The maximum number of queues in a cluster.
-const QUEUES_MAX: usize = 2000;
+pub(crate) const QUEUES_MAX: usize = 2000;
 /// The maximum number of queues that read one topic. Their smallest shares of state must fit into
 /// one checkpoint of a partition.
 const QUEUES_PER_TOPIC_MAX: usize = 256;
@@ -22,7 +22,7 @@ const LEVEL_3_QUEUES_PER_TOPIC_MAX: usize = 16;
 /// The maximum number of topics that one queue reads.
 pub const QUEUE_TOPICS_MAX: usize = 100;
 /// The number of partitions, summed over all queues, that a subscription must not exceed.
-const QUEUE_PARTITIONS_MAX: usize = 20_000;
+pub(crate) const QUEUE_PARTITIONS_MAX: usize = 20_000;
 
 /// Offsets by topic id and partition.
 pub(crate) type QueueOffsets = BTreeMap<Uuid, BTreeMap<u32, u64>>;

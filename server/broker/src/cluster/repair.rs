@@ -108,5 +108,5 @@ impl Cluster {
 
 /// Returns whether a broker has no replica of any partition or coordinator.
 pub(super) fn has_no_replicas(image: &Image, broker: NodeId) -> bool {
-    image.hosted_by(broker).next().is_none() && image.coordinators_on(broker).next().is_none()
+    image.replica_count(broker) == 0
 }

@@ -13,12 +13,13 @@ use futures::stream;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::TopicPartition;
-use protocol::levels::{FENCING_LEVEL, UNSUBSCRIBED_EXPIRY_LEVEL};
+use protocol::levels::{FENCING_LEVEL, LARGE_COORDINATORS_LEVEL, UNSUBSCRIBED_EXPIRY_LEVEL};
 use raft::{Group, GroupId, GroupSpec, Ordered, Proposal, Role};
 use server_core::coordinator::clock::CONFIRM_INTERVAL;
 use server_core::coordinator::fencing::FencingCommand;
 use server_core::coordinator::groups::MEMORY_BYTES_MAX as GROUPS_BYTES_MAX;
-use server_core::coordinator::limits::SHARE_MEMBERS_BYTES_MAX;
+use server_core::coordinator::limits::{Capacity, SHARE_MEMBERS_BYTES_MAX};
+use server_core::coordinator::machine::entry_within;
 use server_core::coordinator::{
     Applied, ApplyResult, Catalog, Command, Committer, CoordinatorMachine, Delivery,
     Group as Members, GroupName, Groups, GroupsReader, Leadership, Member, Moment, OffsetCommit,
@@ -27,7 +28,6 @@ use server_core::coordinator::{
 use server_core::error::{Error, ErrorKind};
 use server_core::stages::{self, Stage, propose};
 use server_core::transaction::Gate;
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,6 +53,8 @@ pub(super) struct Coordinator {
     pub(super) group: Group,
     /// The committed state of the coordinator's groups.
     pub(super) groups: GroupsReader,
+    /// The committed state of its transactions.
+    transactions: TransactionsReader,
     leadership: Mutex<Leadership>,
     /// The in-memory state of the classic groups, used while this node is the leader.
     pub(super) classics: ClassicGroups,
@@ -67,14 +69,29 @@ pub(super) struct Coordinator {
 }
 
 impl Coordinator {
-    fn new(group: Group, groups: GroupsReader, first_delay: Duration) -> Self {
+    fn new(
+        group: Group,
+        groups: GroupsReader,
+        transactions: TransactionsReader,
+        first_delay: Duration,
+    ) -> Self {
         let classics = ClassicGroups::new(groups.clone(), first_delay);
         let eviction_lock = Semaphore::new(1);
         let evictions = AtomicU64::new(0);
         let leadership = Mutex::default();
         let gate = Arc::default();
         let share_changed = Notify::new();
-        Self { group, groups, leadership, classics, share_changed, gate, eviction_lock, evictions }
+        Self {
+            group,
+            groups,
+            transactions,
+            leadership,
+            classics,
+            share_changed,
+            gate,
+            eviction_lock,
+            evictions,
+        }
     }
 
     /// Returns a group with its current members, or an error if the group is unknown.
@@ -179,9 +196,10 @@ pub(crate) struct GroupProgress {
     pub(crate) name: GroupName,
     /// The number of members.
     pub(crate) members: usize,
-    /// The next offset to consume in each partition that has a committed offset or is assigned to a
-    /// member.
+    /// The next offset to consume in each partition that has a committed offset.
     pub(crate) next_offsets: Vec<(TopicPartition, u64)>,
+    /// The partitions that are assigned to a member, and have no committed offset.
+    pub(crate) uncommitted: Vec<TopicPartition>,
 }
 
 /// Returns the current time in milliseconds since the Unix epoch.
@@ -259,7 +277,10 @@ impl CoordinatorContext<'_> {
         command: &Command,
         ordered: Option<Ordered>,
     ) -> Result<Applied, NotServed> {
-        self.coordinator.groups.with_groups(|groups| groups.check_proposal(command))?;
+        let capacity = self.groups.capacity();
+        self.coordinator
+            .groups
+            .with_groups(|groups| groups.check_proposal_within(capacity, command))?;
         self.propose_entry(storage::codec::encode(command), ordered).await
     }
 
@@ -269,7 +290,7 @@ impl CoordinatorContext<'_> {
         command: Vec<u8>,
         ordered: Option<Ordered>,
     ) -> Result<Applied, NotServed> {
-        let proposal = Proposal::command(command);
+        let proposal = Proposal::command(entry_within(self.groups.capacity(), command));
         let outcome = propose(&self.coordinator.group, proposal, ordered, self.deadline).await;
         let appended = self.groups.router.check_appended(self.target, outcome)?;
         let response: ApplyResult = storage::codec::decode(&appended.answer).map_err(|error| {
@@ -350,7 +371,12 @@ impl ConsumerGroups {
         let (machine, groups) = CoordinatorMachine::new();
         let transactions = machine.transactions();
         let group = self.router.node().open(spec, Box::new(machine)).await?;
-        let coordinator = Arc::new(Coordinator::new(group.clone(), groups, self.rebalance_delay));
+        let coordinator = Arc::new(Coordinator::new(
+            group.clone(),
+            groups,
+            transactions.clone(),
+            self.rebalance_delay,
+        ));
         let mut coordinators = self.coordinators.lock();
         coordinators.insert(id, Arc::clone(&coordinator));
         drop(coordinators);
@@ -368,6 +394,19 @@ impl ConsumerGroups {
     pub(super) fn coordinator(&self, group: GroupId) -> Result<Arc<Coordinator>, NotServed> {
         let coordinators = self.coordinators.lock();
         coordinators.get(&group).cloned().ok_or_else(NotServed::no_leader)
+    }
+
+    /// Returns the limits of each coordinator at the cluster's feature level.
+    pub(crate) fn capacity(&self) -> Capacity {
+        let is_large = self.router.image().has_level(LARGE_COORDINATORS_LEVEL);
+        if is_large { Capacity::LARGE } else { Capacity::SMALL }
+    }
+
+    /// Returns the state of the coordinators that have a replica on this node.
+    pub(crate) fn local_states(&self) -> Vec<(GroupId, GroupsReader, TransactionsReader)> {
+        let coordinators = self.coordinators.lock();
+        let states = coordinators.iter();
+        states.map(|(id, it)| (*id, it.groups.clone(), it.transactions.clone())).collect()
     }
 
     /// Returns the memory used by the groups of the local coordinators and by the poll receipts.
@@ -392,18 +431,16 @@ impl ConsumerGroups {
         let progress = |groups: &Groups| {
             let rows = groups.iter().map(|(name, group, offsets)| {
                 let classic = groups.classic(name).ok();
-                // An assigned partition without a committed offset counts as entirely unread.
                 let assigned =
                     group.members().flat_map(|(_, member)| member.target().iter().cloned());
                 let assigned = assigned
                     .chain(classic.into_iter().flat_map(|group| classic_assignments(group)));
-                let mut next_offsets: BTreeMap<TopicPartition, u64> =
-                    assigned.map(|tp| (tp, 0)).collect();
-                next_offsets.extend(offsets.iter().map(|(tp, it)| (tp.clone(), it.offset.get())));
+                let next_offsets = offsets.iter().map(|(tp, it)| (tp.clone(), it.offset.get()));
                 GroupProgress {
                     name: name.clone(),
                     members: group.members().len() + classic.map_or(0, |it| it.members.len()),
-                    next_offsets: next_offsets.into_iter().collect(),
+                    next_offsets: next_offsets.collect(),
+                    uncommitted: assigned.filter(|tp| offsets.get(tp).is_none()).collect(),
                 }
             });
             rows.collect::<Vec<_>>()

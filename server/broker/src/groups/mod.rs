@@ -58,6 +58,7 @@ use super::cluster::{Change, Cluster};
 use super::replicas::{READ_TIMEOUT, Replicas};
 use super::routing::{Call, Router, Serve, Target};
 use coordinator::Coordinator;
+pub(crate) use coordinator::GroupProgress;
 use describe::is_current_offset;
 use futures::future::try_join_all;
 use origin::MemberAcls;

@@ -1,29 +1,35 @@
 //! Log compaction. Periodically, this node decides how far each partition that it leads should be
-//! compacted, and then compacts its own replicas, one at a time, up to the replicated goal.
+//! compacted, and then compacts its own replicas up to the replicated goal.
 //!
-//! A replica's progress is not persisted. After a restart, the node makes one pass over each
-//! compacted log, at the normal throttled rate.
+//! Each topic has a job of its own, and the jobs [take turns](super::turns), so a large topic
+//! cannot delay the deletions of another. A topic has one job at a time, so no goal is proposed
+//! while one of its partitions is repacked.
 
 use super::repack::Repack;
-use super::throttle::throttle;
+use super::turns::{KeyMemory, Turn};
 use crate::cluster::Cluster;
 use crate::replicas::Replicas;
 use crate::routing::Router;
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use raft::{Group, GroupId, Offset, Outcome, Proposal, Role};
-use server_core::compaction::{AppendTimes, CompactionLag, CompactionPolicy, KEYS_BYTES_MAX, Pass};
+use server_core::compaction::{AppendTimes, CompactionLag, CompactionPolicy, Goal, Pass, Progress};
 use server_core::config::{Config, LiveConfig};
 use server_core::metadata::Image;
 use server_core::partition::{Command, PartitionState};
 use server_core::retention::Extent;
 use server_core::tasks::blocking;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use storage::{MemoryPart, planted};
+use storage::{Index, SealedEnd, planted};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 /// The maximum interval between checks, which need no disk I/O.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(15);
@@ -33,29 +39,38 @@ const PROPOSALS_IN_FLIGHT_MAX: usize = 16;
 /// The timeout of a proposal. A failed one is repeated at the next check.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The maximum number of topics with an unfinished pass, each of which holds a key map.
+const PASSES_MAX: usize = 64;
+/// The maximum number of partitions that are repacked at the same time.
+const REPACKS_MAX: usize = 2;
+
 /// A replica of a compacted topic.
 struct CompactedReplica {
+    topic: Uuid,
     group: Group,
     state: Arc<PartitionState>,
     cleaning: CompactionPolicy,
     lag: CompactionLag,
+    /// The offset up to which the maximum lag requires a compaction.
+    overdue: Option<Offset>,
     /// Whether compaction is the topic's only cleanup policy.
     is_compact_only: bool,
 }
 
-/// The memory used by the running compaction. Clones share the value.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct MemoryGauge(Arc<AtomicUsize>);
+/// The local replicas of one topic.
+#[derive(Default)]
+struct Job {
+    compacted: Vec<CompactedReplica>,
+    /// The replicas in which only repacking removes the updates of queues.
+    with_queues: Vec<Group>,
+}
 
-impl MemoryGauge {
-    /// Returns the current memory use.
-    pub(crate) fn usage(&self) -> MemoryPart {
-        MemoryPart::new("compaction", self.0.load(Ordering::Relaxed), KEYS_BYTES_MAX)
-    }
-
-    fn set(&self, bytes: usize) {
-        self.0.store(bytes, Ordering::Relaxed);
-    }
+/// The limits that all jobs share.
+struct Permits {
+    proposals: Semaphore,
+    passes: Semaphore,
+    disk: Semaphore,
+    repacks: Semaphore,
 }
 
 /// Compacts the replicas on this node.
@@ -63,7 +78,7 @@ pub(crate) struct Compactor {
     pub(crate) router: Arc<Router>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) replicas: Arc<Replicas>,
-    pub(crate) memory: MemoryGauge,
+    pub(crate) memory: KeyMemory,
     /// Cancelled when the broker shuts down.
     pub(crate) stopping: CancellationToken,
     /// The live settings, which can shorten the interval between checks.
@@ -73,34 +88,70 @@ pub(crate) struct Compactor {
 impl Compactor {
     /// Runs until the broker shuts down, and finishes the current step first.
     pub(crate) async fn run(self) {
-        let stopping = self.stopping.clone();
+        let permits = Permits {
+            proposals: Semaphore::new(PROPOSALS_IN_FLIGHT_MAX),
+            passes: Semaphore::new(PASSES_MAX),
+            disk: Semaphore::new(1),
+            repacks: Semaphore::new(REPACKS_MAX),
+        };
         let mut append_times = BTreeMap::new();
+        let mut running = FuturesUnordered::new();
+        let mut busy = BTreeSet::new();
         loop {
             // Sleep first, so that the other brokers' clock readings have arrived before the first
             // check.
-            let pause = self.live.pause(check_interval);
-            if stopping.run_until_cancelled(pause).await.is_none() {
-                return;
-            }
-            let replicas = self.compacted_replicas(&self.router.image());
-            append_times = self.sample_append_times(&replicas, append_times).await;
-            let now_ms = self.cluster.now_ms();
-            for chunk in replicas.chunks(PROPOSALS_IN_FLIGHT_MAX) {
-                let proposals = join_all(chunk.iter().map(|replica| {
-                    self.decide_compaction(replica, append_times.get(&replica.group.id()), now_ms)
-                }));
-                if stopping.run_until_cancelled(proposals).await.is_none() {
-                    return;
+            let mut pause = pin!(self.live.pause(check_interval));
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(topic) = running.next() => {
+                        busy.remove(&topic);
+                    }
+                    () = self.stopping.cancelled() => {
+                        while running.next().await.is_some() {}
+                        return;
+                    }
+                    () = &mut pause => break,
                 }
             }
-            for replica in &replicas {
-                self.compact_replica(replica).await;
-                stopping.run_until_cancelled(Box::pin(self.repack(&replica.group, true))).await;
+            let image = self.router.image();
+            let mut replicas = self.compacted_replicas(&image);
+            append_times = self.sample_append_times(&mut replicas, append_times).await;
+            let mut jobs: BTreeMap<Uuid, Job> = BTreeMap::new();
+            for replica in replicas {
+                jobs.entry(replica.topic).or_default().compacted.push(replica);
             }
-            for group in self.uncompacted_queue_partitions(&self.router.image()) {
-                stopping.run_until_cancelled(Box::pin(self.repack(&group, false))).await;
+            for (topic, group) in self.uncompacted_queue_partitions(&image) {
+                jobs.entry(topic).or_default().with_queues.push(group);
+            }
+            for (topic, job) in jobs {
+                if busy.insert(topic) {
+                    running.push(Box::pin(self.run_job(topic, job, &permits)));
+                }
             }
         }
+    }
+
+    /// Decides, compacts and repacks the replicas of a topic, and returns its id.
+    async fn run_job(&self, topic: Uuid, job: Job, permits: &Permits) -> Uuid {
+        let decisions =
+            job.compacted.iter().map(|replica| self.decide_compaction(replica, permits));
+        self.stopping.run_until_cancelled(join_all(decisions)).await;
+        let first_kept = self.compact_replicas(&job.compacted, permits).await;
+        // These wait for other nodes, so they do not hold a turn.
+        let proposals = async {
+            for (replica, first_kept) in job.compacted.iter().zip(first_kept) {
+                if let Some(first_kept) = first_kept.filter(|_| replica.is_compact_only) {
+                    self.trim_compacted(&replica.group, first_kept).await;
+                }
+                self.repack(&replica.group, true, permits).await;
+            }
+            for group in &job.with_queues {
+                self.repack(group, false, permits).await;
+            }
+        };
+        self.stopping.run_until_cancelled(Box::pin(proposals)).await;
+        topic
     }
 
     fn compacted_replicas(&self, image: &Image) -> Vec<CompactedReplica> {
@@ -116,20 +167,32 @@ impl Compactor {
                 }
                 let lag = topic.settings.compaction_lag();
                 let is_compact_only = topic.settings.is_compacted_only();
-                Some(CompactedReplica { group, state, cleaning, lag, is_compact_only })
+                Some(CompactedReplica {
+                    topic: topic.id,
+                    group,
+                    state,
+                    cleaning,
+                    lag,
+                    overdue: None,
+                    is_compact_only,
+                })
             })
             .collect()
     }
 
     /// Adds a sample to the append times of each replica whose topic has a maximum lag, and drops
-    /// all others.
+    /// all others. Sets how far each replica is overdue.
     async fn sample_append_times(
         &self,
-        replicas: &[CompactedReplica],
+        replicas: &mut [CompactedReplica],
         mut previous: BTreeMap<GroupId, AppendTimes>,
     ) -> BTreeMap<GroupId, AppendTimes> {
+        // The leader's next check is one interval away, and a follower may start its pass one
+        // interval later.
+        let margin = 2 * check_interval(&self.live.current());
+        let margin_ms = u64::try_from(margin.as_millis()).unwrap_or(u64::MAX);
         let mut sampled = BTreeMap::new();
-        for CompactedReplica { group, state, lag, .. } in replicas {
+        for CompactedReplica { group, state, lag, overdue, .. } in replicas {
             if lag.max_ms.is_none() {
                 continue;
             }
@@ -151,19 +214,15 @@ impl Compactor {
             };
             times.sample(watermark.high_watermark, appended_ms, *lag, now_ms);
             times.forget_below(start);
+            *overdue = times.overdue(*lag, margin_ms, now_ms);
             sampled.insert(group.id(), times);
         }
         sampled
     }
 
     /// Proposes a new compaction goal for a partition, if this node leads it and compaction is due.
-    async fn decide_compaction(
-        &self,
-        replica: &CompactedReplica,
-        append_times: Option<&AppendTimes>,
-        now_ms: i64,
-    ) {
-        let CompactedReplica { group, state, cleaning, lag, .. } = replica;
+    async fn decide_compaction(&self, replica: &CompactedReplica, permits: &Permits) {
+        let CompactedReplica { group, state, cleaning, lag, overdue, .. } = replica;
         if !matches!(group.role(), Role::Leading { .. }) {
             return;
         }
@@ -181,14 +240,12 @@ impl Compactor {
             log_start: watermark.log_start,
             high_watermark: stable,
         };
-        // The leader's next check is one interval away, and a follower may start its pass one
-        // interval later.
-        let margin = 2 * check_interval(&self.live.current());
-        let margin_ms = u64::try_from(margin.as_millis()).unwrap_or(u64::MAX);
-        let overdue = append_times.and_then(|times| times.overdue(*lag, margin_ms, now_ms));
+        let now_ms = self.cluster.now_ms();
         let overdue = overdue.map(|overdue| overdue.min(stable));
-        let due = cleaning.due_with_lag(log, &state.compactions.snapshot(), *lag, overdue, now_ms);
+        let decided = state.compactions.snapshot().expiring_below(received_by_all(group, &sealed));
+        let due = cleaning.due_with_lag(log, &decided, *lag, overdue, now_ms);
         let Some(compact) = due else { return };
+        let _permit = permits.proposals.acquire().await;
         let proposal = Proposal::command(storage::codec::encode(&Command::Compact(compact)));
         let outcome = group.propose(proposal, Instant::now() + PROPOSAL_TIMEOUT).await;
         let partition = self.router.name_of(group.id());
@@ -202,54 +259,94 @@ impl Compactor {
         }
     }
 
-    /// Compacts a local replica up to its replicated goal.
-    async fn compact_replica(&self, replica: &CompactedReplica) {
-        let group = &replica.group;
-        let goal = replica.state.compactions.snapshot().goal();
-        let reached = replica.state.compactions.reached();
-        if reached == goal {
-            return;
-        }
-        let partition = self.router.name_of(group.id());
-        let started_at = Instant::now();
-        let aborts = replica.state.transactions.abort_lookup();
-        let pass = Pass::new(group.log().clone(), reached, goal).with_aborts(aborts);
-        let outcome = run_pass(pass, &self.memory, &self.stopping).await;
-        self.memory.set(0);
-        replica.state.counts.forget_compacted();
-        match outcome {
-            Ok(None) => {}
-            Ok(Some(pass)) => {
-                let swept = pass.swept();
-                tracing::debug!(partition, ?goal, ?swept, took = ?started_at.elapsed(), "compacted");
-                replica.state.compactions.set_reached(goal, pass.live_bytes());
-                if replica.is_compact_only {
-                    let trim = self.trim_compacted(group, swept.first_kept);
-                    self.stopping.run_until_cancelled(trim).await;
-                }
+    /// Compacts local replicas up to their goals. Returns, for each that has completed a pass, the
+    /// first offset that still has a record.
+    async fn compact_replicas(
+        &self,
+        replicas: &[CompactedReplica],
+        permits: &Permits,
+    ) -> Vec<Option<Offset>> {
+        let mut permit = None;
+        let mut turn = Turn::new(&permits.disk);
+        let mut first_kept = Vec::new();
+        for replica in replicas {
+            let goal = replica.state.compactions.snapshot().goal();
+            if !replica.state.compactions.progress().is_behind(goal) {
+                first_kept.push(None);
+                continue;
             }
-            // The log is still intact, and the next check starts a new pass.
-            Err(error) => tracing::warn!(partition, %error, "compaction failed"),
+            if permit.is_none() {
+                permit = self.stopping.run_until_cancelled(permits.passes.acquire()).await;
+            }
+            // The log is still intact after a failure, and the next check starts a new pass.
+            let outcome = self.run_pass(replica, goal, &mut turn).await;
+            first_kept.push(outcome.unwrap_or_else(|error| {
+                replica.state.counts.forget_compacted();
+                tracing::warn!(partition = replica.group.name(), %error, "compaction failed");
+                None
+            }));
         }
+        self.stopping.run_until_cancelled(turn.end()).await;
+        first_kept
     }
 
-    /// Returns the local replicas in which only repacking removes the updates of queues.
-    fn uncompacted_queue_partitions(&self, image: &Image) -> Vec<Group> {
+    /// Runs a pass on blocking threads, and stores its progress after each round. Returns the first
+    /// offset that still has a record, or `None` if the broker stops.
+    async fn run_pass(
+        &self,
+        replica: &CompactedReplica,
+        goal: Goal,
+        turn: &mut Turn<'_>,
+    ) -> io::Result<Option<Offset>> {
+        let CompactedReplica { group, state, .. } = replica;
+        let started_at = Instant::now();
+        let mut progress = state.compactions.progress();
+        let start = Goal { upto: progress.clean, ..progress.reached };
+        let aborts = state.transactions.abort_lookup();
+        let mut pass = Pass::new(group.log().clone(), start, goal).with_aborts(aborts);
+        let mut memory = self.memory.share();
+        loop {
+            if self.stopping.run_until_cancelled(turn.wait()).await.is_none() {
+                return Ok(None);
+            }
+            pass.set_keys_max(memory.keys_max());
+            // A running step is never cancelled, because it holds the log.
+            let step;
+            (step, pass) = blocking(move || (pass.step(), pass)).await?;
+            memory.set(pass.memory_bytes());
+            let Some(bytes) = step? else { break };
+            turn.record_step(bytes);
+            if pass.clean() > progress.clean {
+                progress = progress.after_round(pass.clean());
+                save_progress(replica, progress).await?;
+            }
+        }
+        save_progress(replica, progress.after_pass(goal, pass.live_bytes())).await?;
+        let swept = pass.swept();
+        let took = started_at.elapsed();
+        tracing::debug!(partition = group.name(), ?goal, ?swept, ?took, "compacted");
+        Ok(Some(swept.first_kept))
+    }
+
+    /// Returns the local replicas in which only repacking removes the updates of queues, each with
+    /// the id of its topic.
+    fn uncompacted_queue_partitions(&self, image: &Image) -> Vec<(Uuid, Group)> {
         let topics: BTreeSet<_> = image.queues().flat_map(|queue| queue.topics.keys()).collect();
         let topics = topics.into_iter().filter_map(|id| image.topic_of(*id));
-        let uncompacted = topics.filter(|(_, topic)| topic.settings.cleaning().is_none());
-        let placements = uncompacted.flat_map(|(_, topic)| &topic.partitions);
-        placements.filter_map(|placement| self.router.node().group(placement.group)).collect()
+        let mut replicas = Vec::new();
+        for (_, topic) in topics.filter(|(_, topic)| topic.settings.cleaning().is_none()) {
+            let local = topic.partitions.iter().filter_map(|it| self.router.node().group(it.group));
+            replicas.extend(local.map(|group| (topic.id, group)));
+        }
+        replicas
     }
 
-    async fn repack(&self, group: &Group, is_compacted: bool) {
+    async fn repack(&self, group: &Group, is_compacted: bool, permits: &Permits) {
         let Some(state) = &self.replicas.replicated(group.id()) else { return };
         let image = self.router.image();
         let partition = group.name();
-        match (Repack { replicas: &self.replicas, image: &image, group, state, is_compacted })
-            .run()
-            .await
-        {
+        let repack = Repack { replicas: &self.replicas, image: &image, group, state, is_compacted };
+        match repack.run(&permits.repacks).await {
             Ok(None) => {}
             Ok(Some(offsets)) => tracing::debug!(partition, ?offsets, "repacked"),
             // The log is unchanged for its readers, and the next check starts again.
@@ -277,6 +374,19 @@ impl Compactor {
     }
 }
 
+/// Returns an offset below which every replica of a group that this node leads has all records.
+fn received_by_all(group: &Group, sealed: &[SealedEnd]) -> Offset {
+    let watermark = group.watermark();
+    let Some(followers) = group.replicas() else { return Offset::ZERO };
+    let slowest = followers.iter().map(|follower| follower.matching).min();
+    let has_entry = |index: Index| slowest.is_none_or(|matching| matching >= Some(index));
+    if watermark.applied.is_some_and(has_entry) {
+        return watermark.high_watermark;
+    }
+    let ends = group.log().state().purged.into_iter().chain(sealed.iter().map(|end| end.marker));
+    ends.rev().find(|end| has_entry(end.position.index)).map_or(Offset::ZERO, |end| end.next_offset)
+}
+
 /// Returns the interval between checks of all compacted partitions.
 fn check_interval(config: &Config) -> Duration {
     config.retention_check.min(CHECK_INTERVAL_MAX)
@@ -289,25 +399,11 @@ async fn first_timestamp(group: &Group, offset: Offset) -> Option<i64> {
     Some(batches.first()?.max_timestamp()).filter(|timestamp| *timestamp >= 0)
 }
 
-/// Runs a throttled pass on blocking threads, and keeps `memory` at the pass's memory use. Returns
-/// the complete pass, or `None` if it is cancelled.
-async fn run_pass(
-    mut pass: Pass,
-    memory: &MemoryGauge,
-    stopping: &CancellationToken,
-) -> std::io::Result<Option<Pass>> {
-    loop {
-        // A running step is never cancelled, because it holds the log.
-        let step = blocking(move || {
-            let step = pass.step();
-            (pass, step)
-        });
-        let (returned, step) = step.await.map_err(std::io::Error::other)?;
-        pass = returned;
-        memory.set(pass.memory_bytes());
-        let Some(bytes) = step? else { return Ok(Some(pass)) };
-        if stopping.run_until_cancelled(throttle(bytes)).await.is_none() {
-            return Ok(None);
-        }
-    }
+/// Stores a replica's progress, and then makes it visible.
+async fn save_progress(replica: &CompactedReplica, progress: Progress) -> io::Result<()> {
+    let log = replica.group.log().clone();
+    blocking(move || progress.store(&log)).await??;
+    replica.state.counts.forget_compacted();
+    replica.state.set_compaction_progress(progress);
+    Ok(())
 }

@@ -3,6 +3,7 @@
 //! leader.
 
 use crate::replicas::Replicas;
+use server_core::tasks::blocking;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -14,12 +15,16 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) async fn count_records(replicas: Arc<Replicas>) {
     loop {
         sleep(CHECK_INTERVAL).await;
+        let mut has_counted = false;
         for partition in replicas.open_partitions() {
             loop {
                 let started_at = Instant::now();
                 match partition.count_next_stretch().await {
                     // The pause leaves half of the disk's time to producers and consumers.
-                    Ok(true) => sleep(started_at.elapsed()).await,
+                    Ok(true) => {
+                        has_counted = true;
+                        sleep(started_at.elapsed()).await;
+                    }
                     Ok(false) => break,
                     Err(error) => {
                         tracing::debug!(?error, "cannot count the records of a segment");
@@ -27,6 +32,11 @@ pub(crate) async fn count_records(replicas: Arc<Replicas>) {
                     }
                 }
             }
+        }
+        // An idle node flushes nothing else, and would read the segments again after a crash.
+        let state = replicas.store().state().clone();
+        if has_counted && let Ok(Err(error)) = blocking(move || state.durable_flush()).await {
+            tracing::debug!(%error, "cannot store the counts of records");
         }
     }
 }

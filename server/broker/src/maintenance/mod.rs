@@ -22,11 +22,13 @@ mod repack;
 mod retention;
 mod scrub;
 mod throttle;
+mod turns;
 
 pub(super) use balance::Balancer;
-pub(super) use compaction::{Compactor, MemoryGauge};
+pub(super) use compaction::Compactor;
 pub(super) use count::count_records;
 pub(super) use moves::Mover;
 pub(super) use reconcile::Reconciler;
 pub(super) use retention::RetentionEnforcer;
 pub(super) use scrub::Scrubber;
+pub(super) use turns::KeyMemory;

@@ -14,6 +14,7 @@ use std::ops::Range;
 use std::time::Duration;
 use storage::pack::{PackIndex, PackSummary};
 use storage::{SealedEnd, planted};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// The timeout of each proposal. After a failure, the next check starts again.
@@ -32,7 +33,7 @@ impl Repack<'_> {
     /// Repacks the partition if that is due, and returns the offsets that are packed now. Dropping
     /// the future leaves packs without an index, which have no effect and are purged with the next
     /// prefix.
-    pub(super) async fn run(&self) -> io::Result<Option<Range<Offset>>> {
+    pub(super) async fn run(&self, permits: &Semaphore) -> io::Result<Option<Range<Offset>>> {
         if planted!(NeverRepacked) {
             return Ok(None);
         }
@@ -48,7 +49,7 @@ impl Repack<'_> {
         let evicted = self.state.tier.evicted().unwrap_or(0);
         let start = watermark.log_start.max(Offset::new(evicted));
         let (end, live_bytes) = if self.is_compacted {
-            (goal.upto, decisions.live_bytes())
+            (goal.upto, decisions.progress().live_bytes)
         } else {
             let end = Offset::new(self.state.transactions.last_stable_offset(&watermark));
             let log = log.clone();
@@ -60,6 +61,8 @@ impl Repack<'_> {
         let range =
             repack_range(&log.sealed_ends(), log.packs().as_deref(), start..end, live_bytes);
         let Some(range) = range.filter(|_| self.has_disk_space()) else { return Ok(None) };
+        // Waiting here would delay the topic's next compaction. The next check tries again.
+        let Ok(_permit) = permits.try_acquire() else { return Ok(None) };
 
         let packs = self.append_packs(range.clone(), term).await?;
         let end = range.end.get();

@@ -4,9 +4,12 @@
 //! Lag in time is not read from the log. The ends of partitions are sampled: the oldest sample
 //! whose end lies beyond the group's committed offset gives the time since which the group has had
 //! records to read.
+//!
+//! A partition that is assigned and has no committed offset is reported separately, and is not lag.
+//! Stream processors are assigned changelog topics in which they never commit.
 
 use crate::cluster::Cluster;
-use crate::groups::ConsumerGroups;
+use crate::groups::{ConsumerGroups, GroupProgress};
 use crate::replicas::Replicas;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
@@ -37,6 +40,8 @@ const COUNTS_IN_FLIGHT_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct Lags {
     current: Mutex<Arc<Vec<GroupLagView>>>,
+    /// The offsets that are retained in partitions without a commit, as `lag_records`.
+    uncommitted: Mutex<Arc<Vec<GroupLagView>>>,
     watermarks: Mutex<BTreeMap<GroupId, HighWatermarkSamples>>,
     history: Mutex<LagHistory>,
 }
@@ -100,6 +105,10 @@ impl Lags {
         Arc::clone(&self.current.lock())
     }
 
+    pub(super) fn uncommitted(&self) -> Arc<Vec<GroupLagView>> {
+        Arc::clone(&self.uncommitted.lock())
+    }
+
     /// Returns the lag samples of the last ten minutes, for the time in which this node coordinated
     /// the group.
     pub(super) fn history(&self, group: &str) -> Vec<LagSample> {
@@ -121,8 +130,8 @@ impl Lags {
         };
         let consumed: BTreeSet<GroupId> = progress
             .iter()
-            .flat_map(|group| &group.next_offsets)
-            .filter_map(|(tp, _)| placed(tp))
+            .flat_map(|group| group.next_offsets.iter().map(|(tp, _)| tp).chain(&group.uncommitted))
+            .filter_map(placed)
             .collect();
         let ranges = cluster.offset_ranges(&consumed).await;
         let mut behind: BTreeMap<TopicPartition, BTreeSet<u64>> = BTreeMap::new();
@@ -140,7 +149,17 @@ impl Lags {
             watermarks.entry(*group).or_default().record(now, *end);
         }
         let mut lags: BTreeMap<(&str, &str), GroupLagView> = BTreeMap::new();
+        let mut uncommitted: BTreeMap<(&str, &str), GroupLagView> = BTreeMap::new();
         for group in &progress {
+            for tp in &group.uncommitted {
+                let Some((start, end)) = placed(tp).and_then(|group| ranges.get(&group)) else {
+                    continue;
+                };
+                let key = (group.name.as_str(), tp.topic.as_str());
+                lags.entry(key).or_insert_with(|| without_lag(group, tp));
+                let unread = uncommitted.entry(key).or_insert_with(|| without_lag(group, tp));
+                unread.lag_records += end.saturating_sub(*start);
+            }
             for (tp, offset) in &group.next_offsets {
                 let Some((partition, (start, end))) =
                     placed(tp).and_then(|group| Some((group, *ranges.get(&group)?)))
@@ -156,21 +175,31 @@ impl Lags {
                 let since = samples.and_then(|samples| samples.first_beyond(next));
                 let lag_seconds = since.map_or(0, |since| now.duration_since(since).as_secs());
                 let key = (group.name.as_str(), tp.topic.as_str());
-                let lag = lags.entry(key).or_insert_with(|| GroupLagView {
-                    group: group.name.to_string(),
-                    topic: tp.topic.to_string(),
-                    members: u64::try_from(group.members).unwrap_or(u64::MAX),
-                    ..GroupLagView::default()
-                });
+                let lag = lags.entry(key).or_insert_with(|| without_lag(group, tp));
                 lag.lag_records += records;
                 lag.lag_seconds = lag.lag_seconds.max(lag_seconds);
             }
         }
-        let mut lags: Vec<GroupLagView> = lags.into_values().collect();
-        lags.sort_by_key(|lag| std::cmp::Reverse(lag.lag_records));
+        let lags = largest_first(lags);
         self.history.lock().record(Timestamp::now().as_millisecond(), &lags);
         *self.current.lock() = Arc::new(lags);
+        *self.uncommitted.lock() = Arc::new(largest_first(uncommitted));
     }
+}
+
+fn without_lag(group: &GroupProgress, tp: &TopicPartition) -> GroupLagView {
+    GroupLagView {
+        group: group.name.to_string(),
+        topic: tp.topic.to_string(),
+        members: u64::try_from(group.members).unwrap_or(u64::MAX),
+        ..GroupLagView::default()
+    }
+}
+
+fn largest_first(lags: BTreeMap<(&str, &str), GroupLagView>) -> Vec<GroupLagView> {
+    let mut lags: Vec<GroupLagView> = lags.into_values().collect();
+    lags.sort_by_key(|lag| std::cmp::Reverse(lag.lag_records));
+    lags
 }
 
 /// Returns the number of records from each of the given offsets on, for the partitions that respond

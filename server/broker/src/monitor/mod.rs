@@ -53,6 +53,10 @@ use uuid::Uuid;
 
 /// The interval between samples of log sizes, consumer lag and cluster health.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
+/// Measuring the logs opens every segment, so the next measurement waits this many times as long as
+/// the last one took, up to a maximum.
+const SIZES_PAUSE_FACTOR: u32 = 100;
+const SIZES_PAUSE_MAX: Duration = Duration::from_mins(2);
 /// The timeout for another node to return its monitoring data.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The period of the timer that measures scheduling delay.
@@ -170,6 +174,13 @@ impl Monitor {
         self.lags.current()
     }
 
+    /// Returns, for the same groups, the offsets that are retained in the assigned partitions
+    /// without a commit, as `lag_records`.
+    #[doc(hidden)]
+    pub fn uncommitted(&self) -> Arc<Vec<GroupLagView>> {
+        self.lags.uncommitted()
+    }
+
     /// Returns the activity of the topics with local replicas or traffic, sorted by name.
     pub fn topics(&self) -> Vec<TopicActivity> {
         let image = self.router.image();
@@ -268,10 +279,16 @@ impl Monitor {
     async fn survey(self: Arc<Self>) {
         let mut ticker = interval(SURVEY_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut sizes_due = Instant::now();
         loop {
             ticker.tick().await;
-            let sizes = self.topic_sizes().await;
-            *self.sizes.lock() = sizes;
+            let started_at = Instant::now();
+            if started_at >= sizes_due {
+                let sizes = self.topic_sizes().await;
+                *self.sizes.lock() = sizes;
+                let pause = started_at.elapsed() * SIZES_PAUSE_FACTOR;
+                sizes_due = started_at + pause.min(SIZES_PAUSE_MAX);
+            }
             self.lags
                 .sample(&self.router.image(), &self.cluster, &self.groups, &self.replicas)
                 .await;

@@ -3,6 +3,7 @@
 use super::Replicas;
 use parking_lot::Mutex;
 use raft::{GroupId, GroupSpec, NodeId, Role};
+use server_core::compaction::Progress;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::identity::{self, Arrival};
 use server_core::metadata::reconcile::{LocalReplicaState, LocalReplicas};
@@ -90,12 +91,14 @@ impl Replicas {
             Arc::new(state)
         };
         let state = Arc::clone(self.all_replicated().entry(group).or_insert_with(empty));
-        let machine = Box::new(PartitionMachine::sharing(state));
+        let machine = Box::new(PartitionMachine::sharing(Arc::clone(&state)));
+        let incarnation = spec.incarnation;
         let opened = self.router.node().open(spec, machine).await;
         if opened.is_err() {
             self.all_replicated().remove(&group);
         }
-        opened.map(drop)
+        state.set_compaction_progress(Progress::load(opened?.log(), incarnation)?);
+        Ok(())
     }
 
     /// Closes a replica that is about to be reopened, and keeps its files.
@@ -141,7 +144,7 @@ impl Replicas {
             return None;
         }
         let id = self.router.id();
-        let total = image.hosted_by(id).count() + image.coordinators_on(id).count();
+        let total = image.replica_count(id);
         let held = self.hosted.states.borrow();
         let open = held.values().filter(|held| matches!(held, LocalReplicaState::Open(_))).count();
         Some(format!("{} of {total} replicas of this node are open", open.min(total)))

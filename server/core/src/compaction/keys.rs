@@ -7,13 +7,20 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-/// The maximum number of keys in the map, which fills a table of 2^20 slots. More keys require more
-/// rounds.
+/// The default limit on the keys in the map, which fills a table of 2^20 slots. More keys require
+/// more rounds.
 pub const KEYS_MAX: usize = 7 << 17;
 /// The size of one table slot: the hash, the offset and one control byte.
 const SLOT_BYTES: usize = 25;
-/// The maximum memory that the key map uses, in bytes.
+/// The memory that a key map uses at the default limit, in bytes.
 pub const KEYS_BYTES_MAX: usize = SLOT_BYTES << 20;
+/// The size of the smallest table with which a pass works.
+const SLOTS_MIN: usize = 1 << 14;
+
+/// Returns the number of keys that fit into `bytes`, but at least those of the smallest table.
+pub fn keys_within(bytes: usize) -> usize {
+    (1 << (bytes / SLOT_BYTES).max(SLOTS_MIN).ilog2()) / 8 * 7
+}
 
 /// The latest offset of each recorded key.
 #[derive(Debug)]
@@ -46,6 +53,16 @@ impl LatestKeys {
     /// Returns whether the map has reached its key limit.
     pub fn is_full(&self) -> bool {
         self.latest.len() >= self.keys_max
+    }
+
+    /// Returns whether `count` more keys fit. An empty map takes any number, so that every round
+    /// makes progress.
+    pub(super) fn has_room(&self, count: usize) -> bool {
+        self.latest.is_empty() || self.latest.len().saturating_add(count) <= self.keys_max
+    }
+
+    pub(super) fn set_keys_max(&mut self, keys_max: usize) {
+        self.keys_max = keys_max;
     }
 
     /// Returns whether `key` was recorded at an offset greater than `offset`.
@@ -82,5 +99,8 @@ mod tests {
         }
         assert!(keys.is_full());
         assert_eq!(keys.memory_bytes(), KEYS_BYTES_MAX);
+        assert!(!keys.has_room(1));
+        assert_eq!(keys_within(KEYS_BYTES_MAX), KEYS_MAX);
+        assert_eq!(keys_within(KEYS_BYTES_MAX - 1), KEYS_MAX / 2);
     }
 }

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! After a round, each key has one record below the round's end offset, so the next round gathers
-//! keys only from that offset. A crash between two steps loses progress but never a record. Packs
+//! keys only from that offset. A crash loses the progress of a round, but never a record. Packs
 //! are swept first, and then segments oldest first, so the older records of a key are removed
 //! before its tombstone.
 //!
@@ -94,6 +94,21 @@ impl Pass {
         Self { aborts, ..self }
     }
 
+    /// Changes the limit on the keys of this round and the later ones.
+    #[doc(hidden)]
+    pub fn set_keys_max(&mut self, keys_max: usize) {
+        self.keys_max = keys_max;
+        if let Phase::Gather { keys, .. } = &mut self.phase {
+            keys.set_keys_max(keys_max);
+        }
+    }
+
+    /// Returns the end of the last complete round, from which another pass can continue.
+    #[doc(hidden)]
+    pub fn clean(&self) -> Offset {
+        self.clean
+    }
+
     /// Performs the next step. Returns the approximate number of bytes read, or `None` once the
     /// pass is complete.
     ///
@@ -145,12 +160,13 @@ impl Pass {
             }
         }
         for payload in payloads {
-            if keys.is_full() {
+            bytes += u64::try_from(payload.len()).unwrap_or(u64::MAX);
+            let batch = decode_batch(payload)?;
+            // One key too many would double the table.
+            if !keys.has_room(usize::try_from(batch.record_count()).unwrap_or(usize::MAX)) {
                 self.begin_sweep(next, keys)?;
                 return Ok(bytes);
             }
-            bytes += u64::try_from(payload.len()).unwrap_or(u64::MAX);
-            let batch = decode_batch(payload)?;
             let is_aborted =
                 is_aborted(&mut self.aborts, &batch, batch.base_offset().cast_unsigned())?;
             if !batch.is_control() && !is_aborted {
@@ -514,7 +530,8 @@ mod tests {
             };
             let all = model(&batches, Goal::default());
             prop_assert_eq!(table(&read(&log)), table(&all));
-            run(Pass::new(log.clone(), Goal::default(), goal));
+            // The next pass continues after the last complete round.
+            run(Pass::new(log.clone(), Goal { upto: pass.clean(), ..Goal::default() }, goal));
             prop_assert_eq!(table(&read(&log)), table(&all));
             prop_assert_eq!(read(&log), model(&batches, goal));
         }

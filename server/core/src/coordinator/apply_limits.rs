@@ -5,17 +5,35 @@
 //! entries must still be applied with the old value. The same holds for the `encoded_bytes_max`
 //! methods that add up these sizes.
 
-/// The maximum number of groups per coordinator.
+/// The maximum number of groups per coordinator, below feature level 6.
 pub const GROUPS_MAX: usize = 1000;
 /// The maximum number of members per group.
 pub const MEMBERS_MAX: usize = 1000;
-/// The maximum number of committed offsets per coordinator, across all its groups.
+/// The maximum number of committed offsets per coordinator, across all its groups, below feature
+/// level 6.
 pub const OFFSETS_MAX: usize = 50_000;
 /// The maximum encoded size in bytes of a coordinator's state. The checkpoint and its framing must
 /// fit into one codec value.
 pub const STATE_BYTES_MAX: usize = 12 << 20;
 /// The maximum length in bytes of a group name, member id, instance id or client id.
 pub const NAME_BYTES_MAX: usize = 255;
+
+/// The limits under which an entry is applied. Each entry selects them by its encoding, so a replay
+/// decides as the first apply did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Capacity {
+    /// The maximum number of groups.
+    pub groups: usize,
+    /// The maximum number of committed and pending offsets.
+    pub offsets: usize,
+}
+
+impl Capacity {
+    pub const SMALL: Self = Self { groups: GROUPS_MAX, offsets: OFFSETS_MAX };
+    /// The limits from feature level 6 on. The default 16 coordinators hold 100,000 groups without
+    /// a warning.
+    pub const LARGE: Self = Self { groups: 10_000, offsets: 100_000 };
+}
 
 /// An upper bound on the size of a length prefix. The codec's size limit counts an integer at the
 /// full width of its type, even if it encodes to fewer bytes. All bounds in the coordinator hold

@@ -3,8 +3,8 @@
 //! Invariants, besides those of each [group](super::group):
 //!
 //! - A rejected command changes nothing.
-//! - There are at most `GROUPS_MAX` groups, and at most `OFFSETS_MAX` committed and pending
-//!   offsets.
+//! - No command takes the number of groups, or of committed and pending offsets, beyond its
+//!   [`Capacity`].
 //! - A group never has members of both the classic and the server-side protocol.
 //! - A pending offset belongs to an existing group and to a transaction that has not ended, so
 //!   committing it needs no room. A transaction has at most one pending offset per group and
@@ -19,9 +19,7 @@
 mod invariants;
 
 use super::applied::{Applied, ApplyResult};
-use super::apply_limits::{
-    GROUPS_MAX, JOIN_BYTES_MAX, LENGTH_BYTES_MAX, OFFSETS_MAX, STATE_BYTES_MAX,
-};
+use super::apply_limits::{Capacity, JOIN_BYTES_MAX, LENGTH_BYTES_MAX, STATE_BYTES_MAX};
 use super::classic::ClassicGroup;
 use super::command::{Command, Orphan};
 use super::fencing::{FencingCommand, KafkaMember, check_classic_member};
@@ -181,10 +179,20 @@ impl Groups {
     /// The leader calls this before it proposes. The state of a classic group has no bound of its
     /// own, and one that exceeds the codec's limit must never enter the log.
     pub fn check_proposal(&self, command: &Command) -> Result<(), Error> {
+        self.check_proposal_within(Capacity::SMALL, command)
+    }
+
+    /// Checks a proposal that will be applied with the given capacity.
+    #[doc(hidden)]
+    pub fn check_proposal_within(
+        &self,
+        capacity: Capacity,
+        command: &Command,
+    ) -> Result<(), Error> {
         if let Command::StoreClassic { group, classic } = command {
-            self.check_classic(group, classic, 0)
+            self.check_classic(capacity, group, classic, 0)
         } else if let Command::ReplaceClassic { group, classic } = command {
-            self.check_classic(group, classic, self.classic_bytes(group))
+            self.check_classic(capacity, group, classic, self.classic_bytes(group))
         } else {
             Ok(())
         }
@@ -200,17 +208,36 @@ impl Groups {
         vacant
     }
 
-    /// Applies one command to the state.
+    /// Returns the number of groups that are not [vacant](Self::vacant), and so cannot be evicted.
+    #[doc(hidden)]
+    pub fn occupied_count(&self) -> usize {
+        let is_occupied = |(name, entry): &(&GroupName, &Entry)| {
+            !entry.offsets.is_empty() || self.idle_since_ms(name).is_none()
+        };
+        self.entries.iter().filter(is_occupied).count()
+    }
+
+    /// Returns the number of committed and pending offsets.
+    #[doc(hidden)]
+    pub fn offset_count(&self) -> usize {
+        self.offsets + self.pending.size().0
+    }
+
+    /// Applies one command to the state, with the limits that hold below feature level 6.
     pub fn apply(&mut self, command: Command) -> ApplyResult {
+        self.apply_within(Capacity::SMALL, command)
+    }
+
+    pub(super) fn apply_within(&mut self, capacity: Capacity, command: Command) -> ApplyResult {
         let touched = command.group().cloned();
-        let result = self.execute(command);
+        let result = self.execute(capacity, command);
         enforce(|| self.check_after_apply(touched.as_ref()));
         result
     }
 
-    fn execute(&mut self, command: Command) -> ApplyResult {
+    fn execute(&mut self, capacity: Capacity, command: Command) -> ApplyResult {
         match command {
-            Command::Join { group, spec, at_ms } => self.join(&group, spec, at_ms),
+            Command::Join { group, spec, at_ms } => self.join(capacity, &group, spec, at_ms),
             Command::Leave { group, member, at_ms } => {
                 self.update_group(&group, |group| group.leave(&member, at_ms))
             }
@@ -236,12 +263,12 @@ impl Groups {
                 self.update_group(&group, |group| Ok(group.expire(&member, attempt, epoch, at_ms)))
             }
             Command::Commit { group, by, offsets, rule, metadata_revision, at_ms } => {
-                self.check_commit(&group, Some(&by), &offsets)?;
+                self.check_commit(capacity, &group, Some(&by), &offsets)?;
                 self.store_offsets(&group, offsets, rule, metadata_revision, at_ms);
                 Ok(Applied::Done)
             }
             Command::CommitPending { commit, by, at_ms } => {
-                self.commit_pending(commit, by.as_ref(), at_ms)
+                self.commit_pending(capacity, commit, by.as_ref(), at_ms)
             }
             Command::ResolvePending { key, decision, at_ms } => {
                 Ok(self.resolve_pending(key, decision, at_ms))
@@ -250,15 +277,17 @@ impl Groups {
                 Err(Error::new(ErrorKind::Internal, "the command does not apply to groups"))
             }
             Command::Begin { group, starts, metadata_revision, at_ms } => {
-                let starts = self.check_starts(&group, starts, metadata_revision)?;
+                let starts = self.check_starts(capacity, &group, starts, metadata_revision)?;
                 self.update_offsets(&group, |stored| {
                     stored.commit(starts, CommitRule::Explicit, metadata_revision, at_ms);
                 });
                 Ok(Applied::Done)
             }
-            Command::StoreClassic { group, classic } => self.store_classic(&group, classic, 0),
+            Command::StoreClassic { group, classic } => {
+                self.store_classic(capacity, &group, classic, 0)
+            }
             Command::ReplaceClassic { group, classic } => {
-                self.store_classic(&group, classic, self.classic_bytes(&group))
+                self.store_classic(capacity, &group, classic, self.classic_bytes(&group))
             }
             Command::ExpireOffsets { group, partitions, committed_by_ms } => {
                 self.expire_offsets(&group, partitions, committed_by_ms)
@@ -279,27 +308,31 @@ impl Groups {
     }
 
     /// Applies one command that needs feature level 4.
-    pub(super) fn apply_fencing(&mut self, command: FencingCommand) -> ApplyResult {
+    pub(super) fn apply_fencing(
+        &mut self,
+        capacity: Capacity,
+        command: FencingCommand,
+    ) -> ApplyResult {
         let touched = command.group().clone();
-        let result = self.execute_fencing(command);
+        let result = self.execute_fencing(capacity, command);
         enforce(|| self.check_after_apply(Some(&touched)));
         result
     }
 
-    fn execute_fencing(&mut self, command: FencingCommand) -> ApplyResult {
+    fn execute_fencing(&mut self, capacity: Capacity, command: FencingCommand) -> ApplyResult {
         match command {
             FencingCommand::Fence { group, member } => {
                 self.update_group(&group, |group| group.fence(&member).map(Applied::Acknowledged))
             }
             FencingCommand::Commit { group, member, offsets, metadata_revision, at_ms } => {
                 self.check_kafka_member(&group, &member, &offsets)?;
-                self.check_commit(&group, None, &offsets)?;
+                self.check_commit(capacity, &group, None, &offsets)?;
                 self.store_offsets(&group, offsets, CommitRule::Explicit, metadata_revision, at_ms);
                 Ok(Applied::Done)
             }
             FencingCommand::CommitPending { commit, member, at_ms } => {
                 self.check_kafka_member(&commit.group, &member, &commit.offsets)?;
-                self.commit_pending(commit, None, at_ms)
+                self.commit_pending(capacity, commit, None, at_ms)
             }
         }
     }
@@ -404,12 +437,13 @@ impl Groups {
     /// Stores the offsets of a transaction, and reserves the space that they need once it commits.
     fn commit_pending(
         &mut self,
+        capacity: Capacity,
         commit: PendingCommit,
         by: Option<&Committer>,
         at_ms: i64,
     ) -> ApplyResult {
-        self.check_commit(&commit.group, by, &commit.offsets)?;
-        self.check_offset_count(commit.offsets.len())?;
+        self.check_commit(capacity, &commit.group, by, &commit.offsets)?;
+        self.check_offset_count(capacity, commit.offsets.len())?;
         self.check_bytes(commit.bytes_max() + Entry::default().encoded_bytes_max(&commit.group))?;
         // This creates the group with a time of last use, so that it expires even if the
         // transaction aborts.
@@ -428,8 +462,14 @@ impl Groups {
         Applied::Done
     }
 
-    fn join(&mut self, name: &GroupName, spec: MemberSpec, at_ms: i64) -> ApplyResult {
-        self.check_group_capacity(name)?;
+    fn join(
+        &mut self,
+        capacity: Capacity,
+        name: &GroupName,
+        spec: MemberSpec,
+        at_ms: i64,
+    ) -> ApplyResult {
+        self.check_group_capacity(capacity, name)?;
         if let Ok(classic) = self.classic(name) {
             check_no_classic(classic)?;
         }
@@ -447,6 +487,7 @@ impl Groups {
     /// do not matter.
     fn check_commit(
         &self,
+        capacity: Capacity,
         name: &GroupName,
         committer: Option<&Committer>,
         commits: &[OffsetCommit],
@@ -458,7 +499,7 @@ impl Groups {
                 return Err(unknown_group(name));
             }
             (None, None | Some(Committer::Nobody | Committer::Operator)) => {
-                self.check_group_capacity(name)?;
+                self.check_group_capacity(capacity, name)?;
                 self.check_bytes(empty.encoded_bytes_max(name))?;
                 &empty
             }
@@ -472,17 +513,18 @@ impl Groups {
             }
             entry.group.check_commit(committer, commits.iter().map(|row| &row.partition))?;
         }
-        self.check_offset_capacity(name, &entry.offsets, commits)
+        self.check_offset_capacity(capacity, name, &entry.offsets, commits)
     }
 
     /// Checks that a classic group can be stored if that frees `replaced_bytes`.
     fn check_classic(
         &self,
+        capacity: Capacity,
         name: &GroupName,
         classic: &ClassicGroup,
         replaced_bytes: usize,
     ) -> Result<(), Error> {
-        self.check_group_capacity(name)?;
+        self.check_group_capacity(capacity, name)?;
         if let Ok(group) = self.group(name) {
             group.check_empty()?;
         }
@@ -499,11 +541,12 @@ impl Groups {
 
     fn store_classic(
         &mut self,
+        capacity: Capacity,
         name: &GroupName,
         classic: ClassicGroup,
         replaced_bytes: usize,
     ) -> ApplyResult {
-        self.check_classic(name, &classic, replaced_bytes)?;
+        self.check_classic(capacity, name, &classic, replaced_bytes)?;
         self.entries.entry(name.clone()).or_default().classic = Arc::new(classic);
         self.update_size(name);
         Ok(Applied::Done)
@@ -539,6 +582,7 @@ impl Groups {
     /// current topic id.
     fn check_starts(
         &self,
+        capacity: Capacity,
         name: &GroupName,
         mut starts: Vec<OffsetCommit>,
         metadata_revision: u64,
@@ -550,26 +594,27 @@ impl Groups {
                 stored.topic_id != row.topic_id && is_older
             })
         });
-        self.check_offset_capacity(name, offsets, &starts)?;
+        self.check_offset_capacity(capacity, name, offsets, &starts)?;
         Ok(starts)
     }
 
     fn check_offset_capacity(
         &self,
+        capacity: Capacity,
         name: &GroupName,
         stored: &Offsets,
         commits: &[OffsetCommit],
     ) -> Result<(), Error> {
         let (count, bytes) = stored.growth(commits);
-        self.check_offset_count(count)?;
+        self.check_offset_count(capacity, count)?;
         self.check_bytes(bytes + Entry::default().encoded_bytes_max(name))
     }
 
-    fn check_offset_count(&self, additional: usize) -> Result<(), Error> {
-        let count = self.offsets + self.pending.size().0 + additional;
-        if count > OFFSETS_MAX {
-            let message =
-                format!("{count} committed offsets; a coordinator holds at most {OFFSETS_MAX}");
+    fn check_offset_count(&self, capacity: Capacity, additional: usize) -> Result<(), Error> {
+        let count = self.offset_count() + additional;
+        let limit = capacity.offsets;
+        if count > limit {
+            let message = format!("{count} committed offsets; a coordinator holds at most {limit}");
             return Err(Error::new(ErrorKind::GroupFull, message));
         }
         Ok(())
@@ -591,12 +636,13 @@ impl Groups {
         Ok(Applied::Done)
     }
 
-    fn check_group_capacity(&self, name: &GroupName) -> Result<(), Error> {
+    fn check_group_capacity(&self, capacity: Capacity, name: &GroupName) -> Result<(), Error> {
         let count = self.entries.len();
-        if self.entries.contains_key(name) || count < GROUPS_MAX {
+        let limit = capacity.groups;
+        if self.entries.contains_key(name) || count < limit {
             return Ok(());
         }
-        let message = format!("the coordinator has {count} groups; the limit is {GROUPS_MAX}");
+        let message = format!("the coordinator has {count} groups; the limit is {limit}");
         Err(Error::new(ErrorKind::GroupFull, message))
     }
 

@@ -1,6 +1,6 @@
 //! Tests of the state that spans groups: offsets, group removal and size limits.
 
-use super::super::limits::{MEMBERS_MAX, METADATA_BYTES_MAX};
+use super::super::limits::{GROUPS_MAX, MEMBERS_MAX, METADATA_BYTES_MAX, OFFSETS_MAX};
 use super::super::offsets::{self, CommitRule};
 use super::super::planner;
 use super::super::target::TopicShape;

@@ -141,7 +141,8 @@ impl Leadership {
         self.prune(groups);
         let mut due = self.sessions.due(groups, self.clock.read(at.now), at.ms);
         due.next = due.next.map(|next| self.clock.wake_at(next, at.now));
-        for (name, group, _) in groups.iter() {
+        // Most groups of an old cluster have no members, and need no target.
+        for (name, group, _) in groups.iter().filter(|(_, group, _)| group.members().len() > 0) {
             let tracker = self.target_trackers.entry(name.clone()).or_default();
             match tracker.decide(group, catalog, at.now, rebalance_delay) {
                 TargetAssignmentDecision::UpToDate => {}
@@ -164,7 +165,8 @@ impl Leadership {
 
     /// Drops the state of groups and members that no longer exist.
     fn prune(&mut self, groups: &Groups) {
-        self.target_trackers.retain(|name, _| groups.group(name).is_ok());
+        let has_members = |name: &_| groups.group(name).is_ok_and(|it| it.members().len() > 0);
+        self.target_trackers.retain(|name, _| has_members(name));
         self.readers.retain(|name, readers| {
             let has_left = |id: &MemberId| groups.group(name).and_then(|it| it.member(id)).is_err();
             for (_, reader) in readers.extract_if(.., |id, _| has_left(id)) {

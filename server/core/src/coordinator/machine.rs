@@ -6,6 +6,7 @@
 //! changes, which commits do not increment.
 
 use super::applied::{Applied, ApplyResult};
+use super::apply_limits::Capacity;
 use super::classic::ClassicGroup;
 use super::command::Command;
 use super::fencing::{self, FencingCommand};
@@ -28,6 +29,18 @@ use tokio::sync::watch;
 /// coordinator without transactions stores only the groups, which nodes below feature level 2 can
 /// read.
 const VERSION_WITH_TRANSACTIONS: u8 = 3;
+
+/// The first byte of an entry that is applied with [`Capacity::LARGE`]. The encoded command
+/// follows. No format of the codec starts with it.
+const LARGE_CAPACITY_PREFIX: u8 = 0x80;
+
+/// Returns the entry that applies an encoded command with the given capacity.
+pub fn entry_within(capacity: Capacity, mut command: Vec<u8>) -> Vec<u8> {
+    if capacity == Capacity::LARGE {
+        command.insert(0, LARGE_CAPACITY_PREFIX);
+    }
+    command
+}
 
 /// A checkpoint of [`VERSION_WITH_TRANSACTIONS`]. It borrows the state while it is encoded.
 #[derive(Serialize, Deserialize)]
@@ -97,15 +110,15 @@ impl CoordinatorMachine {
         result
     }
 
-    fn apply_command(&self, command: Command) -> ApplyResult {
+    fn apply_command(&self, capacity: Capacity, command: Command) -> ApplyResult {
         let is_membership = command.is_membership();
-        let result = self.groups.write().apply(command);
+        let result = self.groups.write().apply_within(capacity, command);
         self.announce(is_membership, result)
     }
 
-    fn apply_fencing(&self, command: FencingCommand) -> ApplyResult {
+    fn apply_fencing(&self, capacity: Capacity, command: FencingCommand) -> ApplyResult {
         let is_membership = matches!(command, FencingCommand::Fence { .. });
-        let result = self.groups.write().apply_fencing(command);
+        let result = self.groups.write().apply_fencing(capacity, command);
         self.announce(is_membership, result)
     }
 
@@ -119,16 +132,20 @@ impl CoordinatorMachine {
 }
 
 impl Machine for CoordinatorMachine {
-    fn apply(&mut self, at: Position, command: &[u8]) -> io::Result<Vec<u8>> {
+    fn apply(&mut self, at: Position, entry: &[u8]) -> io::Result<Vec<u8>> {
+        let (capacity, command) = match entry {
+            [LARGE_CAPACITY_PREFIX, command @ ..] => (Capacity::LARGE, command),
+            command => (Capacity::SMALL, command),
+        };
         if storage::codec::version_of(command) == fencing::COMMAND_VERSION {
             let command = storage::codec::decode(command)?;
-            return Ok(storage::codec::encode(&self.apply_fencing(command)));
+            return Ok(storage::codec::encode(&self.apply_fencing(capacity, command)));
         }
         let command = storage::codec::decode(command)?;
         if let Command::Transaction(command) = command {
             return Ok(storage::codec::encode(&self.apply_transaction(at, command)));
         }
-        Ok(storage::codec::encode(&self.apply_command(command)))
+        Ok(storage::codec::encode(&self.apply_command(capacity, command)))
     }
 
     fn checkpoint(&self) -> Vec<u8> {

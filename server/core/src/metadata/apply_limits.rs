@@ -14,6 +14,11 @@ pub(super) const SMALL_TOPIC_PARTITIONS_MAX: u32 = 1000;
 /// The maximum encoded size of the metadata, enough for about 250,000 partitions with three
 /// replicas.
 pub const IMAGE_BYTES_MAX: usize = 12 << 20;
+/// The size that the encoding of the metadata may really reach through repairs. For a partition, it
+/// is about a fifth of the bound that `IMAGE_BYTES_MAX` limits, so all partitions can move at once.
+pub(super) const REPAIRED_BYTES_MAX: usize = 15 << 20;
+/// The maximum of that bound after repairs, which limits what decoding an image allocates.
+pub(super) const REPAIRED_BOUND_MAX: usize = 128 << 20;
 /// The number of user deletions that are remembered. Beyond it, the oldest is forgotten.
 pub(super) const DELETED_USERS_MAX: usize = 10_000;
 
@@ -24,9 +29,14 @@ pub(super) const NUMBER_BYTES_MAX: usize = 9;
 pub(super) const UUID_BYTES_MAX: usize = 16 + NUMBER_BYTES_MAX;
 /// The maximum number of replicas that a group has before a move.
 pub(super) const REPLICAS_MAX: usize = 5;
-/// The maximum encoded size per moved replica: its node, incarnation and entry in the move, plus
-/// its share of the group's fields.
+/// Below feature level 6, the maximum encoded size per moved replica: its node, incarnation and
+/// entry in the move, plus its share of the group's fields.
 pub(super) const RELOCATED_BYTES_MAX: usize = 8 * NUMBER_BYTES_MAX;
+/// From that level on, the maximum encoded size of the fields of a group's move state.
+pub(super) const MOVED_GROUP_BYTES_MAX: usize = 10 * NUMBER_BYTES_MAX;
+/// From that level on, the maximum encoded size of a node in that state: its id, its incarnation
+/// and its entry among the abandoned replicas.
+pub(super) const MOVED_NODE_BYTES_MAX: usize = 3 * NUMBER_BYTES_MAX;
 /// The maximum encoded size of the image's own fields: the cluster id, numbers and collection
 /// lengths.
 pub(super) const FIELDS_BYTES_MAX: usize = UUID_BYTES_MAX + 16 * NUMBER_BYTES_MAX;

@@ -15,9 +15,15 @@
 //!   have added. From its first move on, each of its replicas has an incarnation.
 //! - No entry outlives its object: a move belongs to an existing group, an origin to an existing
 //!   topic, a broker state to a registered broker, and a token to an existing user.
-//! - Only the commands that manage brokers or revoke access are accepted if they may grow the
-//!   encoded image beyond [`IMAGE_BYTES_MAX`](super::IMAGE_BYTES_MAX).
+//! - Only the commands that manage brokers, restore redundancy or revoke access are accepted if
+//!   they may grow the encoded image beyond [`IMAGE_BYTES_MAX`](super::IMAGE_BYTES_MAX).
+//! - From feature level 6 on, the move state has a removed broker only while it has a replica
+//!   there.
+//! - The running totals equal those that are computed from the rest of the image.
 //! - The coordinators are created by a single command, and their number never changes afterwards.
+//!
+//! The maps that grow with the partitions are persistent, so a copy of the image shares them, and a
+//! change copies only the paths to its own entries.
 
 mod features;
 mod formats;
@@ -25,8 +31,10 @@ mod invariants;
 mod moves;
 mod queues;
 mod racks;
+mod totals;
 
 pub use moves::Move;
+pub(super) use totals::{empty_topic_bytes, replica_list_bytes, string_bytes};
 
 use super::access::AccessTable;
 use super::apply_limits::COORDINATORS_MAX;
@@ -43,11 +51,13 @@ use moves::Relocation;
 use protocol::partitioner::murmur2;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
+use rpds::RedBlackTreeMapSync as PersistentMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use storage::{GroupId, planted};
+use totals::Totals;
 use uuid::Uuid;
 
 /// The replica assignment of a partition or a group coordinator.
@@ -102,7 +112,7 @@ pub struct Image {
     revision: u64,
     cluster: Uuid,
     brokers: BTreeMap<NodeId, Registration>,
-    pub(super) topics: BTreeMap<TopicName, Arc<Topic>>,
+    pub(super) topics: PersistentMap<TopicName, Arc<Topic>>,
     next_group: GroupId,
     pub(super) coordinators: Vec<Placement>,
     /// The cluster's feature level, with the oldest version that can read this image.
@@ -112,7 +122,7 @@ pub struct Image {
     /// The advertised Kafka listeners of each broker.
     listeners: BTreeMap<NodeId, Listeners>,
     /// The move state of each group that has been or is being reassigned.
-    pub(super) relocations: BTreeMap<GroupId, Arc<Relocation>>,
+    pub(super) relocations: PersistentMap<GroupId, Arc<Relocation>>,
     /// The state of each broker that is not active.
     states: BTreeMap<NodeId, BrokerState>,
     /// The permanently removed brokers, with their disk ids.
@@ -132,10 +142,12 @@ pub struct Image {
     queues: Arc<BTreeMap<String, Arc<Queue>>>,
     /// The owner of each Raft group, derived from `topics` and `coordinators`.
     #[serde(skip)]
-    pub(super) groups: BTreeMap<GroupId, RaftGroupOwner>,
+    pub(super) groups: PersistentMap<GroupId, RaftGroupOwner>,
     /// The name of each topic by id, derived from `topics`.
     #[serde(skip)]
-    names: BTreeMap<Uuid, TopicName>,
+    names: PersistentMap<Uuid, TopicName>,
+    #[serde(skip)]
+    pub(super) totals: Totals,
 }
 
 /// The partition or coordinator that a Raft group belongs to.
@@ -151,13 +163,13 @@ impl Default for Image {
             revision: 0,
             cluster: Uuid::nil(),
             brokers: BTreeMap::new(),
-            topics: BTreeMap::new(),
+            topics: PersistentMap::default(),
             next_group: super::METADATA_GROUP.next(),
             coordinators: Vec::new(),
             software: Software { version: "0.1.0".to_owned(), level: 1 },
             versions: BTreeMap::new(),
             listeners: BTreeMap::new(),
-            relocations: BTreeMap::new(),
+            relocations: PersistentMap::default(),
             states: BTreeMap::new(),
             removed: BTreeMap::new(),
             access: Arc::default(),
@@ -165,8 +177,9 @@ impl Default for Image {
             given_up: BTreeMap::new(),
             origins: Arc::default(),
             queues: Arc::default(),
-            groups: BTreeMap::new(),
-            names: BTreeMap::new(),
+            groups: PersistentMap::default(),
+            names: PersistentMap::default(),
+            totals: Totals::default(),
         }
     }
 }
@@ -272,7 +285,7 @@ impl Image {
 
     /// Returns the number of topics.
     pub fn topic_count(&self) -> usize {
-        self.topics.len()
+        self.topics.size()
     }
 
     /// Returns the topic with this name, or an `UnknownTopic` error.
@@ -367,6 +380,13 @@ impl Image {
         })
     }
 
+    /// Returns the number of current and joining replicas on `node`, including coordinators.
+    #[doc(hidden)]
+    pub fn replica_count(&self, node: NodeId) -> usize {
+        let load = self.totals.load_of(node);
+        load.replicas + load.joining
+    }
+
     /// Returns the coordinators that have a current or joining replica on `node`.
     pub fn coordinators_on(&self, node: NodeId) -> impl Iterator<Item = &Placement> {
         self.coordinators.iter().filter(move |placement| placement.is_on(node))
@@ -383,6 +403,11 @@ impl Image {
 
     fn execute(&mut self, command: Command) -> CommandResult {
         self.check_size(&command)?;
+        self.execute_unchecked(command)
+    }
+
+    /// Executes a command whatever the size of the result.
+    pub(super) fn execute_unchecked(&mut self, command: Command) -> CommandResult {
         let changed = match command {
             Command::Found { cluster } => self.bootstrap(cluster),
             Command::Register(broker) => self.register(broker)?,
@@ -425,6 +450,7 @@ impl Image {
                 let is_raised = software.level > self.software.level;
                 if is_raised {
                     self.software = software;
+                    self.forget_removed_brokers();
                 }
                 is_raised
             }
@@ -435,22 +461,18 @@ impl Image {
             Command::SetBrokerState { broker, state } => self.set_state(broker, state)?,
             Command::RemoveBroker { broker } => self.remove_broker(broker)?,
             Command::Recover { lost, survivors } => self.recover(&lost, survivors)?,
-            Command::SetUser { name, user } => {
-                Arc::make_mut(&mut self.access).set_user(name, user).map_err(Refusal::Rejected)?
-            }
+            Command::SetUser { name, user } => self.change_access(|it| it.set_user(name, user))?,
             Command::DeleteUser { name, at_ms } => {
-                let access = Arc::make_mut(&mut self.access);
-                access.delete_user(name, at_ms).map_err(Refusal::Rejected)?
+                self.change_access(|access| access.delete_user(name, at_ms))?
             }
             Command::ChangeRules { add, remove } => {
-                Arc::make_mut(&mut self.access).change_rules(add, &remove)
+                self.change_access(|access| Ok(access.change_rules(add, &remove)))?
             }
             Command::SetToken { hash, token } => {
-                let access = Arc::make_mut(&mut self.access);
-                access.set_token(hash, token).map_err(Refusal::Rejected)?
+                self.change_access(|access| access.set_token(hash, token))?
             }
             Command::SetQuota { owner, quota } => {
-                Arc::make_mut(&mut self.access).set_quota(owner, quota)
+                self.change_access(|access| Ok(access.set_quota(owner, quota)))?
             }
             Command::SetClusterSettings { changes } => self.set_settings(changes),
             Command::CreateCoordinators { .. } if !self.coordinators.is_empty() => false,
@@ -475,17 +497,27 @@ impl Image {
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
         let mut image = formats::decode_image(bytes)?;
         for (name, topic) in &image.topics {
-            image.names.insert(topic.id, name.clone());
+            image.names.insert_mut(topic.id, name.clone());
             for (number, placement) in (0..).zip(&topic.partitions) {
                 let owner = RaftGroupOwner::Partition(name.clone(), PartitionId(number));
-                image.groups.insert(placement.group, owner);
+                image.groups.insert_mut(placement.group, owner);
             }
         }
         for (index, placement) in image.coordinators.iter().enumerate() {
-            image.groups.insert(placement.group, RaftGroupOwner::Coordinator(index));
+            image.groups.insert_mut(placement.group, RaftGroupOwner::Coordinator(index));
         }
+        image.totals = Totals::of(&image);
         image.restore_joining();
         Ok(image)
+    }
+
+    fn change_access(
+        &mut self,
+        change: impl FnOnce(&mut AccessTable) -> Result<bool, Error>,
+    ) -> Result<bool, Refusal> {
+        let result = change(Arc::make_mut(&mut self.access));
+        self.totals.access_bytes = self.access.bytes_max();
+        result.map_err(Refusal::Rejected)
     }
 
     fn bootstrap(&mut self, cluster: Uuid) -> bool {
@@ -543,12 +575,13 @@ impl Image {
             return Ok(false);
         }
         self.check_registered(broker)?;
-        let replicas = self.hosted_by(broker).count() + self.coordinators_on(broker).count();
+        let replicas = self.replica_count(broker);
         if replicas > 0 {
             let message = format!("broker {broker} still has {replicas} replicas");
             return Err(Refusal::Rejected(Error::new(ErrorKind::PolicyViolation, message)));
         }
         self.mark_removed(broker);
+        self.forget_removed_brokers();
         Ok(true)
     }
 
@@ -615,8 +648,10 @@ impl Image {
             return Err(Refusal::Rejected(error));
         }
         let settings = Settings::of(settings);
-        self.names.insert(id, name.clone());
-        self.topics.insert(name.clone(), Arc::new(Topic { id, settings, partitions: Vec::new() }));
+        self.totals.placed_bytes += empty_topic_bytes(name, &settings);
+        self.names.insert_mut(id, name.clone());
+        self.topics
+            .insert_mut(name.clone(), Arc::new(Topic { id, settings, partitions: Vec::new() }));
         Ok(self.add_partitions(name, placement))
     }
 
@@ -627,8 +662,10 @@ impl Image {
             let group = self.next_group;
             self.next_group = group.next();
             let number = PartitionId(topic.partition_count());
-            self.groups.insert(group, RaftGroupOwner::Partition(name.clone(), number));
-            topic.partitions.push(Placement::new(group, replicas));
+            self.groups.insert_mut(group, RaftGroupOwner::Partition(name.clone(), number));
+            let placement = Placement::new(group, replicas);
+            self.totals.add(&placement);
+            topic.partitions.push(placement);
         }
         true
     }
@@ -637,8 +674,10 @@ impl Image {
         for replicas in placement {
             let group = self.next_group;
             self.next_group = group.next();
-            self.groups.insert(group, RaftGroupOwner::Coordinator(self.coordinators.len()));
-            self.coordinators.push(Placement::new(group, replicas));
+            self.groups.insert_mut(group, RaftGroupOwner::Coordinator(self.coordinators.len()));
+            let placement = Placement::new(group, replicas);
+            self.totals.add(&placement);
+            self.coordinators.push(placement);
         }
     }
 
@@ -651,6 +690,8 @@ impl Image {
         let Some(topic) = self.topics.get_mut(name) else { return Ok(false) };
         let is_changed = topic.settings != settings;
         if is_changed {
+            self.totals.placed_bytes += empty_topic_bytes(name, &settings);
+            self.totals.placed_bytes -= empty_topic_bytes(name, &topic.settings);
             Arc::make_mut(topic).settings = settings;
         }
         Ok(is_changed)
@@ -662,17 +703,19 @@ impl Image {
             let message = format!("topic {name} was recreated in the meantime");
             return Err(Refusal::Rejected(Error::new(ErrorKind::UnknownTopic, message)));
         }
+        self.totals.placed_bytes -= empty_topic_bytes(name, &topic.settings);
         for placement in &topic.partitions {
-            self.groups.remove(&placement.group);
-            self.relocations.remove(&placement.group);
+            self.totals.remove(placement);
+            self.groups.remove_mut(&placement.group);
+            self.remove_relocation(placement.group);
             self.given_up.remove(&placement.group);
         }
         if self.origins.get(id).is_some() {
             Arc::make_mut(&mut self.origins).remove(id);
         }
         self.unsubscribe_queues(id);
-        self.names.remove(&id);
-        self.topics.remove(name);
+        self.names.remove_mut(&id);
+        self.topics.remove_mut(name);
         Ok(true)
     }
 }

@@ -14,7 +14,7 @@
 //! Balance within a topic has priority because a single hot topic is the common case. The totals
 //! stay balanced because the remainder goes to the least loaded brokers.
 
-use super::image::{Image, Placement, Topic};
+use super::image::{Image, Topic};
 use raft::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -62,22 +62,20 @@ impl Load {
 /// Returns the brokers of an image with their current load and with no disk marked as full.
 /// `growing` is the existing topic to which partitions are being added, if any.
 pub fn candidates(image: &Image, growing: Option<&Topic>) -> Vec<Candidate> {
+    let load_of = |node| {
+        let all = image.totals.load_of(node);
+        Load { all_replicas: all.replicas, all_leaders: all.leaders, ..Load::default() }
+    };
     let mut loads: BTreeMap<NodeId, Load> =
-        image.brokers().map(|broker| (broker.id, Load::default())).collect();
-    let mut count = |placement: &Placement, is_same_topic: bool| {
+        image.brokers().map(|broker| (broker.id, load_of(broker.id))).collect();
+    let growing = growing.and_then(|growing| image.topic_of(growing.id));
+    for placement in growing.iter().flat_map(|(_, topic)| &topic.partitions) {
         for (position, replica) in placement.replicas.iter().enumerate() {
             let Some(load) = loads.get_mut(replica) else { continue };
-            load.all_replicas += 1;
-            load.topic_replicas += usize::from(is_same_topic);
-            load.all_leaders += usize::from(position == 0);
-            load.topic_leaders += usize::from(is_same_topic && position == 0);
+            load.topic_replicas += 1;
+            load.topic_leaders += usize::from(position == 0);
         }
-    };
-    for (_, topic) in image.topics() {
-        let is_same_topic = growing.is_some_and(|growing| growing.id == topic.id);
-        topic.partitions.iter().for_each(|placement| count(placement, is_same_topic));
     }
-    image.coordinators().for_each(|(_, placement)| count(placement, false));
     let candidate = |broker: &super::Registration| Candidate {
         node: broker.id,
         rack: broker.rack.clone(),

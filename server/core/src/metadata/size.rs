@@ -3,17 +3,18 @@
 
 use super::access::user_bytes;
 use super::apply_limits::{
-    FIELDS_BYTES_MAX, IMAGE_BYTES_MAX, NUMBER_BYTES_MAX, RELOCATED_BYTES_MAX, REPLICAS_MAX,
+    FIELDS_BYTES_MAX, IMAGE_BYTES_MAX, MOVED_GROUP_BYTES_MAX, MOVED_NODE_BYTES_MAX,
+    NUMBER_BYTES_MAX, RELOCATED_BYTES_MAX, REPAIRED_BOUND_MAX, REPAIRED_BYTES_MAX, REPLICAS_MAX,
     UUID_BYTES_MAX,
 };
-use super::command::{Command, Refusal};
-use super::image::{Image, Placement, Topic};
+use super::command::{Command, MoveCause, Refusal};
+use super::image::{Image, empty_topic_bytes, replica_list_bytes, string_bytes};
 use super::level::Software;
 use super::registration::{Listeners, Registration};
 use super::settings::Settings;
 use crate::error::{Error, ErrorKind};
 use crate::security::{Rule, Token};
-use protocol::TopicName;
+use protocol::levels::BOUNDED_MOVES_LEVEL;
 use raft::NodeId;
 use storage::MemoryPart;
 
@@ -21,23 +22,25 @@ use storage::MemoryPart;
 const IN_MEMORY_FACTOR: usize = 4;
 
 const _: () = assert!(
-    IMAGE_BYTES_MAX + (1 << 20) <= storage::codec::VALUE_BYTES_MAX,
+    REPAIRED_BYTES_MAX + (1 << 20) <= storage::codec::VALUE_BYTES_MAX,
     "a checkpoint must leave space for the Raft state around the image"
 );
 
 impl Image {
     /// Returns an upper bound on the encoded size of the image.
-    pub(super) fn encoded_bytes_max(&self) -> usize {
+    #[doc(hidden)]
+    pub fn encoded_bytes_max(&self) -> usize {
         let brokers: usize = self.brokers().map(broker_bytes).sum();
         let versions: usize =
             self.brokers().filter_map(|b| self.version_of(b.id)).map(software_bytes).sum();
         let listeners: usize =
             self.brokers().filter_map(|b| self.listeners_of(b.id)).map(listeners_bytes).sum();
-        let topics: usize = self.topics().map(|(name, entry)| topic_bytes(name, entry)).sum();
-        let coordinators: usize =
-            self.coordinators().map(|(_, placement)| placement_bytes(placement)).sum();
-        let moved = self.relocated_nodes() * RELOCATED_BYTES_MAX;
-        let access = self.access().bytes_max();
+        let moved = if self.has_level(BOUNDED_MOVES_LEVEL) {
+            self.relocations.size() * MOVED_GROUP_BYTES_MAX
+                + self.totals.relocated_nodes * MOVED_NODE_BYTES_MAX
+        } else {
+            self.totals.relocated_nodes * RELOCATED_BYTES_MAX
+        };
         let settings: usize = self
             .settings()
             .iter()
@@ -49,11 +52,10 @@ impl Image {
             + listeners
             + versions
             + software_bytes(self.software())
-            + topics
-            + coordinators
+            + self.totals.placed_bytes
             + moved
             + removed
-            + access
+            + self.totals.access_bytes
             + settings
             + self.origins().bytes_max()
             + self.queues().map(|queue| queue.bytes_max()).sum::<usize>()
@@ -72,7 +74,7 @@ impl Image {
             return Ok(());
         }
         let bytes = self.encoded_bytes_max() + added;
-        if bytes <= IMAGE_BYTES_MAX {
+        if bytes <= IMAGE_BYTES_MAX || self.is_repair_that_fits(command) {
             return Ok(());
         }
         let message = format!(
@@ -80,6 +82,24 @@ impl Image {
              delete topics first"
         );
         Err(Refusal::Rejected(Error::new(ErrorKind::PolicyViolation, message)))
+    }
+
+    /// Returns whether a command restores redundancy, and leaves an image that fits into a
+    /// checkpoint. Only an image near its limit gets here, so it can afford to measure the result.
+    fn is_repair_that_fits(&self, command: &Command) -> bool {
+        let is_repair = matches!(
+            command,
+            Command::Recover { .. }
+                | Command::MoveReplicas { cause: MoveCause::Repair | MoveCause::Decommission, .. }
+        );
+        if !is_repair || !self.has_level(BOUNDED_MOVES_LEVEL) {
+            return false;
+        }
+        let mut repaired = self.clone();
+        // A command that is refused for another reason changes nothing, and reports that reason.
+        repaired.execute_unchecked(command.clone()).is_err()
+            || (repaired.encoded_bytes_max() <= REPAIRED_BOUND_MAX
+                && repaired.encode().len() <= REPAIRED_BYTES_MAX)
     }
 }
 
@@ -148,37 +168,15 @@ fn broker_bytes(broker: &Registration) -> usize {
         + UUID_BYTES_MAX
 }
 
-fn topic_bytes(name: &TopicName, topic: &Topic) -> usize {
-    empty_topic_bytes(name, &topic.settings)
-        + topic.partitions.iter().map(placement_bytes).sum::<usize>()
-}
-
-fn empty_topic_bytes(name: &TopicName, settings: &Settings) -> usize {
-    let settings: usize =
-        settings.iter().map(|(name, value)| string_bytes(name) + string_bytes(value)).sum();
-    string_bytes(name.as_str()) + UUID_BYTES_MAX + settings + 2 * NUMBER_BYTES_MAX
-}
-
 fn placements_bytes(placement: &[Vec<NodeId>]) -> usize {
     placement.iter().map(|replicas| replica_list_bytes(replicas.len())).sum()
-}
-
-fn placement_bytes(placement: &Placement) -> usize {
-    replica_list_bytes(placement.replicas.len())
-}
-
-/// Returns the maximum encoded size of a group id and its replica list.
-fn replica_list_bytes(replicas: usize) -> usize {
-    (2 + replicas) * NUMBER_BYTES_MAX
-}
-
-fn string_bytes(text: &str) -> usize {
-    text.len() + NUMBER_BYTES_MAX
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::NewPlacement;
+    use protocol::TopicName;
     use std::collections::BTreeMap;
     use uuid::Uuid;
 
@@ -232,6 +230,81 @@ mod tests {
         assert!(bytes.len() <= image.encoded_bytes_max());
         assert!(image.encoded_bytes_max() <= IMAGE_BYTES_MAX);
         assert_eq!(Image::decode(&bytes).unwrap(), image);
+    }
+
+    fn finalize(image: &mut Image) {
+        image
+            .apply(Command::Finalize { software: Software::current(BOUNDED_MOVES_LEVEL) })
+            .unwrap();
+    }
+
+    fn register(image: &mut Image, id: u64) {
+        let broker = image.brokers().next().unwrap().clone();
+        image.apply(Command::Register(Registration { id: NodeId(id), ..broker })).unwrap();
+    }
+
+    /// Returns the command that moves every replica on `from` to `to`.
+    fn replace(image: &Image, from: NodeId, to: NodeId, cause: MoveCause) -> Command {
+        let moves = image.hosted_by(from).map(|(_, placement)| {
+            let replicas = placement.replicas.iter().map(|it| if *it == from { to } else { *it });
+            NewPlacement { group: placement.group, replicas: replicas.collect() }
+        });
+        Command::MoveReplicas { placed_at: image.revision(), moves: moves.collect(), cause }
+    }
+
+    fn fill_with_topics(image: &mut Image, topics: u32) {
+        for number in 0..topics {
+            let command = Command::CreateTopic {
+                name: TopicName::new(&format!("topic-{number}")).unwrap(),
+                id: topic_id(number),
+                placed_at: image.revision(),
+                placement: vec![vec![NodeId(1), NodeId(2), NodeId(3)]; 100],
+                settings: BTreeMap::new(),
+            };
+            if image.apply(command).is_err() {
+                return;
+            }
+        }
+    }
+
+    #[test]
+    fn every_partition_of_a_full_image_can_be_repaired() {
+        let mut image = Image::with_brokers(4);
+        fill_with_topics(&mut image, u32::MAX);
+        let replace_broker = |image: &mut Image, cause| {
+            image.apply(replace(image, NodeId(3), NodeId(4), cause)).is_ok()
+        };
+        assert!(!replace_broker(&mut image, MoveCause::Repair), "as earlier levels decide");
+        finalize(&mut image);
+        assert!(!replace_broker(&mut image, MoveCause::Balance));
+        assert!(replace_broker(&mut image, MoveCause::Repair));
+        assert!(image.moves().count() > 250_000);
+        assert!(Image::decode(&image.encode()).unwrap() == image);
+    }
+
+    #[test]
+    fn replacing_every_broker_again_and_again_leaves_no_history() {
+        let mut image = Image::with_brokers(3);
+        fill_with_topics(&mut image, 3);
+        let mut sizes = Vec::new();
+        for old in 1..=18 {
+            if old == 7 {
+                finalize(&mut image);
+            }
+            register(&mut image, old + 3);
+            let cause = MoveCause::Decommission;
+            image.apply(replace(&image, NodeId(old), NodeId(old + 3), cause)).unwrap();
+            let moves: Vec<_> = image.moves().map(|(group, it)| (group, it.since)).collect();
+            assert!(image.encode().len() <= image.encoded_bytes_max());
+            for (group, since) in moves {
+                image.apply(Command::FinishMove { group, since }).unwrap();
+            }
+            image.apply(Command::RemoveBroker { broker: NodeId(old) }).unwrap();
+            image.check_invariants().unwrap();
+            sizes.push(image.totals.relocated_nodes / 300);
+        }
+        assert_eq!(sizes[..6], [4, 5, 6, 7, 8, 9], "as earlier levels decide");
+        assert_eq!(sizes[6..], [3; 12]);
     }
 
     #[test]

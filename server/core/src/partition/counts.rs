@@ -8,11 +8,12 @@
 //! Invariants:
 //! - Only offsets below the last stable offset are cached. Their count changes only when they are
 //!   compacted.
-//! - Counts below the compaction goal are kept in memory only, and are dropped after each
-//!   compaction pass.
+//! - Counts below the compaction goal are dropped after each compaction pass. They are stored only
+//!   while the replica has reached the goal, and a stored count holds only for that goal.
 
 use super::aborts::{AbortCursor, is_pruned};
 use super::{Partition, PartitionReadError, StableEnds};
+use crate::compaction::Goal;
 use crate::records::records_within;
 use crate::tasks::blocking;
 use parking_lot::Mutex;
@@ -44,8 +45,12 @@ pub struct RecordCounts(Mutex<Cache>);
 struct Cache {
     /// The number of compaction passes. A count that began during an earlier one is not stored.
     passes: u64,
-    /// The end of the range that compaction may change.
-    compacted_below: u64,
+    /// The goal of compaction, which may change the offsets below it.
+    goal: Goal,
+    /// The goal that this replica has reached.
+    reached: Goal,
+    /// The stretches that the background count takes next, last first.
+    uncounted: Vec<Range<u64>>,
     /// The start and the number of records of each counted stretch, by its end.
     totals: BTreeMap<u64, (u64, u64)>,
     /// For the start of a stretch and an offset inside it, the number of records between them.
@@ -55,16 +60,33 @@ struct Cache {
     rank_order: VecDeque<(u64, u64)>,
 }
 
+impl Cache {
+    fn is_compacted(&self, stretch: &Range<u64>) -> bool {
+        stretch.start < self.goal.upto.get()
+    }
+
+    /// Identifies the goal, unless a pass towards it is still due. Both of its offsets only rise,
+    /// so their sum never repeats.
+    fn settled_goal(&self) -> Option<u64> {
+        let Goal { upto, tombstones_below } = self.goal;
+        (self.goal == self.reached).then_some(upto.get().wrapping_add(tombstones_below.get()))
+    }
+}
+
 impl RecordCounts {
     /// Records that compaction may change the offsets below `goal`.
-    pub(super) fn set_compaction_goal(&self, goal: Offset) {
-        self.0.lock().compacted_below = goal.get();
+    pub(super) fn set_compaction_goal(&self, goal: Goal) {
+        self.0.lock().goal = goal;
+    }
+
+    pub(super) fn set_compaction_reached(&self, reached: Goal) {
+        self.0.lock().reached = reached;
     }
 
     /// Drops the counts that a compaction pass may have changed.
     pub fn forget_compacted(&self) {
         let cache = &mut *self.0.lock();
-        let below = cache.compacted_below;
+        let below = cache.goal.upto.get();
         cache.passes += 1;
         cache.totals.retain(|_, (start, _)| *start >= below);
         cache.ranks.retain(|(start, _), _| *start >= below);
@@ -141,21 +163,28 @@ impl Partition {
         }
     }
 
-    /// Counts the first complete stretch that is not counted yet. Returns whether there was one.
+    /// Counts a complete stretch that is not counted yet. Returns whether there was one.
     pub async fn count_next_stretch(&self) -> Result<bool, PartitionReadError> {
+        let listed = self.state.counts.0.lock().uncounted.pop();
+        let Some(stretch) = listed.or_else(|| self.list_uncounted()) else { return Ok(false) };
+        let count = move |counter: &mut Counter<'_>| counter.total(&stretch);
+        // After a purge, the other listed stretches may be gone too.
+        let forget_list = |_: &_| self.state.counts.0.lock().uncounted.clear();
+        self.with_counter(Isolation::Committed, 1, count).await.inspect_err(forget_list)?;
+        Ok(true)
+    }
+
+    /// Lists the complete stretches that are not counted, and returns the first of them.
+    fn list_uncounted(&self) -> Option<Range<u64>> {
         let stable = self.state.transactions.last_stable_offset(&self.group.watermark());
         let stretches = complete_stretches(self.group.log(), stable);
-        let uncounted = {
-            let totals = &mut self.state.counts.0.lock().totals;
-            // Purges and new packs leave totals behind that no longer describe a stretch.
-            totals.retain(|end, _| stretches.binary_search_by_key(end, |it| it.end).is_ok());
-            stretches
-                .into_iter()
-                .find(|it| totals.get(&it.end).is_none_or(|total| total.0 != it.start))
-        };
-        let Some(stretch) = uncounted else { return Ok(false) };
-        self.with_counter(Isolation::Committed, 1, move |counter| counter.total(&stretch)).await?;
-        Ok(true)
+        let Cache { totals, uncounted, .. } = &mut *self.state.counts.0.lock();
+        // Purges and new packs leave totals behind that no longer describe a stretch.
+        totals.retain(|end, _| stretches.binary_search_by_key(end, |it| it.end).is_ok());
+        let is_uncounted =
+            |it: &Range<u64>| totals.get(&it.end).is_none_or(|(start, _)| *start != it.start);
+        *uncounted = stretches.into_iter().rev().filter(is_uncounted).collect();
+        uncounted.pop()
     }
 
     async fn with_counter<T: Send + 'static>(
@@ -291,9 +320,15 @@ impl Counter<'_> {
             return Ok(stretch.end - stretch.start);
         };
         self.scans_left = scans_left;
+        let settled_goal = self.counts.0.lock().settled_goal();
         let total = self.scan(stretch.clone())?;
         if self.remember_total(stretch, total) {
             self.log.put_record_count(offsets(stretch), total)?;
+        } else if let Some(goal) = settled_goal
+            && self.counts.0.lock().settled_goal() == settled_goal
+        {
+            // No pass has run during the scan.
+            self.log.put_compacted_count(offsets(stretch), goal, total)?;
         }
         Ok(total)
     }
@@ -304,11 +339,14 @@ impl Counter<'_> {
         {
             return Ok(Some(*total));
         }
-        if stretch.start < cache.compacted_below {
-            return Ok(None);
-        }
+        let is_compacted = cache.is_compacted(stretch);
+        let settled_goal = cache.settled_goal();
         drop(cache);
-        let stored = self.log.record_count(offsets(stretch))?;
+        let stored = match settled_goal {
+            _ if !is_compacted => self.log.record_count(offsets(stretch))?,
+            Some(goal) => self.log.compacted_count(offsets(stretch), goal)?,
+            None => None,
+        };
         if let Some(total) = stored {
             self.remember_total(stretch, total);
         }
@@ -319,7 +357,7 @@ impl Counter<'_> {
     /// far.
     fn remember_total(&self, stretch: &Range<u64>, total: u64) -> bool {
         let mut cache = self.counts.0.lock();
-        let is_uncompacted = stretch.start >= cache.compacted_below;
+        let is_uncompacted = !cache.is_compacted(stretch);
         if is_uncompacted || cache.passes == self.passes {
             cache.totals.insert(stretch.end, (stretch.start, total));
         }

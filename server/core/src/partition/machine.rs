@@ -28,7 +28,7 @@ mod invariants;
 
 use super::copied::COPIED_SEQUENCE;
 use super::state::PartitionState;
-use super::transactions::OpenTransaction;
+use super::transactions::{OpenTransaction, PartitionTransactions};
 use crate::compaction::Compact;
 use crate::invariants::enforce;
 use crate::producers::Table;
@@ -93,7 +93,7 @@ impl Machine for PartitionMachine {
             Entry::Compact(compact) => {
                 let mut compactions = self.state.compactions.lock();
                 compactions.apply(compact);
-                self.state.counts.set_compaction_goal(compactions.goal().upto);
+                self.state.counts.set_compaction_goal(compactions.goal());
             }
             Entry::Queue(command) => self.state.queues.apply(command),
             Entry::CommitCopied { below } => self.state.transactions.commit_copied(below),
@@ -151,6 +151,11 @@ impl Machine for PartitionMachine {
         self.state.tier.evicted().map(Offset::new)
     }
 
+    fn detached(&self) -> Option<Box<dyn Machine>> {
+        let state = PartitionState::new(Arc::new(PartitionTransactions::detached()));
+        Some(Box::new(Self::sharing(Arc::new(state))))
+    }
+
     fn checkpoint(&self) -> Vec<u8> {
         let mut tier = self.state.tier.snapshot();
         if planted!(TierNotCheckpointed) {
@@ -174,7 +179,7 @@ impl Machine for PartitionMachine {
         for open in &transactions.open {
             self.state.producers.set_in_transaction(open.producer.id, true);
         }
-        self.state.counts.set_compaction_goal(compactions.goal().upto);
+        self.state.counts.set_compaction_goal(compactions.goal());
         *self.state.compactions.lock() = compactions;
         self.state.transactions.restore(transactions);
         self.state.transactions.restore_copied(copied, self.state.producers.may_have_transacted());

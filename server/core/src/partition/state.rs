@@ -2,7 +2,7 @@
 
 use super::counts::RecordCounts;
 use super::transactions::PartitionTransactions;
-use crate::compaction::{Compactions, Goal};
+use crate::compaction::{Compactions, Goal, Progress};
 use crate::producers::ProducerStateManager;
 use crate::queue::PartitionQueues;
 use crate::tier::ReplicaTier;
@@ -30,6 +30,12 @@ impl PartitionState {
         Self { transactions, ..Self::default() }
     }
 
+    /// Records how far this replica has compacted its files.
+    pub fn set_compaction_progress(&self, progress: Progress) {
+        self.counts.set_compaction_reached(progress.reached);
+        *self.compactions.progress.lock() = progress;
+    }
+
     /// Returns what a copy needs to know about the transactions. `high_watermark` must be that of
     /// the leader.
     pub fn transaction_history(&self, high_watermark: u64) -> TransactionHistory {
@@ -45,9 +51,8 @@ impl PartitionState {
 #[derive(Debug, Clone, Default)]
 pub struct CompactionDecisions {
     compactions: Arc<Mutex<Compactions>>,
-    /// The goal that this replica has reached since it was opened, and the size of the batches that
-    /// remain below it. Neither is replicated.
-    reached: Arc<Mutex<(Goal, u64)>>,
+    /// How far this replica has carried them out, which is not replicated.
+    progress: Arc<Mutex<Progress>>,
 }
 
 impl CompactionDecisions {
@@ -56,23 +61,16 @@ impl CompactionDecisions {
         self.lock().clone()
     }
 
-    /// Returns the last goal that this replica has reached since it was opened.
+    /// Returns the last goal that this replica has reached.
     #[doc(hidden)]
     pub fn reached(&self) -> Goal {
-        self.reached.lock().0
+        self.progress().reached
     }
 
-    /// Returns the size of the batches that have records below the goal that this replica has
-    /// reached.
+    /// Returns how far this replica has compacted its files.
     #[doc(hidden)]
-    pub fn live_bytes(&self) -> u64 {
-        self.reached.lock().1
-    }
-
-    /// Records that this replica has finished a pass towards `goal`, which has kept `live_bytes`.
-    #[doc(hidden)]
-    pub fn set_reached(&self, goal: Goal, live_bytes: u64) {
-        *self.reached.lock() = (goal, live_bytes);
+    pub fn progress(&self) -> Progress {
+        *self.progress.lock()
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Compactions> {

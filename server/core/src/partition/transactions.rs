@@ -48,6 +48,8 @@ pub struct PartitionTransactions {
     applied: Mutex<Applied>,
     /// Where the index of aborts is stored.
     store: Option<(State, GroupId)>,
+    /// Whether this state only repeats entries whose aborts the replica has already indexed.
+    is_detached: bool,
     /// The offset below which that index is pruned.
     aborts_pruned: Arc<AtomicU64>,
     pub(super) gate: Arc<Gate>,
@@ -112,6 +114,11 @@ impl PartitionTransactions {
     /// Creates the empty state of a replica that keeps its index of aborts in `state`.
     pub fn new(state: State, group: GroupId) -> Self {
         Self { store: Some((state, group)), ..Self::default() }
+    }
+
+    /// Creates the empty state for a replay, which writes no index of aborts.
+    pub(super) fn detached() -> Self {
+        Self { is_detached: true, ..Self::default() }
     }
 
     /// Returns the offset below which all transactions have ended. Retention may pass an open
@@ -220,7 +227,7 @@ impl PartitionTransactions {
                 .min()
         });
         drop(applied);
-        if let Some(first_offset) = aborted_from {
+        if let Some(first_offset) = aborted_from.filter(|_| !self.is_detached) {
             let index = self.abort_index().ok_or_else(|| io::Error::other("no index of aborts"))?;
             let aborted = AbortedTransaction { producer_id, first_offset, marker_offset };
             index.append(aborted, other.unwrap_or(marker_offset + 1))?;

@@ -71,6 +71,13 @@ numbered! {
 }
 
 impl Operation {
+    /// Returns the name by which `ottla acl` and the HTTP API know this operation.
+    #[doc(hidden)]
+    pub fn name(self) -> String {
+        let value = clap::ValueEnum::to_possible_value(&self);
+        value.expect("no operation is hidden").get_name().to_owned()
+    }
+
     /// Returns whether permission for this operation implies permission for `other`.
     pub fn implies(self, other: Self) -> bool {
         match self {
@@ -393,6 +400,13 @@ mod tests {
             ("::/0", "10.2.0.1", true),
         ] {
             assert_eq!(covers(host, from), expected, "{host} {from}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_an_operation_as_an_acl_does() {
+        for operation in Operation::ALL {
+            assert_eq!(serde_json::json!(operation), operation.name());
         }
     }
 

@@ -7,7 +7,7 @@ use crate::state::HttpState;
 use crate::tier_health;
 use axum::Json;
 use axum::extract::State;
-use futures::future::join;
+use futures::future::join3;
 use protocol::api::{BrokerView, ClusterView, HealthReport};
 use serde::{Deserialize, Serialize};
 use server_broker::BLOCKING_AGE_MS;
@@ -84,7 +84,9 @@ pub(super) async fn health(
     QueryParams(query): QueryParams<HealthParams>,
 ) -> Json<HealthReport> {
     let health = state.broker.cluster().health_report(query.blocking_age_ms());
-    let (mut health, tiers) = join(health, state.broker.tiering().cluster_status()).await;
+    let tiers = state.broker.tiering().cluster_status();
+    let (mut health, tiers, limits) = join3(health, tiers, state.broker.limit_warnings()).await;
+    health.warnings.extend(limits);
     tier_health::add_problems(&mut health, &tiers);
     Json(health)
 }

@@ -17,9 +17,6 @@ use server_core::security::{Password, Token, TokenHash, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
-/// The number of tokens in one request.
-const TOKENS_MAX: usize = 1000;
-
 /// The credentials of all users.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Credentials {
@@ -59,7 +56,7 @@ pub(super) async fn export(State(state): State<HttpState>) -> Result<Json<Creden
 }
 
 /// Creates or replaces a user from exported credentials. Tokens that the request does not list are
-/// revoked.
+/// revoked, and expired ones are skipped.
 #[utoipa::path(
     put, path = "/v1/credentials/{user}", tag = "copies",
     params(("user" = String, Path, description = "The name of the user"), TimeParams),
@@ -78,9 +75,6 @@ pub(super) async fn import(
     let password = Password::import(&imported.verifiers).map_err(invalid)?;
     let roles: BTreeSet<String> = imported.roles.into_iter().collect();
     check_roles(&roles)?;
-    if imported.tokens.len() > TOKENS_MAX {
-        return Err(invalid(format!("a request imports at most {TOKENS_MAX} tokens")));
-    }
     let mut tokens = BTreeMap::new();
     for TokenCredential { name, sha256, expires } in imported.tokens {
         check_token_name(&name)?;

@@ -10,10 +10,12 @@
 //!   queues       the records of work queues in each state
 //!   schemas      the size of the schema registry
 //!   tiering      the local and remote bytes of tiered topics, and their upload lag
+//!   limits       the use of the limits that a growing cluster can reach
 //!   memory       the usage and limit of each cache and queue
 //!   process      CPU time, memory, threads and file descriptors
 //! ```
 
+mod limits;
 mod memory;
 mod mirrors;
 mod node;
@@ -26,6 +28,7 @@ mod topics;
 mod transactions;
 
 use jiff::Timestamp;
+use limits::LimitMetrics;
 use memory::NodeMemory;
 use mirrors::MirrorMetrics;
 use node::NodeMetrics;
@@ -61,6 +64,7 @@ pub(crate) fn registry(
     registry.register_collector(Box::new(QueueMetrics(broker.clone())));
     registry.register_collector(Box::new(SchemaMetrics(broker.clone())));
     registry.register_collector(Box::new(TierMetrics(broker.clone())));
+    registry.register_collector(Box::new(LimitMetrics(broker.clone())));
     registry.register_collector(Box::new(NodeMemory { broker: broker.clone(), reporters }));
     register(registry);
     root

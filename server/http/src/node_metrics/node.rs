@@ -37,6 +37,8 @@ impl Collector for NodeMetrics {
         pipeline(&mut out, &self.broker.pipeline_counters())?;
         storage(&mut out, &metrics.storage)?;
         disk(&mut out, &metrics)?;
+        let help = "Size of the database in state/, including the space that it has freed";
+        gauge(&mut out, "storage_state_bytes", help, self.broker.state_bytes())?;
         transport(&mut out, &metrics.transport)
     }
 }

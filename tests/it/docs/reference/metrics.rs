@@ -15,7 +15,9 @@ const INTRODUCTION: &str = "# Metrics\n\n\
     [Monitoring](../operate/monitoring.md) for the alerts and the dashboard.";
 
 /// The labels of the metrics that may have no series in this test, by name prefix.
-const LABELS_WITHOUT_SERIES: [(&str, &str); 6] = [
+const LABELS_WITHOUT_SERIES: [(&str, &str); 8] = [
+    ("ottla_group_uncommitted_", "group"),
+    ("ottla_group_uncommitted_", "topic"),
     ("ottla_mirror_", "topic"),
     ("ottla_queue_", "queue"),
     ("ottla_slow_requests", "stage"),

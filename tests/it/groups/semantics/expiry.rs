@@ -13,7 +13,12 @@ use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn empty_groups_are_evicted_to_admit_new_ones() {
-    let cluster = Cluster::start_with(1, |config| config.coordinators = 1).await;
+    // At feature level 5, a coordinator is full with a tenth of the groups.
+    let cluster = Cluster::start_with(1, |config| {
+        config.coordinators = 1;
+        config.feature_level = 5;
+    })
+    .await;
     let broker = cluster.broker(0);
     create_topic(broker, "t", 1).await;
     commit(broker, &group("kept"), Committer::Nobody, &topic_partition("t", 0), 0).await.unwrap();

@@ -1,7 +1,7 @@
 //! Checks the invariants that the [groups](super) list.
 
 use super::{Entry, Groups};
-use crate::coordinator::apply_limits::{GROUPS_MAX, OFFSETS_MAX};
+use crate::coordinator::apply_limits::Capacity;
 use crate::coordinator::name::GroupName;
 use crate::invariants::{CheckResult, ensure, is_small};
 
@@ -47,9 +47,9 @@ impl Groups {
 
     fn check_counts(&self) -> CheckResult {
         let groups = self.entries.len();
-        ensure!(groups <= GROUPS_MAX, "the coordinator has {groups} groups");
-        let offsets = self.offsets + self.pending.size().0;
-        ensure!(offsets <= OFFSETS_MAX, "the coordinator has {offsets} offsets");
+        ensure!(groups <= Capacity::LARGE.groups, "the coordinator has {groups} groups");
+        let offsets = self.offset_count();
+        ensure!(offsets <= Capacity::LARGE.offsets, "the coordinator has {offsets} offsets");
         Ok(())
     }
 }
@@ -113,7 +113,7 @@ mod tests {
             &[
                 ("the groups count 0 bytes", |it| it.bytes = 0),
                 ("the groups count 0 offsets", |it| it.offsets = 0),
-                ("has 50001 offsets", |it| it.offsets = OFFSETS_MAX),
+                ("has 100001 offsets", |it| it.offsets = Capacity::LARGE.offsets),
                 ("group g counts 0 bytes", |it| entry(it, "g").bytes = 0),
                 ("both protocols", |it| entry(it, "c").group = Arc::clone(&entry(it, "g").group)),
                 ("the deleted group g", |it| it.remove(&group("g"))),
@@ -164,7 +164,7 @@ mod tests {
             for (kind, name, number) in steps {
                 let before = groups.clone();
                 let result = match kind {
-                    12 => groups.apply_fencing(FencingCommand::Fence { group: group(name), member: member("m") }),
+                    12 => groups.apply_fencing(Capacity::SMALL, FencingCommand::Fence { group: group(name), member: member("m") }),
                     _ => groups.apply(command(kind, name, number)),
                 };
                 prop_assert!(result.is_ok() || groups == before);

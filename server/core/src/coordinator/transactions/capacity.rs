@@ -39,6 +39,15 @@ impl Transactions {
         (producers + self.receipts.encoded_bytes_max()) * MEMORY_FACTOR
     }
 
+    /// Returns the size of the ids that are too recent to be evicted at `now_ms`, and its limit.
+    #[doc(hidden)]
+    pub fn recent_ids_bytes(&self, now_ms: i64) -> (usize, usize) {
+        let idle_before_ms = now_ms.saturating_sub(EVICTION_IDLE_MS);
+        let evictable = self.index.idle.iter().take_while(|(at_ms, _)| *at_ms < idle_before_ms);
+        let evictable: usize = evictable.map(|(_, id)| id_bytes(id)).sum();
+        (self.index.ids_bytes - evictable, IDS_BYTES_MAX)
+    }
+
     /// Evicts idle ids until a new one fits. Recently used ids stay, because their producers are
     /// probably still running and would fail with their next transaction.
     pub(super) fn make_room_for_id(

@@ -4,9 +4,10 @@
 //! later format is written only if the image has the state that it adds. That state needs a feature
 //! level, so every node of the cluster can read the checkpoint.
 
-use super::{Image, Placement, Relocation, Topic};
+use super::{Image, PersistentMap, Placement, Relocation, Topic};
 use crate::config::ClusterSettings;
 use crate::metadata::access::AccessTable;
+use crate::metadata::apply_limits::REPAIRED_BOUND_MAX;
 use crate::metadata::level::Software;
 use crate::metadata::origin::Origins;
 use crate::metadata::queue::Queue;
@@ -14,12 +15,13 @@ use crate::metadata::registration::{BrokerState, Listeners, Registration};
 use crate::security::UserName;
 use protocol::TopicName;
 use raft::NodeId;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use storage::codec::{decode, encode_versioned, version_of};
+use storage::codec::{decode_within, encode_versioned, version_of};
 use storage::{GroupId, planted};
 use uuid::Uuid;
 
@@ -31,7 +33,7 @@ struct ImageFormatV1 {
     revision: u64,
     cluster: Uuid,
     brokers: BTreeMap<NodeId, Registration>,
-    topics: BTreeMap<TopicName, Arc<Topic>>,
+    topics: PersistentMap<TopicName, Arc<Topic>>,
     next_group: GroupId,
     coordinators: Vec<Placement>,
 }
@@ -74,7 +76,7 @@ impl From<ImageFormatV3> for Image {
 #[derive(Deserialize)]
 struct ImageFormatV4 {
     third: ImageFormatV3,
-    relocations: BTreeMap<GroupId, Arc<Relocation>>,
+    relocations: PersistentMap<GroupId, Arc<Relocation>>,
     states: BTreeMap<NodeId, BrokerState>,
     removed: BTreeMap<NodeId, Uuid>,
 }
@@ -194,4 +196,8 @@ pub(super) fn decode_image(bytes: &[u8]) -> io::Result<Image> {
             return Err(io::Error::new(io::ErrorKind::Unsupported, message));
         }
     })
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    decode_within::<T, REPAIRED_BOUND_MAX>(bytes)
 }

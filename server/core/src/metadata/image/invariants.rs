@@ -1,6 +1,6 @@
 //! Checks the invariants that the [image](super) lists.
 
-use super::{Image, Placement, RaftGroupOwner, Topic};
+use super::{Image, Placement, RaftGroupOwner, Topic, Totals};
 use crate::invariants::{CheckResult, ensure, is_small};
 use crate::metadata::METADATA_GROUP;
 use crate::metadata::apply_limits::{COORDINATORS_MAX, PARTITIONS_MAX};
@@ -18,13 +18,16 @@ impl Image {
         }
         self.check_coordinators()?;
         self.check_references()?;
-        self.access.check_invariants()
+        self.access.check_invariants()?;
+        let totals = Totals::of(self);
+        ensure!(self.totals == totals, "the totals are {:?} instead of {totals:?}", self.totals);
+        Ok(())
     }
 
     /// Checks the image after a command that has moved the groups in `moved` and created those from
     /// `first_new` on.
     pub(super) fn check_after_apply(&self, moved: &[GroupId], first_new: GroupId) -> CheckResult {
-        if is_small(self.groups.len() + self.queues.len() + self.access.token_count()) {
+        if is_small(self.groups.size() + self.queues.len() + self.access.token_count()) {
             return self.check_invariants();
         }
         self.check_brokers()?;
@@ -172,8 +175,9 @@ mod tests {
                 ("future revision", |it| it.revision = 0),
                 ("no placement", |it| it.coordinators.clear()),
                 ("but no move", |it| _ = it.given_up.insert(GroupId::new(1), nodes(&[3]))),
-                ("indexed id", |it| _ = it.names.insert(topic_id(2), topic(1))),
-                ("has an origin", |it| it.names.clear()),
+                ("indexed id", |it| it.names.insert_mut(topic_id(2), topic(1))),
+                ("has an origin", |it| _ = it.names.remove_mut(&topic_id(1))),
+                ("the totals are", |it| it.totals.placed_bytes += 1),
             ],
         );
     }

@@ -9,7 +9,8 @@
 //!
 //! A new replica on a node that hosted the group before is a different Raft member (see
 //! [`raft::Member`]). From a group's first move onwards, the image therefore keeps an incarnation
-//! number for each node.
+//! number for each node. A removed broker can never return, so from feature level 6 on its numbers
+//! are dropped.
 //!
 //! A new move replaces one in progress. By then, the replicas added by the replaced move may be
 //! members of the group, or even its only members. They therefore remain in `joining_replicas`
@@ -19,6 +20,7 @@ use super::{Image, Placement, RaftGroupOwner};
 use crate::error::{Error, ErrorKind};
 use crate::invariants::{CheckResult, ensure};
 use crate::metadata::command::{MoveCause, NewPlacement, Refusal};
+use protocol::levels::BOUNDED_MOVES_LEVEL;
 use raft::{GroupId, Member, Membership, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +49,13 @@ pub(in crate::metadata) struct Relocation {
     survivor: Option<Member>,
 }
 
+impl Relocation {
+    /// Returns the number of per-node entries, for estimating the size of the image.
+    pub(super) fn node_count(&self) -> usize {
+        self.incarnations.len() + self.pending.as_ref().map_or(0, |pending| pending.target.len())
+    }
+}
+
 impl Image {
     /// Returns the moves in progress.
     pub fn moves(&self) -> impl Iterator<Item = (GroupId, &Move)> {
@@ -61,15 +70,6 @@ impl Image {
         let idle = self.relocations.iter().filter(|(_, it)| it.pending.is_none());
         let placement = idle.filter_map(|(group, _)| self.placement(*group));
         placement.filter(|placement| placement.replicas.len() < placement.replication_factor())
-    }
-
-    /// Returns the number of per-node entries in the move state, for estimating the size of the
-    /// image.
-    pub(in crate::metadata) fn relocated_nodes(&self) -> usize {
-        let entries = |it: &Arc<Relocation>| {
-            it.incarnations.len() + it.pending.as_ref().map_or(0, |pending| pending.target.len())
-        };
-        self.relocations.values().map(entries).sum()
     }
 
     /// Returns the move in progress for a group, if any.
@@ -158,7 +158,7 @@ impl Image {
             self.set_replicas(group, new_move.target, Vec::new());
             return true;
         }
-        let relocation = Arc::make_mut(self.relocations.entry(group).or_default());
+        let mut relocation = self.relocation(group);
         for node in &current {
             relocation.incarnations.entry(*node).or_default();
         }
@@ -179,6 +179,7 @@ impl Image {
         }
         let joining = joining_replicas(&current, &new_move.target, &abandoned);
         relocation.pending = Some(new_move);
+        self.set_relocation(group, relocation);
         self.given_up.remove(&group);
         if !abandoned.is_empty() {
             self.given_up.insert(group, abandoned);
@@ -222,7 +223,7 @@ impl Image {
             let previous =
                 self.placement(group).map_or_else(Vec::new, |placement| placement.replicas.clone());
             let Some(node) = replicas.first().copied() else { continue };
-            let relocation = Arc::make_mut(self.relocations.entry(group).or_default());
+            let mut relocation = self.relocation(group);
             for replica in previous {
                 relocation.incarnations.entry(replica).or_default();
             }
@@ -230,25 +231,76 @@ impl Image {
             *incarnation += 1;
             relocation.survivor = Some(Member { node, incarnation: *incarnation });
             relocation.pending = None;
+            self.set_relocation(group, relocation);
             self.given_up.remove(&group);
             self.set_replicas(group, vec![node], Vec::new());
             self.move_group(group, Move { target: replicas, cause: MoveCause::Repair, since });
         }
+        self.forget_removed_brokers();
         Ok(is_changed)
     }
 
     /// Completes the move that was requested in revision `since`, and returns whether the image
     /// changed.
     pub(in crate::metadata) fn finish_move(&mut self, group: GroupId, since: u64) -> bool {
-        let Some(relocation) = self.relocations.get_mut(&group).map(Arc::make_mut) else {
-            return false;
-        };
+        let mut relocation = self.relocation(group);
         let Some(finished) = relocation.pending.take_if(|pending| pending.since == since) else {
             return false;
         };
+        self.set_relocation(group, relocation);
         self.given_up.remove(&group);
         self.set_replicas(group, finished.target, Vec::new());
+        self.forget_removed_brokers_of(group);
         true
+    }
+
+    /// Drops the incarnations of removed brokers from all groups.
+    pub(super) fn forget_removed_brokers(&mut self) {
+        let groups: Vec<GroupId> = self.relocations.keys().copied().collect();
+        for group in groups {
+            self.forget_removed_brokers_of(group);
+        }
+    }
+
+    fn forget_removed_brokers_of(&mut self, group: GroupId) {
+        let obsolete = self.obsolete_incarnations(group);
+        if !obsolete.is_empty() {
+            let mut relocation = self.relocation(group);
+            relocation.incarnations.retain(|node, _| !obsolete.contains(node));
+            self.set_relocation(group, relocation);
+        }
+    }
+
+    /// Returns the removed brokers whose incarnations a group no longer needs. A recovery removes
+    /// brokers before their replicas have moved.
+    fn obsolete_incarnations(&self, group: GroupId) -> Vec<NodeId> {
+        let (Some(relocation), Some(placement)) =
+            (self.relocations.get(&group), self.placement(group))
+        else {
+            return Vec::new();
+        };
+        let is_obsolete = |node: &NodeId| {
+            self.has_level(BOUNDED_MOVES_LEVEL)
+                && self.removed.contains_key(node)
+                && !placement.is_on(*node)
+        };
+        relocation.incarnations.keys().copied().filter(is_obsolete).collect()
+    }
+
+    /// Returns a copy of a group's move state, which is empty if it has never moved.
+    fn relocation(&self, group: GroupId) -> Relocation {
+        self.relocations.get(&group).map(|it| Relocation::clone(it)).unwrap_or_default()
+    }
+
+    fn set_relocation(&mut self, group: GroupId, relocation: Relocation) {
+        self.remove_relocation(group);
+        self.totals.relocated_nodes += relocation.node_count();
+        self.relocations.insert_mut(group, Arc::new(relocation));
+    }
+
+    pub(super) fn remove_relocation(&mut self, group: GroupId) {
+        self.totals.relocated_nodes -= self.relocations.get(&group).map_or(0, |it| it.node_count());
+        self.relocations.remove_mut(&group);
     }
 
     /// Checks that a placement agrees with the move state of its group.
@@ -264,6 +316,8 @@ impl Image {
             *joining == expected,
             "group {group} has the joining replicas {joining:?} instead of {expected:?}"
         );
+        let obsolete = self.obsolete_incarnations(*group);
+        ensure!(obsolete.is_empty(), "group {group} remembers the removed brokers {obsolete:?}");
         if let Some(relocation) = self.relocations.get(group) {
             for node in replicas.iter().chain(joining) {
                 ensure!(
@@ -287,8 +341,10 @@ impl Image {
             None => None,
         };
         if let Some(placement) = placement {
+            self.totals.remove(placement);
             placement.replicas = replicas;
             placement.joining = joining;
+            self.totals.add(placement);
         }
     }
 
