@@ -118,6 +118,9 @@ pub async fn create(
             "everything else was saved, and no earlier backup was removed; use --topics to back up a subset",
         ));
     }
+    if let Some(warning) = snapshot.missing_schemas_warning() {
+        reporter.warn(&warning);
+    }
     let removed = match options.keep {
         Some(keep) => prune(storage, &snapshot, keep, reporter).await?,
         None => Vec::new(),
@@ -209,6 +212,9 @@ impl<'a> Backup<'a> {
             }
         }
         let mut inventory = cluster.inventory().await?;
+        // A selection drops the registry if the user cannot read the setting that marks it.
+        let sees_registry =
+            inventory.topics.iter().any(|it| it.name == registry::TOPIC && it.config.is_none());
         backup.report_hidden(&inventory, &committed, reporter);
         if options.topics.is_none() && inventory.user.is_some() && !cluster.supports_copies() {
             reporter.warn(
@@ -237,13 +243,15 @@ impl<'a> Backup<'a> {
         for omission in backup.snapshot.cluster.missing_start_offsets() {
             backup.omit(ErrorKind::Unavailable, omission);
         }
+        let may_lack_schemas = inventory.user.is_some()
+            && (inventory.hidden_topics != Some(0) || sees_registry)
+            && !inventory.topics.iter().any(|topic| topic.name == registry::TOPIC);
         for topic in inventory.topics {
             let topic = SourceTopic::from_inventory(cluster.cluster_id(), topic)?;
             let saved =
                 previous.remove(&topic.id).map(|topic| topic.partitions).unwrap_or_default();
-            backup
-                .topics
-                .insert(topic.name.to_string(), (topic.id, partition_jobs(cluster, &topic, saved)));
+            let jobs = partition_jobs(cluster, &topic, saved, may_lack_schemas);
+            backup.topics.insert(topic.name.to_string(), (topic.id, jobs));
         }
         Ok(backup)
     }
@@ -422,6 +430,7 @@ fn partition_jobs<'a>(
     cluster: &'a RemoteCluster,
     topic: &SourceTopic,
     saved: Vec<SavedPartition>,
+    may_lack_schemas: bool,
 ) -> Vec<PartitionSaveJob<'a>> {
     let mut saved = saved.into_iter();
     let partitions = (0..).zip(RemoteLog::all(cluster, topic)).zip(&topic.partitions);
@@ -435,6 +444,7 @@ fn partition_jobs<'a>(
             .map(|ends| ends.high_watermark),
         created_at: tokio::time::Instant::now(),
         is_compacted_only: topic.settings().is_compacted_only(),
+        may_lack_schemas,
         saved: Mutex::new(SavedPartition {
             is_complete: false,
             ..saved.next().unwrap_or_default()

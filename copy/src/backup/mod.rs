@@ -5,6 +5,7 @@
 //!   snapshot      the manifest of one backup
 //!   create        plans and runs a backup
 //!   writer        writes the files of one partition
+//!   merge         joins the short files of frequent backups
 //!   prune         removes old backups
 //!   reader        reads the files of one partition
 //!   verify        lists and checks backups
@@ -19,6 +20,7 @@
 
 mod create;
 mod ends;
+mod merge;
 mod prune;
 mod queues;
 mod reader;

@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 
-/// Files younger than this are kept, because a backup that is still running may need them.
+/// Files younger than this are kept if a backup that is still running may have written them.
 const GRACE_PERIOD_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// Keeps the last `keep` complete backups with the same selection of topics as `newest`, and
@@ -25,6 +25,9 @@ pub(super) async fn prune(
 ) -> Result<Vec<String>, Error> {
     let mut referenced = BTreeSet::new();
     let mut removed = Vec::new();
+    // The files of the removed backups. They need no grace period unless a backup may be running.
+    let mut released = BTreeSet::new();
+    let mut is_any_unfinished = false;
     let mut kept = 0;
     let mut is_any_unreadable = false;
     for name in Snapshot::names(storage).await?.into_iter().rev() {
@@ -40,6 +43,7 @@ pub(super) async fn prune(
             }
             snapshot => snapshot?,
         };
+        is_any_unfinished |= !snapshot.is_complete;
         if name <= newest.name() && snapshot.selection == newest.selection {
             // An empty backup must not displace one with topics: the cluster may have lost them, or
             // the user may lack the permission to describe them.
@@ -51,6 +55,7 @@ pub(super) async fn prune(
                 reporter.warn(&format!("backup {name} is kept, because the new one has no topics"));
             } else {
                 removed.push(name);
+                released.extend(snapshot.files().map(|(path, _)| path));
                 continue;
             }
         }
@@ -66,7 +71,10 @@ pub(super) async fn prune(
     }
     let cutoff_ms = Timestamp::now().as_millisecond() - GRACE_PERIOD_MS;
     let mut files = storage.list(RECORDS_DIR).await?;
-    files.retain(|path, file| file.modified_ms < cutoff_ms && !referenced.contains(path));
+    files.retain(|path, file| {
+        let is_released = !is_any_unfinished && released.contains(path);
+        (is_released || file.modified_ms < cutoff_ms) && !referenced.contains(path)
+    });
     let removals = stream::iter(files.keys()).map(|path| storage.remove(path));
     removals.buffer_unordered(CONCURRENT_REQUESTS_MAX).try_collect::<()>().await?;
     Ok(removed)

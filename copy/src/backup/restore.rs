@@ -296,6 +296,7 @@ impl<'a> Restore<'a> {
             quotas: quotas_by_entity(snapshot.cluster.quotas.clone()),
             settings: snapshot.cluster.settings.clone(),
         };
+        desired.remove_expired_tokens();
         let mut kinds = vec![
             ClusterStateKind::Users,
             ClusterStateKind::Acls,

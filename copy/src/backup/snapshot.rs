@@ -10,11 +10,13 @@
 
 use crate::declaration::Declaration;
 use crate::error::{Error, ErrorKind};
+use crate::text::first_names;
 use bucket::{Listing, Storage};
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
 use protocol::api::{CompactionMark, EpochStart, TransactionSpans, UserCredentials};
 use serde::{Deserialize, Serialize};
+use server_core::registry;
 use std::collections::BTreeMap;
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -119,6 +121,9 @@ pub(super) struct SavedPartition {
     /// `None` if the files may have records of transactions without their boundaries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) transactions: Option<SavedTransactions>,
+    /// Whether a record was found to name a schema while the registry could not be saved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) names_schemas: bool,
     /// The files, by offset.
     pub(super) files: Vec<SavedFile>,
 }
@@ -295,6 +300,22 @@ impl Snapshot {
             }
         };
         Error::new(kind, message)
+    }
+
+    /// Returns a warning if records name schemas, and the backup lacks the registry.
+    pub(super) fn missing_schemas_warning(&self) -> Option<String> {
+        let names_schemas = |topic: &SavedTopic| topic.partitions.iter().any(|it| it.names_schemas);
+        let topics = self.topics.iter().filter(|(_, topic)| names_schemas(topic));
+        let names: Vec<String> = topics.map(|(name, _)| name.clone()).collect();
+        (!names.is_empty() && !self.topics.contains_key(registry::TOPIC)).then(|| {
+            format!(
+                "backup {} has no schemas, but records of {} name some; if they use the built-in registry, \
+                 let the backup's user read topic {} and its settings, and back up again",
+                self.name(),
+                first_names(&names),
+                registry::TOPIC
+            )
+        })
     }
 
     /// Returns each file with its path.

@@ -157,6 +157,9 @@ pub(super) async fn select_snapshot(
             snapshot.name()
         ));
     }
+    if let Some(warning) = snapshot.missing_schemas_warning() {
+        reporter.warn(&warning);
+    }
     if let Some(pattern) = snapshot.selection.as_ref().filter(|_| topics.is_empty()) {
         reporter.note(&format!(
             "backup {} contains only the topics that match {pattern}",

@@ -5,6 +5,7 @@
 //! since, the partition is read again from its start, and only the files whose content changed are
 //! written.
 
+use super::merge;
 use super::snapshot::{Fingerprint, SavedFile, SavedPartition, SavedTransactions};
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
@@ -16,6 +17,7 @@ use crate::transfer::log::{
 };
 use crate::transfer::partition::{COMPACTION_POLL_INTERVAL, COMPACTION_WAIT_MAX, compaction_stuck};
 use crate::transfer::remote::UNKNOWN_COMPACTION;
+use crate::transfer::schemas;
 use bucket::{Listing, Storage};
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
@@ -26,6 +28,7 @@ use protocol::batch::RecordBatch;
 use server_core::tasks::blocking;
 use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -63,6 +66,9 @@ pub(super) struct PartitionSaveJob<'a> {
     /// When the wait for open transactions began.
     pub(super) created_at: Instant,
     pub(super) is_compacted_only: bool,
+    /// Whether the cluster may have a registry that the user cannot see. Only then are the records
+    /// searched for schema ids, which needs them decompressed.
+    pub(super) may_lack_schemas: bool,
     /// The state saved so far, initially that of the earlier backup. It is always consistent, so a
     /// checkpoint can be taken at any time.
     pub(super) saved: Mutex<SavedPartition>,
@@ -169,6 +175,7 @@ impl<'a> BackupWriter<'a> {
             .reusable_state(job, previous, &history)
             .await
             .map_err(PartitionSaveError::Source)?;
+        self.merge_short_files(job, &mut state.files).await?;
         *job.saved.lock() = state.clone();
         state.files.clear();
         let end = history.last_stable_offset.min(target_end);
@@ -282,8 +289,41 @@ impl<'a> BackupWriter<'a> {
             last_batch: saved.last_batch.filter(|_| next == saved.next && !saved.files.is_empty()),
             offsets_end: Some(job.target_end.unwrap_or(history.ends.high_watermark)),
             transactions: saved.transactions,
+            names_schemas: saved.names_schemas && !saved.files.is_empty(),
             files: saved.files,
         })
+    }
+
+    /// Replaces the last files of an earlier backup with one, if there are enough short ones.
+    async fn merge_short_files(
+        &self,
+        job: &PartitionSaveJob<'_>,
+        files: &mut Vec<SavedFile>,
+    ) -> Result<(), PartitionSaveError> {
+        let Some(start) = merge::due_run(files, FILE_BYTES) else { return Ok(()) };
+        let _permit = self.file_permits.acquire().await.expect("the semaphore is never closed");
+        let mut run = Vec::new();
+        for file in files.iter().skip(start) {
+            // Merging is optional, and a backup's credentials may not allow it to read records.
+            let Ok(content) = self.storage.read(&file.path(&job.directory)).await else {
+                return Ok(());
+            };
+            run.push((file.clone(), content));
+        }
+        let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) else { return Ok(()) };
+        let offsets = first.first..last.next;
+        let Ok(Some(batches)) = blocking(move || merge::join(run)).await else {
+            self.warnings.lock().push(format!(
+                "{}: the saved files from offset {} on cannot be merged; check them with `ottla backup verify`",
+                job.log.name(),
+                offsets.start
+            ));
+            return Ok(());
+        };
+        let merged = self.write_file(job, offsets, batches).await?;
+        files.truncate(start);
+        files.push(merged);
+        Ok(())
     }
 
     async fn write(
@@ -291,8 +331,18 @@ impl<'a> BackupWriter<'a> {
         job: &PartitionSaveJob<'_>,
         file: PendingBackupFile<'_>,
     ) -> Result<(SavedFile, SavedPartition), PartitionSaveError> {
-        let bytes = batch::total_bytes(&file.batches);
-        let chunks: Vec<Bytes> = file.batches.into_iter().map(RecordBatch::into_bytes).collect();
+        let saved = self.write_file(job, file.first..file.state.next, file.batches).await?;
+        Ok((saved, file.state))
+    }
+
+    async fn write_file(
+        &self,
+        job: &PartitionSaveJob<'_>,
+        offsets: Range<u64>,
+        batches: Vec<RecordBatch>,
+    ) -> Result<SavedFile, PartitionSaveError> {
+        let bytes = batch::total_bytes(&batches);
+        let chunks: Vec<Bytes> = batches.into_iter().map(RecordBatch::into_bytes).collect();
         let hashed = blocking(move || {
             let digest = chunks.iter().fold(Sha256::new(), Digest::chain_update).finalize();
             (format!("{digest:x}"), chunks)
@@ -300,7 +350,7 @@ impl<'a> BackupWriter<'a> {
         let storage_error =
             |error: String| PartitionSaveError::Storage(Error::new(ErrorKind::Other, error));
         let (sha256, chunks) = hashed.await.map_err(|error| storage_error(error.to_string()))?;
-        let saved = SavedFile::new(file.first, file.state.next, bytes, sha256);
+        let saved = SavedFile::new(offsets.start, offsets.end, bytes, sha256);
         let path = saved.path(&job.directory);
         if !saved.is_listed(self.existing, &path) {
             self.storage
@@ -309,7 +359,7 @@ impl<'a> BackupWriter<'a> {
                 .map_err(|error| PartitionSaveError::Storage(error.into()))?;
             self.bytes_written.fetch_add(bytes, Ordering::Relaxed);
         }
-        Ok((saved, file.state))
+        Ok(saved)
     }
 }
 
@@ -373,6 +423,9 @@ impl Reader<'_> {
             }
         }
         self.state.next = self.state.next.max(self.state.log_start);
+        if self.job.may_lack_schemas && !self.state.names_schemas {
+            self.state.names_schemas = batches.iter().any(schemas::names_schemas);
+        }
         let last_uncompacted = batches.iter().rfind(|batch| is_dense(batch) && !batch.is_control());
         self.state.last_batch = last_uncompacted.map(fingerprint).or(self.state.last_batch);
         if batches.is_empty() {

@@ -6,6 +6,7 @@ use crate::acl::validate_acl;
 use crate::error::{Error, ErrorKind};
 use crate::text::pluralize;
 use client::{AccessRule, QuotaEntry};
+use jiff::Timestamp;
 use protocol::api::{Inventory, UserCredentials};
 use server_core::config::check_live;
 use server_core::security::{Password, UserName};
@@ -93,6 +94,7 @@ impl ClusterWideState {
                         }
                         users => users?,
                     };
+                    state.remove_expired_tokens();
                 }
                 ClusterStateKind::Acls => {
                     state.acls =
@@ -110,6 +112,15 @@ impl ClusterWideState {
             }
         }
         Ok(state)
+    }
+
+    /// Removes the tokens that have expired. Clusters remove them at different times, which must
+    /// not count as a difference.
+    pub(crate) fn remove_expired_tokens(&mut self) {
+        let now = Timestamp::now().as_second();
+        for user in self.users.values_mut() {
+            user.tokens.retain(|token| token.expires.is_none_or(|expires| now <= expires));
+        }
     }
 
     /// Returns the number of entries of one kind.

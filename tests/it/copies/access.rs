@@ -5,6 +5,7 @@ use crate::harness::cli::ottla;
 use crate::harness::eventually;
 use crate::security::access_control::node::{Node, PASSWORD};
 use crate::security::secured::client;
+use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -166,4 +167,66 @@ async fn a_mirror_follows_users_acls_and_quotas_including_their_removal() {
     let pruned = as_admin(&target, home.path(), &format!("{line} --once --prune")).await;
     assert_eq!(pruned.plan, ["- user local"]);
     wait_for_counts([1, 0, 0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_tokens_are_removed_and_any_number_of_valid_ones_is_restored() {
+    const TOKENS: usize = 1001;
+    let flags = ["--retention-check-ms", "100"];
+    let (source, target) = tokio::join!(Node::start(&flags), Node::start(&[]));
+    let (dir, location) = backup_dir();
+    source.add_user("job").await;
+    let create =
+        async |request| drop(source.send_as_admin("POST /v1/users/job/tokens", request).await);
+    let valid = (0..TOKENS).map(|number| json!({"name": format!("valid-{number}")}));
+    let expiring = json!({"name": "hourly", "expires_in_seconds": 1});
+    stream::iter(valid.chain([expiring])).for_each_concurrent(16, &create).await;
+    let tokens = async |node: &Node| {
+        node.send_as_admin("GET /v1/credentials", Value::Null).await["users"]["job"]["tokens"]
+            .take()
+    };
+    eventually("the expired token is removed", async || {
+        (!tokens(&source).await.to_string().contains("hourly")).then_some(())
+    })
+    .await;
+
+    source.run(&format!("backup create {location} --include users")).await;
+    target.run("topic delete t --yes").await;
+    as_admin(&target, dir.path(), &format!("backup restore {location} --include users")).await;
+    assert_eq!(tokens(&target).await.as_array().unwrap().len(), TOKENS);
+    assert_eq!(tokens(&target).await, tokens(&source).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_says_that_it_lacks_the_schemas_of_its_records() {
+    const WARNING: &str = "has no schemas, but records of t name some";
+    let node = Node::start(&[]).await;
+    let (dir, location) = backup_dir();
+    node.send_as_admin("POST /subjects/t-value/versions", json!({"schema": "\"string\""})).await;
+    node.add_user("backup").await;
+    let credentials = dir.path().join("backup.password");
+    std::fs::write(&credentials, format!("backup:{PASSWORD}")).unwrap();
+    let allow = async |topic| {
+        let acls = ["read", "describe-configs"].map(|it| allow_acl("backup", it, "topic", topic));
+        add_acls(&node, &acls).await;
+    };
+    let warns = async |command: &str| {
+        let output =
+            CommandOutput::capture(command_as(&node, &credentials, dir.path(), command)).await;
+        assert_eq!(output.code, 0, "{output:?}");
+        output.stderr.contains(WARNING)
+    };
+    let create = format!("backup create {location} --topics t");
+    allow("t").await;
+    node.produce_as_admin("plain").await;
+    assert!(!warns(&create).await);
+
+    // Schema 1 and the string `a`. The second backup reads no record.
+    node.produce_as_admin("\0\0\0\0\u{1}\u{2}a").await;
+    assert!(warns(&create).await && warns(&create).await);
+    assert!(warns(&format!("backup verify {location}")).await);
+    let restore = format!("backup restore {location} --dry-run");
+    assert!(as_admin(&node, dir.path(), &restore).await.stderr.contains(WARNING));
+    allow("_schemas").await;
+    assert!(!warns(&create).await);
 }

@@ -178,3 +178,24 @@ async fn topic_and_group_churn_fails_no_command() {
     }
     assert_copied(&source, &target, "t").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn frequent_backups_merge_their_short_files() {
+    let (source, target) = Site::pair().await;
+    let (dir, location) = backup_dir();
+    source.run_ok("topic create t").await;
+    for number in 0..10 {
+        source.produce("t", 0, &format!("k={number}")).await;
+        let transaction = json!({"records": [{"topic": "t", "value": number}]});
+        source.call("POST /v1/transactions", transaction).await;
+        source.run_ok(&format!("backup create {location} --keep 2")).await;
+        // This restore is continued from the middle of a merged file.
+        if number == 3 {
+            target.run_ok(&format!("backup restore {location}")).await;
+        }
+    }
+    assert_eq!(record_files(dir.path()).len(), 3, "the first eight files are one");
+    assert_eq!(source.run_ok(&format!("backup verify {location}")).await.result["records"], 20);
+    target.run_ok(&format!("backup restore {location}")).await;
+    assert_copied(&source, &target, "t").await;
+}
