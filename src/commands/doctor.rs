@@ -2,6 +2,7 @@
 //! each one.
 
 mod access;
+mod checklist;
 
 use super::{bundle, kernel, security};
 use crate::cli::exit::Exit;
@@ -274,6 +275,7 @@ async fn check_cluster(client: &Client, is_optional: bool) -> Vec<Finding> {
         Err(error) => vec![Finding::not_checked("cluster", error.into())],
     };
     findings.push(check_versions(&view));
+    findings.extend(checklist::check(client, &view).await);
     findings.extend(access::check(client).await);
     findings.extend(check_events(client).await);
     findings.extend(check_addresses(&view).await);
