@@ -18,6 +18,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod ageing;
 mod cli;
 mod client;
 mod cluster;

@@ -173,9 +173,15 @@ impl Cluster {
 
     /// Starts one more node, which joins through the first.
     pub fn join(&mut self) {
+        let index = self.add_node();
+        self.start_node(index);
+    }
+
+    /// Prepares one more node without starting it, and returns its index.
+    pub fn add_node(&mut self) -> usize {
         let index = self.nodes.len();
         self.nodes.push(Node::new(index as u64 + 1, &free_addresses(3), self.dir.path()));
-        self.start_node(index);
+        index
     }
 
     /// The `--initial` list of the cluster.
