@@ -54,9 +54,16 @@ pub(super) async fn alter(
         return Err(as_body_error(Error::new(ErrorKind::InvalidRequest, message)));
     }
     let state = (change.state, change.successor.map(NodeId));
+    let current_view = || cluster.view().brokers.into_iter().find(|view| view.id == broker.0);
+    let before = current_view();
     cluster.set_broker_state(broker, state, deadline).await.map_err(as_body_error)?;
-    let view = cluster.view().brokers.into_iter().find(|view| view.id == broker.0);
-    view.map(Json).ok_or_else(|| unknown_broker(broker))
+    // A leaving broker without replicas may have been removed already.
+    let removed = before.map(|view| BrokerView {
+        state: change.state.name().to_owned(),
+        replicas: 0,
+        ..view
+    });
+    current_view().or(removed).map(Json).ok_or_else(|| unknown_broker(broker))
 }
 
 /// Permanently removes an unreachable broker that has no replicas. Its id is never reused.
