@@ -53,7 +53,9 @@ impl Site {
     async fn assert_access(&self, identities: &[String], is_accepted: bool) {
         let trusted = Certificate::from_pem_bundle(self.folder.read("ca.crt").as_bytes()).unwrap();
         for pem in identities {
-            let client = reqwest::Client::builder().tls_certs_only(trusted.clone());
+            // A request can stay pending if its connection is rejected right after the handshake.
+            let client = reqwest::Client::builder().timeout(std::time::Duration::from_mins(1));
+            let client = client.tls_certs_only(trusted.clone());
             let client =
                 client.identity(Identity::from_pem(pem.as_bytes()).unwrap()).build().unwrap();
             for node in 0..self.cluster.nodes.len() {
