@@ -105,7 +105,8 @@ impl Call {
 
     /// Passes the client's timeout to the broker in `timeout_ms`. The broker times out slightly
     /// before the client, so that the client receives the broker's explanation of the failure.
-    pub(super) fn forward_timeout(mut self) -> Self {
+    #[doc(hidden)]
+    pub fn forward_timeout(mut self) -> Self {
         self.timeout_forwarding = TimeoutForwarding::Enabled;
         self
     }

@@ -142,6 +142,8 @@ bugs! {
     SweepStateFirst     = "sweep-state-first"     "a sweep deletes the objects that a state from before its listing lacks";
     MissingAsOutOfRange = "missing-as-out-of-range" "a read of a missing object is told to continue after it";
     AbortWithoutMarker  = "abort-without-marker"  "a Kafka fetch lists an aborted transaction whose marker a repack has removed";
+    CloneUsesLocation   = "clone-uses-location"   "a cluster that runs on copies of another's disks writes and deletes in its location";
+    EvictUnverified     = "evict-unverified"      "local records are evicted although only the index of their object was read";
 }
 
 impl Bug {

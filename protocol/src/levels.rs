@@ -60,3 +60,5 @@ pub const LARGE_TOPICS_LEVEL: u32 = 5;
 pub const LARGE_COORDINATORS_LEVEL: u32 = 6;
 /// Move state that forgets removed brokers, and repairs beyond the size limit of the metadata.
 pub const BOUNDED_MOVES_LEVEL: u32 = 6;
+/// The generations, manifests and list pages in the tier's location, and recorded deletions.
+pub const TIER_MANIFESTS_LEVEL: u32 = 6;

@@ -4,7 +4,7 @@ use super::error::{Error, ErrorKind};
 use super::profile::{CredentialProcess, Environment, Profile, environment};
 use super::wait::{BeginWait, ReportingConnector};
 use object_store::ClientConfigKey;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use reqwest::Url;
 use std::sync::Arc;
 
@@ -69,6 +69,10 @@ pub(super) fn configure(env: &Environment) -> Result<AmazonS3Builder, Error> {
         return Err(Error::new(ErrorKind::InvalidInput, message)
             .hint("use https://, or set AWS_ALLOW_HTTP=true"));
     }
+    // AWS requires a checksum with Object Lock, and some other services reject its header.
+    if is_aws(endpoint.as_ref()) && builder.get_config_value(&Key::Checksum).is_none() {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     if has_keys || is_enabled(env, "AWS_SKIP_SIGNATURE") {
         return Ok(builder);
     }
@@ -115,17 +119,20 @@ fn with_credentials(
         "AWS_METADATA_ENDPOINT",
     ];
     // Only AWS itself accepts the credentials of an instance's role.
-    let is_aws = endpoint.is_none_or(|url| {
-        let host = url.host_str().unwrap_or_default();
-        [".amazonaws.com", ".amazonaws.com.cn"].iter().any(|suffix| host.ends_with(suffix))
-    });
     if role_variables.iter().any(|name| env.contains_key(*name))
-        || (is_aws && !is_enabled(env, "AWS_EC2_METADATA_DISABLED"))
+        || (is_aws(endpoint) && !is_enabled(env, "AWS_EC2_METADATA_DISABLED"))
     {
         return Ok(builder);
     }
     let message = format!("no S3 credentials in the environment or in AWS profile {name:?}");
     Err(Error::new(ErrorKind::Other, message).hint(CREDENTIALS_HINT))
+}
+
+fn is_aws(endpoint: Option<&Url>) -> bool {
+    endpoint.is_none_or(|url| {
+        let host = url.host_str().unwrap_or_default();
+        [".amazonaws.com", ".amazonaws.com.cn"].iter().any(|suffix| host.ends_with(suffix))
+    })
 }
 
 fn is_enabled(env: &Environment, name: &str) -> bool {
@@ -152,6 +159,18 @@ mod tests {
     fn config_error(variables: &[(&str, &str)]) -> Error {
         let env = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
         configure(&env.collect()).unwrap_err()
+    }
+
+    #[test]
+    fn only_uploads_to_aws_have_a_checksum_by_default() {
+        // No client is built, so no request is sent.
+        let has_checksum = |endpoint: &str| {
+            let variables = [("AWS_ACCESS_KEY_ID", "key"), ("AWS_ENDPOINT_URL", endpoint)];
+            let env = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let builder = configure(&env.into_iter().collect()).unwrap();
+            builder.get_config_value(&Key::Checksum).is_some()
+        };
+        assert!(has_checksum("https://s3.amazonaws.com") && !has_checksum("https://127.0.0.1:9"));
     }
 
     #[test]

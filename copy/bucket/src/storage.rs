@@ -167,6 +167,16 @@ impl Storage {
         Ok(files)
     }
 
+    /// Returns the names of the directories and of the files that are directly in a directory.
+    pub async fn children(&self, directory: &str) -> Result<Vec<String>, Error> {
+        let location = Path::from(directory);
+        let listing = self.store.list_with_delimiter(Some(&location));
+        let listing = self.with_timeout(directory, listing).await?;
+        let files = listing.objects.iter().map(|it| &it.location);
+        let paths = listing.common_prefixes.iter().chain(files);
+        Ok(paths.filter_map(Path::filename).map(str::to_owned).collect())
+    }
+
     /// Removes a file, if it exists.
     pub async fn remove(&self, path: &str) -> Result<(), Error> {
         let delete = async {

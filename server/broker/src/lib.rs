@@ -94,7 +94,10 @@ pub use server_core::partition::{
     AbortedTransaction, FetchFrom, Freshness, LogEnds, OpenTransaction, PartitionRead, StableEnds,
 };
 pub use start::{BrokerLimits, BrokerOptions};
-pub use tiering::{PartitionTierStatus, TierBounds, TierStatus, Tiering, UnreadableOffsets};
+pub use tiering::{
+    DiscardedOffsets, PartitionTierStatus, StoredPartition, TierBounds, TierStatus, Tiering,
+    UnreadableOffsets,
+};
 pub use transactions::{
     AtomicWrite, BlockedPartition, Connection, LISTED_TRANSACTIONS_MAX, ProducerRequest,
     TransactionFilter, TransactionStats, TransactionalWrite, Transactions,

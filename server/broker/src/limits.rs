@@ -80,7 +80,7 @@ impl Limit {
             ),
             Self::TierObjects => (
                 "tier_objects",
-                "tiered objects",
+                "entries in its list of tiered objects",
                 "lower the retention of its topic, or add partitions",
             ),
         };
@@ -186,9 +186,8 @@ impl BrokerComponents {
             LimitUse::new(Limit::Replicas, &broker, image.replica_count(id), replicas_max),
         ];
         uses.extend(self.coordinator_limits());
-        uses.extend(self.tiering.local_status().partitions.iter().map(|status| {
-            let partition = format!("{}-{}", status.topic, status.partition);
-            LimitUse::new(Limit::TierObjects, &partition, status.objects, OBJECTS_MAX)
+        uses.extend(self.tiering.list_lengths().iter().map(|(partition, entries)| {
+            LimitUse::new(Limit::TierObjects, partition, *entries, OBJECTS_MAX)
         }));
         fullest(uses)
     }

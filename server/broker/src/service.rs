@@ -29,7 +29,9 @@ use super::routing::{
     encode_not_served, encode_reply, undecodable, with_stages,
 };
 use super::schemas::ChangeSchemas;
-use super::tiering::{DiscardOffsets, GetTierStatus};
+use super::tiering::{
+    ChangeLocation, CheckLocation, DiscardOffsets, ForceDiscard, GetLevel5TierStatus, GetTierStatus,
+};
 use super::transactions::{
     AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
     DescribeTransaction, EndParticipant, Enlist, GetOrphanDecision, ListTransactions,
@@ -208,6 +210,12 @@ impl PeerService {
             ReadProbe::KIND => raw.serve::<ReadProbe>(cluster).await,
             GetTierStatus::KIND => raw.serve::<GetTierStatus>(&*components.tiering).await,
             DiscardOffsets::KIND => raw.serve::<DiscardOffsets>(&*components.tiering).await,
+            GetLevel5TierStatus::KIND => {
+                raw.serve::<GetLevel5TierStatus>(&*components.tiering).await
+            }
+            ForceDiscard::KIND => raw.serve::<ForceDiscard>(&*components.tiering).await,
+            ChangeLocation::KIND => raw.serve::<ChangeLocation>(&*components.tiering).await,
+            CheckLocation::KIND => raw.serve::<CheckLocation>(&*components.tiering).await,
             GetRevision::KIND => raw.serve::<GetRevision>(replicas).await,
             ChangeSchemas::KIND => raw.serve::<ChangeSchemas>(&components.schemas).await,
             _ => {

@@ -307,7 +307,9 @@ impl BrokerComponents {
         tasks.spawn("follower leases", replicas().renew_follower_leases());
         tasks.spawn("schemas", replicas().follow_schemas());
         tasks.spawn("disk", replicas().watch_disk());
-        let balancer = Balancer { router: router(), replicas: replicas(), cluster: cluster() };
+        let tiering = Arc::clone(&self.tiering);
+        let balancer =
+            Balancer { router: router(), replicas: replicas(), cluster: cluster(), tiering };
         tasks.spawn("balance", balancer.run());
         tasks.spawn("moves", Mover { router: router(), cluster: cluster() }.run());
         tasks.spawn(

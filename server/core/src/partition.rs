@@ -46,7 +46,7 @@ pub use lookup::epoch_starts;
 pub use machine::encode_queue_command;
 pub use machine::{Command, PartitionMachine};
 pub use state::{CompactionDecisions, PartitionState};
-pub use tiering::Unconfirmed;
+pub use tiering::{Loss, Unconfirmed};
 pub use transactional_append::Enlistment;
 pub use transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};
 

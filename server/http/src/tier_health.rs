@@ -10,12 +10,35 @@ use server_core::tier::MESSAGE_PREFIX;
 /// The maximum number of problems of each kind that a report describes.
 const DESCRIBED_MAX: usize = 5;
 
-/// Reports unusable locations, failing uploads and unreadable offsets.
+/// Reports unusable locations, failing uploads and deletions, and unreadable offsets. Warns of
+/// records that only the location has.
 pub(crate) fn add_problems(health: &mut HealthReport, nodes: &[TierStatus]) {
     let mut unusable = Vec::new();
     let mut failing = Vec::new();
     let mut unreadable = Vec::new();
+    let mut undeleted = Vec::new();
+    let mut stranded = Vec::new();
     for status in nodes {
+        if let (Some(error), None) = (&status.deletion_error, &status.error) {
+            undeleted.push(format!(
+                "node {} cannot delete unused objects, and has left at least {} bytes: {error}",
+                status.node, status.undeleted_bytes
+            ));
+        }
+        stranded.extend(status.unknown_topics.iter().map(|directory| {
+            format!(
+                "the directory {directory} belongs to no topic of this cluster, and is kept; \
+                 `ottla backup list LOCATION` shows what it has"
+            )
+        }));
+        let with_history = status.partitions.iter().filter(|it| it.abandoned_histories > 0);
+        stranded.extend(with_history.map(|it| {
+            format!(
+                "the location keeps records that {}-{} has lost in a recovery or with a snapshot; \
+                 `ottla backup list LOCATION` shows them",
+                it.topic, it.partition
+            )
+        }));
         if let Some(error) = &status.error {
             unusable.push(format!("node {} cannot use the location: {error}", status.node));
         }
@@ -33,7 +56,8 @@ pub(crate) fn add_problems(health: &mut HealthReport, nodes: &[TierStatus]) {
             }));
         }
     }
-    for line in [unusable, failing, unreadable].into_iter().flat_map(abridge) {
+    health.warnings.extend(abridge(stranded).iter().map(|line| format!("{MESSAGE_PREFIX}{line}")));
+    for line in [unusable, failing, undeleted, unreadable].into_iter().flat_map(abridge) {
         health.add_problem(HealthProblemKind::Tiering, format!("{MESSAGE_PREFIX}{line}"));
     }
 }

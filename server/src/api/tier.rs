@@ -1,4 +1,7 @@
 //! Tiered storage, for the command line and the simulation.
 
-pub use server_broker::{PartitionTierStatus, TierStatus, UnreadableOffsets};
-pub use server_core::tier::{MESSAGE_PREFIX, ObjectStore, StoreError, StoreResult};
+pub use server_broker::{PartitionTierStatus, StoredPartition, TierStatus, UnreadableOffsets};
+pub use server_core::tier::{
+    MESSAGE_PREFIX, Manifest, ManifestListing, ObjectStore, StoreError, StoreResult,
+    manifest_directory,
+};

@@ -8,6 +8,7 @@
 use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
+use std::collections::BTreeSet;
 use std::fs::{self, DirEntry, File, Metadata};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
@@ -135,7 +136,11 @@ impl Entry {
 
     pub(super) fn read(&self, range: Range<u64>) -> io::Result<Option<Bytes>> {
         let Some(mut file) = self.if_present(File::open(&self.path))? else { return Ok(None) };
-        let end = range.end.min(file.metadata()?.len());
+        let metadata = file.metadata()?;
+        if metadata.is_dir() {
+            return Err(io::ErrorKind::IsADirectory.into());
+        }
+        let end = range.end.min(metadata.len());
         let start = file.seek(SeekFrom::Start(range.start.min(end)))?;
         let mut bytes = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
         file.read_exact(&mut bytes)?;
@@ -166,6 +171,36 @@ impl Entry {
                 }
             }
             self.remove_empty(directory.ancestors());
+        }
+        Ok(found)
+    }
+
+    /// Lists the first files after a path, and removes abandoned staging files.
+    pub(super) fn list_after(
+        &self,
+        after: &str,
+        count_max: usize,
+    ) -> io::Result<Vec<(String, u64)>> {
+        let mut names = BTreeSet::new();
+        for child in self.children(&self.path)? {
+            let path = child?.path();
+            if path.extension().is_some_and(|it| it == STAGING_EXTENSION) {
+                if fs::metadata(&path).is_ok_and(|it| is_abandoned(&it)) {
+                    // The next listing tries again.
+                    drop(fs::remove_file(path));
+                }
+                continue;
+            }
+            let name = path.strip_prefix(&self.root).ok().and_then(Path::to_str);
+            names.extend(name.filter(|name| *name > after).map(str::to_owned));
+            if names.len() > count_max {
+                names.pop_last();
+            }
+        }
+        let mut found = Vec::with_capacity(names.len());
+        for name in names {
+            let metadata = self.if_present(fs::metadata(self.root.join(&name)))?;
+            found.extend(metadata.map(|metadata| (name, metadata.len())));
         }
         Ok(found)
     }

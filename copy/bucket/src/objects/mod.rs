@@ -86,6 +86,23 @@ impl Objects {
         }
     }
 
+    /// Returns the first `count_max` objects directly in a directory whose paths sort after
+    /// `after`, in that order.
+    pub async fn list_after(
+        &self,
+        directory: &str,
+        after: &str,
+        count_max: usize,
+    ) -> Result<Vec<(String, u64)>, Error> {
+        match &self.0 {
+            Backend::Directory(files) => {
+                let after = after.to_owned();
+                files.run(directory, move |it| it.list_after(&after, count_max)).await
+            }
+            Backend::Service(service) => service.list_after(directory, after, count_max).await,
+        }
+    }
+
     /// Returns the names of the directories that are directly in a directory.
     pub async fn directories(&self, directory: &str) -> Result<Vec<String>, Error> {
         match &self.0 {

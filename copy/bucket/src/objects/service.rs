@@ -127,6 +127,23 @@ impl Service {
         .await
     }
 
+    /// S3 lists keys in the order of their bytes.
+    pub(super) async fn list_after(
+        &self,
+        directory: &str,
+        after: &str,
+        count_max: usize,
+    ) -> Result<Vec<(String, u64)>, Error> {
+        if after.is_empty() {
+            return self.list(directory, count_max).await;
+        }
+        self.send(|client| {
+            let objects = client.list_with_offset(Some(&Path::from(directory)), &Path::from(after));
+            objects.take(count_max).map_ok(|it| (it.location.to_string(), it.size)).try_collect()
+        })
+        .await
+    }
+
     pub(super) async fn directories(&self, directory: &str) -> Result<Vec<String>, Error> {
         self.send(|client| async move {
             let listing = client.list_with_delimiter(Some(&Path::from(directory))).await?;

@@ -245,7 +245,15 @@ impl Cluster {
         command: &Command,
         deadline: Instant,
     ) -> Result<CommandResult, NotServed> {
-        let proposal = Proposal::command(storage::codec::encode(command));
+        self.propose_entry(storage::codec::encode(command), deadline).await
+    }
+
+    pub(crate) async fn propose_entry(
+        &self,
+        entry: Vec<u8>,
+        deadline: Instant,
+    ) -> Result<CommandResult, NotServed> {
+        let proposal = Proposal::command(entry);
         let outcome = stages::propose(&self.metadata, proposal, None, deadline).await;
         let appended = self.router.check_appended(&Target::metadata(Vec::new()), outcome)?;
         storage::codec::decode(&appended.answer).map_err(|error| {

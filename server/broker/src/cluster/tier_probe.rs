@@ -15,7 +15,7 @@ use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Command, Image, METADATA_GROUP, Settings};
-use server_core::tier::ObjectError;
+use server_core::tier::{MARKER_FILE, ObjectError};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
@@ -41,7 +41,7 @@ impl Call for ReadProbe {
 plain_messages!(ReadProbe);
 
 pub(crate) fn marker_path(image: &Image) -> String {
-    format!("{}/marker", image.cluster())
+    format!("{}/{MARKER_FILE}", image.cluster())
 }
 
 fn probe_path(image: &Image, id: Uuid) -> String {
@@ -88,8 +88,17 @@ pub(super) async fn prepare_location(
     let probe = async {
         write(path.clone()).await?;
         let read = tokio::try_join!(read_probe(cluster, id), try_join_all(others));
-        drop(remote.delete(&path).await);
+        let listed = remote.directories(&image.cluster().to_string()).await;
+        let deleted = remote.delete(&path).await;
         read?;
+        // Without these permissions, retention and the deletion of a topic would erase nothing.
+        for (action, error) in [("list", listed.err()), ("delete", deleted.err())] {
+            if let Some(error) = error {
+                let error =
+                    ObjectError::Unavailable(format!("it cannot {action} objects: {error}"));
+                return Err(refusal(router.id(), true, &error));
+            }
+        }
         write(marker_path(&image)).await
     };
     timeout_at(deadline, probe).await.map_err(|_elapsed| no_response("the location"))?

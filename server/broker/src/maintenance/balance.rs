@@ -1,6 +1,7 @@
 //! Preferred-leader election. Leaderships return to their preferred replicas gradually: a few per
 //! second, and only to in-sync replicas on brokers that have been up for a while. They also move
-//! off a broker that is being drained or whose disk is full. Replicas in a topic's `leader.rack`
+//! off a broker that is being drained or whose disk is full, and those of tiered partitions
+//! move off a broker that cannot use the location. Replicas in a topic's `leader.rack`
 //! are preferred to the first replica.
 //!
 //! Balancing pauses while many groups are holding elections, because a leadership transferred then
@@ -10,6 +11,7 @@
 use crate::cluster::Cluster;
 use crate::replicas::Replicas;
 use crate::routing::Router;
+use crate::tiering::Tiering;
 use raft::{Group, GroupId, NodeId, ReplicaProgress, Role, Term};
 use server_core::metadata::{BrokerState, Image};
 use std::collections::{BTreeMap, VecDeque};
@@ -80,6 +82,7 @@ pub(crate) struct Balancer {
     pub(crate) router: Arc<Router>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) cluster: Arc<Cluster>,
+    pub(crate) tiering: Arc<Tiering>,
 }
 
 impl Balancer {
@@ -115,7 +118,14 @@ impl Balancer {
                 continue;
             }
             let due = groups.into_iter().filter_map(|group| {
-                let to = transfer_target(&image, &group, is_draining, is_ineligible)
+                // A draining broker hands its partitions over even during an outage of the
+                // location.
+                let needs_location = !is_draining
+                    && image.group(group.id()).is_some_and(|(_, _, it, _)| it.settings.is_tiered());
+                let is_unfit =
+                    |node| is_ineligible(node) || (needs_location && self.tiering.fails_on(node));
+                let must_leave = is_draining || (needs_location && self.tiering.should_yield());
+                let to = transfer_target(&image, &group, must_leave, is_unfit)
                     .filter(|to| is_stable(*to))?;
                 let in_cooldown = transfers.has_returned(group.id(), group.role().term(), now);
                 (is_draining || !in_cooldown).then_some((group, to))

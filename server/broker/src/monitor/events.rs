@@ -102,6 +102,9 @@ impl Monitor {
             if let Some(text) = self.traces.take_failure() {
                 self.events.add("traces-dropped", format!("node {}: {text}", self.router.id()));
             }
+            for (kind, text) in self.replicas.remote_tier().take_events() {
+                self.events.add(kind, text);
+            }
             let mut current = self.snapshot();
             if let Some(previous) = &previous {
                 // A broker that has just joined has not been polled yet.

@@ -27,6 +27,9 @@ pub const RECEIVE_BYTES_MAX: usize = 8 << 20;
 /// The size of the reads after which a receiver gets what was found so far. Locked records keep
 /// their reads in memory.
 const SCANNED_BYTES_MAX: usize = 16 << 20;
+/// The maximum number of unreadable ranges that one receiver tries in a partition. It then takes
+/// only local records.
+const UNREADABLE_MAX: usize = 8;
 /// Locked records wait for those of other partitions for at most their lock duration divided by
 /// this.
 pub(super) const LOCK_WAIT_DIVISOR: u32 = 4;
@@ -224,14 +227,16 @@ impl Queues {
         }
         // A failed count blocks only the unread records, so it is reported after the others are
         // locked.
-        let counted = timeout_at(deadline, self.count_expired(leader)).await.unwrap_or(Ok(()));
+        let mut result = timeout_at(deadline, self.count_expired(leader)).await.unwrap_or(Ok(()));
         let Ok(mut reader) = timeout_at(deadline, leader.reader.lock()).await else {
             return Ok(());
         };
         let mut chunk = None::<Arc<Chunk>>;
-        while let Some(offset) =
-            leader.update(|dispatcher, end| locks.fill(dispatcher, end, chunk.as_deref(), limits))
-        {
+        let mut unreadable = Vec::new();
+        while let Some(offset) = leader.update(|dispatcher, end| {
+            dispatcher.release_unreadable(&unreadable);
+            locks.fill(dispatcher, end, chunk.as_deref(), &unreadable, limits)
+        }) {
             chunk = reader.cached(offset);
             if chunk.is_some() {
                 continue;
@@ -248,10 +253,19 @@ impl Queues {
                 Err(NotServed::Failed(error))
                     if error.kind == ErrorKind::OffsetOutOfRange
                         && offset < leader.replica.watermark().log_start.get() => {}
+                // An evicted record that cannot be read holds back no other record.
+                Err(error @ NotServed::Failed(_)) if offset < leader.log.local_start() => {
+                    result = Err(error);
+                    unreadable.push(if unreadable.len() < UNREADABLE_MAX {
+                        leader.log.failing_with(offset)
+                    } else {
+                        0..leader.log.local_start()
+                    });
+                }
                 Err(error) => return Err(error),
             }
         }
-        counted
+        result
     }
 }
 
@@ -318,6 +332,7 @@ impl Locks<'_> {
         dispatcher: &mut Dispatcher,
         end: u64,
         chunk: Option<&Chunk>,
+        unreadable: &[Range<u64>],
         limits: &mut AcquireLimits,
     ) -> Option<u64> {
         // A very short lock may end during a slow read. Its record must not be added a second time.
@@ -326,13 +341,15 @@ impl Locks<'_> {
             return None;
         }
         while !limits.is_exhausted() {
-            let next = dispatcher.next(end)?;
+            let next = dispatcher.next_readable(end, unreadable)?;
             let (Next::Deliver { offset, .. } | Next::Read(offset)) = next;
             let Some(chunk) = chunk.filter(|chunk| chunk.offsets.contains(&offset)) else {
                 return Some(offset);
             };
             match (chunk.get(offset), next) {
-                (Err(gap), _) => dispatcher.skip(gap),
+                (Err(gap), _) => {
+                    dispatcher.skip_gap(gap, &self.leader.log.tier().snapshot().discarded);
+                }
                 (Ok(found), Next::Read(_)) => dispatcher.admit(offset, found.arrival()),
                 (Ok(found), Next::Deliver { alone, .. }) => {
                     let bytes = found.record.len_bytes();

@@ -6,8 +6,8 @@ use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages
 use protocol::TopicPartition;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
-use server_core::partition::Freshness;
-use server_core::tier::{DISCARDS_MAX, TierChange};
+use server_core::partition::{Freshness, Loss};
+use server_core::tier::{DISCARDS_MAX, MESSAGE_PREFIX, ObjectError, TierChange};
 use std::ops::Range;
 use tokio::time::Instant;
 
@@ -27,15 +27,30 @@ impl Call for DiscardOffsets {
     }
 }
 
-plain_messages!(DiscardOffsets, Discarded);
+/// Discards the offsets around this one if they cannot be read now, whatever the cause.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ForceDiscard(u64);
+
+impl Call for ForceDiscard {
+    type Reply = Discarded;
+    const KIND: u8 = 154;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Idempotent
+    }
+}
+
+plain_messages!(DiscardOffsets, ForceDiscard, Discarded);
 
 impl Tiering {
     /// Gives up the damaged block, the missing object or the gap that contains an offset, and
-    /// returns its offsets. Fails unless the leader confirms that they are lost.
+    /// returns its offsets. Fails unless the leader confirms that they are lost or, with `force`,
+    /// that they cannot be read.
     pub async fn discard(
         &self,
         at: &TopicPartition,
         offset: u64,
+        force: bool,
         deadline: Instant,
     ) -> Result<Range<u64>, Error> {
         let target = self.router.partition(&at.topic, at.partition)?;
@@ -45,15 +60,19 @@ impl Tiering {
                 format!("topic {} is not tiered", at.topic),
             ));
         }
-        Ok(Box::pin(self.router.route(self, &target, DiscardOffsets(offset), deadline)).await?.0)
+        let Discarded(offsets) = if force {
+            Box::pin(self.router.route(self, &target, ForceDiscard(offset), deadline)).await?
+        } else {
+            Box::pin(self.router.route(self, &target, DiscardOffsets(offset), deadline)).await?
+        };
+        Ok(offsets)
     }
-}
 
-impl Serve<DiscardOffsets> for Tiering {
-    async fn serve(
+    async fn discard_here(
         &self,
         target: &Target,
-        DiscardOffsets(offset): DiscardOffsets,
+        offset: u64,
+        force: bool,
         deadline: Instant,
     ) -> Result<Discarded, NotServed> {
         let (partition, _) = self.replicas.partition(target)?;
@@ -67,18 +86,29 @@ impl Serve<DiscardOffsets> for Tiering {
         let local_start = partition.local_start();
         let mut lost = None;
         if (ends.log_start..local_start).contains(&offset) {
-            lost = partition.find_loss(&tier, offset).await.map_err(to_error)?;
+            lost = partition.find_loss(&tier, offset).await;
         }
-        let Some(lost) = lost else {
+        let Some(Loss { offsets: lost, cause, is_page }) = lost else {
             let reason = format!(
                 "offset {offset} is not in a missing or damaged object, so nothing is discarded"
             );
             return Err(refusal(ErrorKind::IllegalState, &reason).into());
         };
         // In a wrong location, every object is missing.
-        self.check_location()
-            .await
-            .map_err(|error| refusal(ErrorKind::NotReady, &error.to_string()))?;
+        let reached = self.check_location().await;
+        reached
+            .map_err(|error| refusal(ErrorKind::NotReady, &format!("{MESSAGE_PREFIX}{error}")))?;
+        if !force && (is_page || matches!(cause, ObjectError::Unavailable(_))) {
+            let subject =
+                if is_page { "the page that lists their objects" } else { "their object" };
+            let reason = format!(
+                "offsets {} to {} may still exist, although {subject} cannot be read ({cause}); to \
+                 give them up anyway, force the discard",
+                lost.start,
+                lost.end - 1
+            );
+            return Err(refusal(ErrorKind::IllegalState, &reason).into());
+        }
         if tier.discarded.len() >= DISCARDS_MAX {
             let reason =
                 format!("{DISCARDS_MAX} ranges are discarded already; trim the partition instead");
@@ -97,7 +127,33 @@ impl Serve<DiscardOffsets> for Tiering {
             )
             .into());
         }
-        drop(partition.find_loss(&partition.tier().snapshot(), offset).await);
+        partition.find_loss(&partition.tier().snapshot(), offset).await;
+        let (name, first, last) = (&target.name, offsets.start, offsets.end - 1);
+        let text = format!("offsets {first} to {last} of {name} were discarded");
+        tracing::warn!(%cause, "{text}");
+        self.remote().add_event("offsets-discarded", text);
         Ok(Discarded(offsets))
+    }
+}
+
+impl Serve<DiscardOffsets> for Tiering {
+    async fn serve(
+        &self,
+        target: &Target,
+        DiscardOffsets(offset): DiscardOffsets,
+        deadline: Instant,
+    ) -> Result<Discarded, NotServed> {
+        self.discard_here(target, offset, false, deadline).await
+    }
+}
+
+impl Serve<ForceDiscard> for Tiering {
+    async fn serve(
+        &self,
+        target: &Target,
+        ForceDiscard(offset): ForceDiscard,
+        deadline: Instant,
+    ) -> Result<Discarded, NotServed> {
+        self.discard_here(target, offset, true, deadline).await
     }
 }

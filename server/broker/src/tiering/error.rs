@@ -9,11 +9,27 @@ pub(super) enum TieringError {
          not mounted"
     )]
     WrongLocation { marker: String },
+    #[error(
+        "a cluster with the same id has used the location after this one, so this one runs on copies \
+         or snapshots of disks, or has lost metadata in a recovery; it uploads and deletes nothing. \
+         If the other cluster is gone, run `ottla recover tier`"
+    )]
+    Superseded,
+    #[error(
+        "its --tier-location lacks what the cluster has written since generation {stored}, so it is \
+         an outdated copy; give all brokers the same location, or accept this one with `ottla recover \
+         tier`"
+    )]
+    Outdated { stored: u64 },
+    #[error("cannot read {path}: {cause}")]
+    Unreadable { path: String, cause: ObjectError },
     #[error("{0}")]
     Unavailable(ObjectError),
     #[error("uploads continue once the lost offset {offset} is discarded")]
     Gap { offset: u64 },
-    #[error("the partition has the maximum of {OBJECTS_MAX} objects; lower its retention")]
+    #[error(
+        "the partition has the maximum of {OBJECTS_MAX} entries in its object list; lower its retention"
+    )]
     TooManyObjects,
     #[error("cannot read the log: {0}")]
     Log(String),

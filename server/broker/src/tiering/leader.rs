@@ -7,14 +7,13 @@
 
 use super::error::TieringError;
 use super::{Tiering, check_interval};
-use crate::cluster::has_tiered_topic;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use raft::{GroupId, Offset, Outcome};
 use server_core::partition::{Partition, PartitionReadError, Unconfirmed};
 use server_core::retention::Extent;
 use server_core::tasks::blocking;
-use server_core::tier::{OBJECTS_MAX, ObjectError, Tier, TierChange, TierPolicy, Upload};
+use server_core::tier::{OBJECTS_MAX, ObjectError, Paging, Tier, TierChange, TierPolicy, Upload};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -43,23 +42,9 @@ enum Step {
 type StepResult = Result<Step, TieringError>;
 
 impl Tiering {
-    /// Runs for the lifetime of the broker.
-    pub(crate) async fn run(self: Arc<Self>) {
-        // A cluster without tiering pays nothing for it.
-        let mut images = self.router.images();
-        if images.wait_for(|image| self.has_store() || has_tiered_topic(image)).await.is_err() {
-            return;
-        }
-        tokio::join!(
-            self.watch_location(),
-            Box::pin(self.maintain_all()),
-            Box::pin(self.keep_sweeping())
-        );
-    }
-
     /// Starts the maintenance of every partition at each check, unless it is still running. So a
     /// slow upload delays no other partition.
-    async fn maintain_all(&self) {
+    pub(super) async fn maintain_all(&self) {
         let turns = Semaphore::new(CONCURRENT_PARTITIONS_MAX);
         let mut running = FuturesUnordered::new();
         let mut busy = BTreeSet::new();
@@ -75,7 +60,10 @@ impl Tiering {
                     () = &mut pause => break,
                 }
             }
-            for partition in self.led_partitions() {
+            let partitions = self.led_partitions();
+            let led: BTreeSet<GroupId> = partitions.iter().map(|it| it.raft_group().id()).collect();
+            self.manifests.lock().retain(|group, _| led.contains(group));
+            for partition in partitions {
                 if busy.insert(partition.raft_group().id()) {
                     running.push(self.catch_up(partition, &turns));
                 }
@@ -109,11 +97,16 @@ impl Tiering {
             Some(policy) if is_active => self.advance(partition, policy).await,
             Some(policy) => Ok(self.begin(partition, policy).await),
             None if is_active => Ok(self.end(partition).await),
-            None => Ok(Step::Idle),
+            None => {
+                if self.is_location_usable() && self.inspect(partition).await? {
+                    self.describe(partition).await?;
+                }
+                Ok(Step::Idle)
+            }
         }
     }
 
-    fn policy_of(&self, partition: &Partition) -> Option<TierPolicy> {
+    pub(super) fn policy_of(&self, partition: &Partition) -> Option<TierPolicy> {
         let image = self.router.image();
         let (_, _, topic, _) = image.group(partition.raft_group().id())?;
         topic.settings.tier_policy()
@@ -170,7 +163,7 @@ impl Tiering {
         // Ending the tier is the only way to abandon a lost location, so it does not wait for
         // queues in that case.
         let can_forget =
-            self.first_needed(partition) >= below || self.location_error.lock().is_some();
+            self.first_needed(partition) >= below || self.check_location().await.is_err();
         if !can_forget {
             return Step::Idle;
         }
@@ -191,20 +184,72 @@ impl Tiering {
         // Retention needs no access to the location, so it continues during an outage.
         self.forget_trimmed(partition).await;
         // The node reports an unusable location once, instead of once for each partition.
-        if self.location_error.lock().is_some() {
+        if !self.is_location_usable() {
             return Ok(Step::Idle);
         }
-        // An operator may have put a missing object back.
-        for (offsets, _) in partition.unreadable_offsets() {
-            if partition.find_loss(&partition.tier().snapshot(), offsets.start).await != Ok(None) {
-                break;
+        self.recheck_failures(partition).await;
+        if !Box::pin(self.inspect(partition)).await? {
+            return Ok(Step::Abandoned(Unconfirmed::Outdated));
+        }
+        let paged = Box::pin(self.page(partition)).await;
+        let uploaded = Box::pin(self.upload(partition, policy)).await;
+        let described = Box::pin(self.describe(partition)).await;
+        // Eviction frees the disk even if nothing can be written.
+        let evicted = Box::pin(self.evict(partition, policy)).await;
+        // A page that cannot be read must not slow the others down to one step in each check.
+        if uploaded.as_ref().is_ok_and(|step| *step == Step::Changed) && described.is_ok() {
+            return evicted.and(uploaded);
+        }
+        let steps = [evicted?, uploaded?, paged?];
+        described?;
+        let busy = steps.into_iter().find(|step| *step != Step::Idle).unwrap_or(Step::Idle);
+        Ok(if steps.contains(&Step::Changed) { Step::Changed } else { busy })
+    }
+
+    /// Reads the offsets again that have failed. An operator may have put an object back, and one
+    /// that keeps failing while the location responds is reported.
+    async fn recheck_failures(&self, partition: &Partition) {
+        for offsets in partition.tier().failed() {
+            let loss = partition.find_loss(&partition.tier().snapshot(), offsets.start).await;
+            if !loss.is_some_and(|loss| matches!(loss.cause, ObjectError::Unavailable(_))) {
+                continue;
+            }
+            if self.check_location().await.is_err() {
+                return;
+            }
+            if let Some(reason) = partition.tier().confirm_failure(offsets.start) {
+                let partition = partition.raft_group().name();
+                tracing::error!(partition, ?offsets, reason, "tiered records cannot be read");
             }
         }
-        let uploaded = Box::pin(self.upload(partition, policy)).await;
-        // Eviction frees the disk even if no further object can be written.
-        let evicted = self.evict(partition, policy).await?;
-        let uploaded = uploaded?;
-        Ok(if uploaded == Step::Idle || evicted == Step::Changed { evicted } else { uploaded })
+    }
+
+    /// Moves a run of objects from the list to a page, or back.
+    async fn page(&self, partition: &Partition) -> StepResult {
+        let tier = partition.tier().snapshot();
+        let change = match tier.next_paging().filter(|_| tier.uploads_below > 0) {
+            None => return Ok(Step::Idle),
+            Some(Paging::In(page)) => {
+                let path = tier.path_of(page);
+                let read = Arc::clone(self.remote()).download_page(path.clone(), *page).await;
+                let objects = read.map_err(|cause| TieringError::Unreadable { path, cause })?;
+                TierChange::Unpage { objects }
+            }
+            Some(Paging::Out(objects)) => {
+                let term = partition.raft_group().role().term().get();
+                let ((path, contents), change) = tier.build_page(objects, term);
+                self.check_location().await?;
+                self.remote()
+                    .put(&path, vec![contents.clone()])
+                    .await
+                    .map_err(TieringError::Upload)?;
+                // The page becomes the only list of its objects.
+                let verified = self.remote().check_contents(&path, &contents).await;
+                verified.map_err(|cause| TieringError::Unreadable { path, cause })?;
+                change
+            }
+        };
+        Ok(propose(partition, &tier, change).await)
     }
 
     async fn forget_trimmed(&self, partition: &Partition) {
@@ -281,9 +326,13 @@ impl Tiering {
         self.check_location().await?;
         let mut below = start;
         let objects = tier.objects_from(start).iter().take(EVICTED_OBJECTS_MAX);
-        for object in objects.take_while(|object| object.name.first < due.get()) {
-            // This is the last moment at which a lost object can be uploaded again.
-            match self.remote().check_object(&tier, object).await {
+        for object in objects.take_while(|it| it.name.first < due.get() && it.page.is_none()) {
+            // This is the last moment at which a lost object can be uploaded again. Once a part of
+            // it is evicted, only the next part is read, or its last blocks would be read many
+            // times.
+            let is_untouched = below <= tier.needed_from(object);
+            let offsets = below..if is_untouched { object.name.next } else { due.get() };
+            match self.remote().check_object(&tier, object, offsets).await {
                 Ok(()) => below = object.name.next.min(due.get()),
                 Err(error @ ObjectError::Unavailable(_)) => {
                     return Err(TieringError::Unavailable(error));

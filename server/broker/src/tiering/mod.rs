@@ -2,36 +2,60 @@
 //! waits for any of it.
 //!
 //! ```text
-//!   location  checks that this node reaches the cluster's bucket
-//!   leader    begins and ends tiering, uploads records and evicts them
-//!   sweep     deletes the objects that nothing lists, and finds missing ones
-//!   status    reports sizes, lag and failures
-//!   discard   gives up records that are lost
-//!   error     the failures that stall a partition
+//!   location        checks that this node reaches the cluster's bucket
+//!   ownership       proves that no copy of the cluster uses it
+//!   sealing         seals the segments that no append seals in time
+//!   leader          begins and ends tiering, uploads records and evicts them
+//!   manifests       describes each partition in the bucket
+//!   sweep           deletes the objects that a partition has dropped, and finds missing ones
+//!   deleted_topics  deletes the objects of deleted topics
+//!   status          reports sizes, lag and failures
+//!   level5_status   the same for the brokers of feature level 5
+//!   discard         gives up records that are lost
+//!   recovery        finds the records that the bucket has beyond those of a survivor
+//!   error           the failures that stall a partition
 //! ```
 
+mod deleted_topics;
 mod discard;
 mod error;
 mod leader;
+mod level5_status;
 mod location;
+mod manifests;
+mod ownership;
+mod recovery;
+mod sealing;
 mod status;
 mod sweep;
 
-pub(crate) use discard::DiscardOffsets;
+pub(crate) use discard::{DiscardOffsets, ForceDiscard};
+pub(crate) use level5_status::GetLevel5TierStatus;
+pub(crate) use location::CheckLocation;
+pub(crate) use ownership::ChangeLocation;
+pub use recovery::StoredPartition;
 pub(crate) use status::GetTierStatus;
-pub use status::{PartitionTierStatus, TierBounds, TierStatus, UnreadableOffsets};
+pub use status::{
+    DiscardedOffsets, PartitionTierStatus, TierBounds, TierStatus, UnreadableOffsets,
+};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, has_tiered_topic};
 use crate::replicas::Replicas;
 use crate::routing::Router;
+use location::LocationState;
+use manifests::Described;
 use parking_lot::Mutex;
+use protocol::levels::TIER_MANIFESTS_LEVEL;
+use raft::GroupId;
 use server_core::config::{Config, LiveConfig};
 use server_core::partition::Partition;
 use server_core::tier::{OBJECT_BYTES_MAX, ObjectStore, RemoteTier};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::MemoryPart;
-use tokio::sync::Semaphore;
+use sweep::Deletions;
+use tokio::sync::{Notify, Semaphore};
 
 /// The maximum number of objects that are built and uploaded at a time. Each is in memory as a
 /// whole.
@@ -51,8 +75,13 @@ pub struct Tiering {
     cluster: Arc<Cluster>,
     live: LiveConfig,
     upload_permits: Semaphore,
-    /// Why this node could not use the location when it last checked.
-    location_error: Mutex<Option<String>>,
+    has_new_store: Notify,
+    location: Mutex<LocationState>,
+    /// The newest manifest of each partition that this node leads.
+    manifests: Mutex<BTreeMap<GroupId, Described>>,
+    /// When this node first saw records in each segment that is not uploaded, by its first offset.
+    segment_times: Mutex<BTreeMap<GroupId, BTreeMap<u64, i64>>>,
+    deletions: Mutex<Deletions>,
 }
 
 impl Tiering {
@@ -62,13 +91,51 @@ impl Tiering {
         cluster: Arc<Cluster>,
         live: LiveConfig,
     ) -> Self {
-        let upload_permits = Semaphore::new(UPLOADS_MAX);
-        Self { router, replicas, cluster, live, upload_permits, location_error: Mutex::default() }
+        Self {
+            router,
+            replicas,
+            cluster,
+            live,
+            upload_permits: Semaphore::new(UPLOADS_MAX),
+            has_new_store: Notify::new(),
+            location: Mutex::default(),
+            manifests: Mutex::default(),
+            segment_times: Mutex::default(),
+            deletions: Mutex::default(),
+        }
+    }
+
+    /// Runs for the lifetime of the broker.
+    pub(crate) async fn run(self: Arc<Self>) {
+        // Without a location, a tier that was disabled must still be ended.
+        while !self.has_store()
+            && !has_tiered_topic(&self.router.image())
+            && self.led_partitions().is_empty()
+        {
+            tokio::select! {
+                () = self.has_new_store.notified() => {}
+                () = self.live.pause(check_interval) => {}
+            }
+        }
+        tokio::join!(
+            Box::pin(self.watch_location()),
+            Box::pin(self.watch_peers()),
+            Box::pin(self.keep_sealing()),
+            Box::pin(self.maintain_all()),
+            Box::pin(self.keep_sweeping()),
+            Box::pin(self.keep_removing_topics())
+        );
+    }
+
+    /// Returns whether the location has generations and manifests. Until then nothing is deleted.
+    fn has_manifests(&self) -> bool {
+        self.router.image().has_level(TIER_MANIFESTS_LEVEL)
     }
 
     /// Sets the location of the tier. Only the first call has an effect.
     pub fn set_store(&self, store: Arc<dyn ObjectStore>) {
         self.remote().set_store(store);
+        self.has_new_store.notify_one();
     }
 
     /// Returns whether this node has a location.

@@ -1,6 +1,6 @@
 //! Reports the sizes, the lag and the failures of tiered partitions.
 
-use super::Tiering;
+use super::{GetLevel5TierStatus, Tiering};
 use crate::cluster::has_tiered_topic;
 use crate::replicas::LocalPartition;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
@@ -27,7 +27,7 @@ pub struct TierBounds {
 }
 
 /// The tiered storage of one broker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TierStatus {
     /// The id of the broker.
     pub node: u64,
@@ -41,10 +41,20 @@ pub struct TierStatus {
     pub failed_requests: u64,
     /// The tiered partitions that it leads.
     pub partitions: Vec<PartitionTierStatus>,
+    /// The number of objects that it has deleted since it started.
+    pub deleted_objects: u64,
+    /// Their size.
+    pub deleted_bytes: u64,
+    /// The size of the unused objects that its last sweep has left in the location.
+    pub undeleted_bytes: u64,
+    /// Why its last sweep has failed.
+    pub deletion_error: Option<String>,
+    /// The first directories in the location whose topics neither exist nor were deleted.
+    pub unknown_topics: Vec<String>,
 }
 
 /// A tiered partition, according to its leader.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionTierStatus {
     /// The name of the topic.
     pub topic: String,
@@ -66,8 +76,31 @@ pub struct PartitionTierStatus {
     pub upload_lag_ms: u64,
     /// Why uploads or evictions fail.
     pub error: Option<String>,
-    /// The first offsets whose objects are known to be missing or damaged.
+    /// The first offsets whose objects are known to be missing or damaged, or keep failing.
     pub unreadable: Vec<UnreadableOffsets>,
+    /// The offset up to which the location alone can restore the partition. Null below feature
+    /// level 6, and until a new leader has read the partition's manifest.
+    #[serde(default)]
+    pub restorable_end_offset: Option<u64>,
+    /// The age of the oldest record that the location could not restore, or 0 if there is none.
+    #[serde(default)]
+    pub unsaved_ms: u64,
+    /// The offsets that an operator has given up.
+    #[serde(default)]
+    pub discarded: Vec<DiscardedOffsets>,
+    /// The number of earlier histories that the location keeps, with records that a recovery or a
+    /// snapshot has lost.
+    #[serde(default)]
+    pub abandoned_histories: u64,
+}
+
+/// Offsets that readers skip.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DiscardedOffsets {
+    /// The first of them.
+    pub first_offset: u64,
+    /// The last of them.
+    pub last_offset: u64,
 }
 
 /// Offsets that cannot be read.
@@ -81,13 +114,13 @@ pub struct UnreadableOffsets {
     pub reason: String,
 }
 
-/// Requests a broker's tiering status.
+/// Requests a broker's tiering status. Needs feature level 6.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetTierStatus;
 
 impl Call for GetTierStatus {
     type Reply = TierStatus;
-    const KIND: u8 = 151;
+    const KIND: u8 = 153;
 
     fn retry_safety(&self) -> RetrySafety {
         RetrySafety::Safe
@@ -113,20 +146,40 @@ impl Tiering {
         let image = self.router.image();
         let remote = self.remote();
         let led = if has_tiered_topic(&image) { self.led_partitions() } else { Vec::new() };
+        let partitions = led.iter().filter_map(|it| self.partition_status(&image, it)).collect();
+        let error = self.location.lock().error.clone();
+        let deletions = self.deletions.lock();
+        let (of_partitions, of_topics) = (&deletions.of_partitions, &deletions.of_topics);
         TierStatus {
             node: self.router.id().0,
-            error: self.location_error.lock().clone(),
+            error,
             uploaded_bytes: remote.uploaded_bytes.load(Ordering::Relaxed),
             downloaded_bytes: remote.downloaded_bytes.load(Ordering::Relaxed),
             failed_requests: remote.failed_requests.load(Ordering::Relaxed),
-            partitions: led.iter().filter_map(|it| self.partition_status(&image, it)).collect(),
+            partitions,
+            deleted_objects: deletions.objects,
+            deleted_bytes: deletions.bytes,
+            undeleted_bytes: of_partitions.bytes + of_topics.bytes,
+            deletion_error: of_partitions.error.clone().or_else(|| of_topics.error.clone()),
+            unknown_topics: deletions.unknown_topics.clone(),
         }
     }
 
-    /// Returns the status of every broker that responds, or nothing if no topic is tiered.
+    /// Returns the name of each partition that this node leads, with the length of its object list.
+    pub(crate) fn list_lengths(&self) -> Vec<(String, usize)> {
+        let is_needed = has_tiered_topic(&self.router.image());
+        let led = if is_needed { self.led_partitions() } else { Vec::new() };
+        let length = |it: Partition| {
+            (self.router.name_of(it.raft_group().id()), it.tier().snapshot().objects.len())
+        };
+        led.into_iter().map(length).collect()
+    }
+
+    /// Returns the status of every broker that responds, or nothing if the cluster has never used a
+    /// location.
     pub async fn cluster_status(&self) -> Vec<TierStatus> {
         let image = self.router.image();
-        if !has_tiered_topic(&image) {
+        if !has_tiered_topic(&image) && image.tier_location().number() == 0 {
             return Vec::new();
         }
         let deadline = Instant::now() + STATUS_TIMEOUT;
@@ -142,11 +195,16 @@ impl Tiering {
             if broker == self.router.id() {
                 return Some(self.local_status());
             }
-            self.router
-                .call_broker(broker, METADATA_GROUP, GetTierStatus, deadline)
-                .await
-                .ok()?
-                .ok()
+            let router = &self.router;
+            if self.has_manifests() {
+                return router
+                    .call_broker(broker, METADATA_GROUP, GetTierStatus, deadline)
+                    .await
+                    .ok()?
+                    .ok();
+            }
+            let status = router.call_broker(broker, METADATA_GROUP, GetLevel5TierStatus, deadline);
+            status.await.ok()?.ok().map(TierStatus::from)
         });
         join_all(queries).await.into_iter().flatten().collect()
     }
@@ -174,8 +232,14 @@ impl Tiering {
         let is_due = policy.next_object(&tier, &sealed, u64::MAX).is_some();
         sealed.retain(|it| is_due && it.marker.next_offset.get() > remote_end);
         let oldest_ms = sealed.iter().find_map(|it| it.appended_ms);
-        let age_ms =
-            oldest_ms.and_then(|ms| u64::try_from(self.cluster.now_ms().saturating_sub(ms)).ok());
+        let described = self.described(partition);
+        let newest = described.as_ref().and_then(|it| it.newest.as_ref());
+        let watermark = group.watermark();
+        let restorable_end = newest.map(|(_, it)| it.tier.end.max(watermark.log_start.get()));
+        let unsaved = restorable_end.unwrap_or(remote_end)..watermark.high_watermark.get();
+        let discarded = tier.discarded.iter();
+        let discarded = discarded
+            .map(|it| DiscardedOffsets { first_offset: it.start, last_offset: it.end - 1 });
         let unreadable = partition.unreadable_offsets().into_iter().map(|(offsets, reason)| {
             UnreadableOffsets { first_offset: offsets.start, last_offset: offsets.end - 1, reason }
         });
@@ -186,11 +250,15 @@ impl Tiering {
             remote_end_offset: remote_end,
             local_bytes,
             remote_bytes: tier.objects.iter().map(Object::bytes).sum(),
-            objects: tier.objects.len().try_into().unwrap_or(u64::MAX),
+            objects: tier.object_count(),
             upload_lag_bytes: sealed.iter().map(|it| it.bytes).sum(),
-            upload_lag_ms: age_ms.unwrap_or(0),
+            upload_lag_ms: oldest_ms.map_or(0, |ms| self.age_ms(ms)),
             error: partition.tier().upload_error.lock().clone(),
             unreadable: unreadable.collect(),
+            restorable_end_offset: restorable_end,
+            unsaved_ms: self.oldest_age_ms(partition, unsaved),
+            discarded: discarded.collect(),
+            abandoned_histories: described.and_then(|it| it.abandoned.try_into().ok()).unwrap_or(0),
         })
     }
 }

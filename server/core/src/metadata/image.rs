@@ -44,10 +44,12 @@ use super::origin::Origins;
 use super::queue::Queue;
 use super::registration::{BrokerState, Listeners, Registration};
 use super::settings::Settings;
+use super::tier_location::{CHANGE_VERSION, LocationChange, TierLocation};
 use crate::config::ClusterSettings;
 use crate::error::{Error, ErrorKind};
 use crate::invariants::enforce;
 use moves::Relocation;
+use protocol::levels::TIER_MANIFESTS_LEVEL;
 use protocol::partitioner::murmur2;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
@@ -140,6 +142,9 @@ pub struct Image {
     /// The queues by name. [`Image::encode`] writes them separately.
     #[serde(skip)]
     queues: Arc<BTreeMap<String, Arc<Queue>>>,
+    /// What is recorded about the tier location. [`Image::encode`] writes it separately.
+    #[serde(skip)]
+    tier_location: Arc<TierLocation>,
     /// The owner of each Raft group, derived from `topics` and `coordinators`.
     #[serde(skip)]
     pub(super) groups: PersistentMap<GroupId, RaftGroupOwner>,
@@ -177,6 +182,7 @@ impl Default for Image {
             given_up: BTreeMap::new(),
             origins: Arc::default(),
             queues: Arc::default(),
+            tier_location: Arc::default(),
             groups: PersistentMap::default(),
             names: PersistentMap::default(),
             totals: Totals::default(),
@@ -251,6 +257,12 @@ impl Image {
     /// Returns the sources of the topics that are copies.
     pub fn origins(&self) -> &Origins {
         &self.origins
+    }
+
+    /// Returns what is recorded about the tier location.
+    #[doc(hidden)]
+    pub fn tier_location(&self) -> &TierLocation {
+        &self.tier_location
     }
 
     /// Returns the cluster-wide broker settings.
@@ -399,6 +411,26 @@ impl Image {
         let result = self.execute(command);
         enforce(|| self.check_after_apply(&moved, first_new_group));
         result
+    }
+
+    /// Applies an entry of the metadata log. `check` can reject a command before it is applied.
+    #[doc(hidden)]
+    pub fn apply_entry(
+        &mut self,
+        entry: &[u8],
+        check: impl FnOnce(&Command) -> io::Result<()>,
+    ) -> io::Result<CommandResult> {
+        if storage::codec::version_of(entry) == CHANGE_VERSION {
+            return Ok(self.change_location(storage::codec::decode(entry)?));
+        }
+        let command = storage::codec::decode(entry)?;
+        check(&command)?;
+        Ok(self.apply(command))
+    }
+
+    fn change_location(&mut self, change: LocationChange) -> CommandResult {
+        self.revision += u64::from(Arc::make_mut(&mut self.tier_location).apply(change)?);
+        Ok(self.revision)
     }
 
     fn execute(&mut self, command: Command) -> CommandResult {
@@ -650,6 +682,9 @@ impl Image {
         let settings = Settings::of(settings);
         self.totals.placed_bytes += empty_topic_bytes(name, &settings);
         self.names.insert_mut(id, name.clone());
+        if self.tier_location.deleted_topics().contains(&id) {
+            Arc::make_mut(&mut self.tier_location).record_creation(id);
+        }
         self.topics
             .insert_mut(name.clone(), Arc::new(Topic { id, settings, partitions: Vec::new() }));
         Ok(self.add_partitions(name, placement))
@@ -714,6 +749,9 @@ impl Image {
             Arc::make_mut(&mut self.origins).remove(id);
         }
         self.unsubscribe_queues(id);
+        if self.has_level(TIER_MANIFESTS_LEVEL) {
+            Arc::make_mut(&mut self.tier_location).record_deletion(id, topic.settings.is_tiered());
+        }
         self.names.remove_mut(&id);
         self.topics.remove_mut(name);
         Ok(true)

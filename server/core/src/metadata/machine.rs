@@ -1,7 +1,7 @@
 //! The state machine of the metadata group (group 0), which publishes each image to the rest of the
 //! process.
 
-use super::command::{Command, CommandResult};
+use super::command::Command;
 use super::image::Image;
 use super::level::Software;
 use crate::invariants::enforce;
@@ -33,25 +33,20 @@ impl MetadataMachine {
         let too_old = self.software.too_old_for(cluster);
         too_old.map_or(Ok(()), |message| Err(io::Error::new(io::ErrorKind::Unsupported, message)))
     }
-
-    fn apply_and_publish(&self, command: Command) -> CommandResult {
-        let mut image = Image::clone(&self.published.borrow());
-        let previous = image.revision();
-        let result = image.apply(command);
-        if image.revision() != previous {
-            self.published.send_replace(Arc::new(image));
-        }
-        result
-    }
 }
 
 impl Machine for MetadataMachine {
     fn apply(&mut self, _position: Position, command: &[u8]) -> io::Result<Vec<u8>> {
-        let command = storage::codec::decode(command)?;
-        if let Command::Finalize { software } = &command {
-            self.check_level(software)?;
+        let mut image = Image::clone(&self.published.borrow());
+        let previous = image.revision();
+        let result = image.apply_entry(command, |command| {
+            let Command::Finalize { software } = command else { return Ok(()) };
+            self.check_level(software)
+        })?;
+        if image.revision() != previous {
+            self.published.send_replace(Arc::new(image));
         }
-        Ok(storage::codec::encode(&self.apply_and_publish(command)))
+        Ok(storage::codec::encode(&result))
     }
 
     fn checkpoint(&self) -> Vec<u8> {
@@ -71,6 +66,7 @@ impl Machine for MetadataMachine {
 mod tests {
     use super::*;
     use crate::config::FEATURE_LEVEL as LEVEL;
+    use crate::metadata::command::CommandResult;
     use storage::{Index, Term};
     use uuid::Uuid;
 

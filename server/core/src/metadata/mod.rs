@@ -9,6 +9,7 @@
 //!   settings ── topic settings
 //!   access ── users, tokens, ACLs and quotas
 //!   queue ── the definitions of queues
+//!   tier_location ── who owns the tier location, and which topics were deleted
 //!   apply_limits ── the constants that all replicas must share
 //!   level ── the feature level of the cluster
 //!   identity ── the node and cluster that a data directory belongs to
@@ -30,6 +31,7 @@ pub mod reconcile;
 pub mod registration;
 pub mod settings;
 mod size;
+pub mod tier_location;
 
 pub use access::{AccessTable, User, UserChange};
 pub use apply_limits::IMAGE_BYTES_MAX;

@@ -58,6 +58,7 @@ impl Image {
             + self.totals.access_bytes
             + settings
             + self.origins().bytes_max()
+            + self.tier_location().bytes_max()
             + self.queues().map(|queue| queue.bytes_max()).sum::<usize>()
     }
 

@@ -188,19 +188,28 @@ impl Partition {
         Ok(latest.filter(|time| *time >= 0))
     }
 
-    /// Returns the object or else the block at an offset if its summary `suffices`, and downloads
-    /// the block otherwise.
+    /// Returns the page, the object or else the block at an offset if its summary `suffices`, and
+    /// downloads the block otherwise.
     async fn stretch_at(
         &self,
         tier: &Tier,
         offset: u64,
         suffices: &(dyn Fn(&Range<u64>, &Summary) -> bool + Sync),
     ) -> Result<Stretch, PartitionReadError> {
-        if let Piece::Object(object) = tier.piece_at(offset) {
-            if suffices(&object.offsets(), &object.summary) && tier.is_intact(&object.offsets()) {
-                return Ok(Stretch::Summarized { end: object.name.next, summary: object.summary });
+        if let Piece::Object(entry) = tier.piece_at(offset) {
+            let summarized = |it: &Object| {
+                let is_enough =
+                    suffices(&it.offsets(), &it.summary) && tier.is_intact(&it.offsets());
+                is_enough.then_some(Stretch::Summarized { end: it.name.next, summary: it.summary })
+            };
+            if let Some(stretch) = summarized(&entry) {
+                return Ok(stretch);
             }
-            let (_, block) = self.locate(tier, object, offset).await?;
+            let object = self.object_in(tier, entry, offset).await?;
+            if let Some(stretch) = summarized(&object) {
+                return Ok(stretch);
+            }
+            let (_, block) = self.locate(tier, &object, offset).await?;
             if suffices(&block.offsets, &block.summary) {
                 return Ok(Stretch::Summarized { end: block.offsets.end, summary: block.summary });
             }
@@ -209,22 +218,43 @@ impl Partition {
     }
 
     async fn load(&self, tier: &Tier, offset: u64) -> Result<Loaded, PartitionReadError> {
-        let object = match tier.piece_at(offset) {
-            Piece::Object(object) => object,
+        let entry = match tier.piece_at(offset) {
+            Piece::Object(entry) => entry,
             Piece::Discarded { end } => return Ok(Loaded::without_records(offset..end)),
             Piece::Unlisted => {
                 return Err(PartitionReadError::Tier(TierReadError::Unlisted { offset }));
             }
         };
-        let path = tier.path_of(object);
         let load = async {
-            let (index, block) = self.locate(tier, object, offset).await?;
+            let object = self.object_in(tier, entry, offset).await?;
+            let path = tier.path_of(&object);
+            let (index, block) = self.locate(tier, &object, offset).await?;
             let batches = self.remote()?.block(&path, &block).await;
             let batches = batches.map_err(|error| self.report(&path, &block.offsets, &error))?;
             Ok(Loaded { end: block.offsets.end, batches, index })
         };
-        let too_slow = |_elapsed| Err(self.report(&path, &object.offsets(), &ObjectError::slow()));
-        timeout(RemoteTier::WAIT_MAX, load).await.unwrap_or_else(too_slow)
+        timeout(RemoteTier::WAIT_MAX, load).await.unwrap_or_else(|_elapsed| {
+            let reason = ObjectError::slow().to_string();
+            let offsets = entry.offsets();
+            Err(PartitionReadError::Tier(TierReadError::Unreadable { offsets, reason }))
+        })
+    }
+
+    /// Returns the object with an offset, given its entry in the list.
+    async fn object_in(
+        &self,
+        tier: &Tier,
+        entry: Object,
+        offset: u64,
+    ) -> Result<Object, PartitionReadError> {
+        if entry.page.is_none() {
+            return Ok(entry);
+        }
+        let path = tier.path_of(&entry);
+        let objects = self.remote()?.page(&path, &entry).await;
+        let objects = objects.map_err(|error| self.report(&path, &entry.offsets(), &error))?;
+        let object = objects.get(objects.partition_point(|it| it.name.next <= offset));
+        object.copied().ok_or(PartitionReadError::Tier(TierReadError::Unlisted { offset }))
     }
 
     /// Returns the index of an object, and the block that contains an offset.
@@ -247,8 +277,7 @@ impl Partition {
         self.tier().remote().ok_or(PartitionReadError::Tier(TierReadError::NoLocation))
     }
 
-    /// Returns the error for offsets that cannot be read, and remembers them if their object is at
-    /// fault.
+    /// Returns the error for offsets that cannot be read, and remembers them.
     pub(super) fn report(
         &self,
         path: &str,
@@ -263,17 +292,11 @@ impl Partition {
                 end,
             };
         }
-        let mut reason = error.to_string();
-        if !matches!(error, ObjectError::Unavailable(_)) {
-            reason = format!("{reason} ({path})");
-            if self.tier().add_unreadable(offsets, &reason) {
-                tracing::error!(
-                    partition = self.group.name(),
-                    ?offsets,
-                    reason,
-                    "tiered records cannot be read"
-                );
-            }
+        let reason = format!("{error} ({path})");
+        let is_lost = !matches!(error, ObjectError::Unavailable(_));
+        if self.tier().add_failure(offsets, &reason, is_lost) {
+            let partition = self.group.name();
+            tracing::error!(partition, ?offsets, reason, "tiered records cannot be read");
         }
         PartitionReadError::Tier(TierReadError::Unreadable { offsets: offsets.clone(), reason })
     }

@@ -23,6 +23,15 @@ pub enum Unconfirmed {
     Outdated,
 }
 
+/// The block, object, page or gap at which a read fails.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Loss {
+    pub offsets: Range<u64>,
+    pub cause: ObjectError,
+    /// Whether only the page that lists the objects of these offsets is known to be unreadable.
+    pub is_page: bool,
+}
+
 impl Partition {
     pub fn tier(&self) -> &ReplicaTier {
         &self.state.tier
@@ -87,7 +96,12 @@ impl Partition {
 
     /// Returns the offsets that are known to be unreadable, each with the reason.
     pub fn unreadable_offsets(&self) -> Vec<(Range<u64>, String)> {
-        let mut unreadable = self.tier().unreadable(self.group.watermark().log_start.get());
+        let log_start = self.group.watermark().log_start.get();
+        let mut unreadable = self.tier().unreadable();
+        unreadable.retain_mut(|(offsets, _)| {
+            offsets.start = offsets.start.max(log_start);
+            !offsets.is_empty()
+        });
         let reason = "the records are not on this replica, and no listed object has them";
         unreadable.extend(self.tier_gap().map(|gap| (gap, reason.to_owned())));
         unreadable
@@ -98,40 +112,46 @@ impl Partition {
     pub fn has_lost(&self, offsets: &Range<u64>) -> bool {
         let tier = self.tier().snapshot();
         let unlisted = [0..tier.start, tier.end..self.local_start()];
-        let unreadable = self.tier().unreadable(offsets.start).into_iter().map(|(range, _)| range);
-        unreadable
-            .chain(unlisted)
-            .any(|lost| lost.start.max(offsets.start) < lost.end.min(offsets.end))
+        let mut lost = self.tier().lost().into_iter().chain(unlisted);
+        lost.any(|lost| lost.start.max(offsets.start) < lost.end.min(offsets.end))
+    }
+
+    /// Returns the offsets that cannot be read if the read of an evicted offset has just failed.
+    pub fn failing_with(&self, offset: u64) -> Range<u64> {
+        let failed = self.tier().failed().into_iter().find(|it| it.contains(&offset));
+        let local_start = self.local_start();
+        failed.map_or(0..local_start, |it| it.start..it.end.min(local_start))
     }
 
     /// Downloads the block at an evicted offset anew, and updates what is known to be unreadable.
-    /// Returns the offsets of the block, or of its whole object, if they are lost.
-    pub async fn find_loss(
-        &self,
-        tier: &Tier,
-        offset: u64,
-    ) -> Result<Option<Range<u64>>, PartitionReadError> {
-        let Piece::Object(object) = tier.piece_at(offset) else {
-            self.tier().clear_unreadable(offset);
-            return Ok(self.tier_gap().filter(|gap| gap.contains(&offset)));
+    pub async fn find_loss(&self, tier: &Tier, offset: u64) -> Option<Loss> {
+        let Piece::Object(mut object) = tier.piece_at(offset) else {
+            self.tier().clear_failure(offset);
+            let offsets = self.tier_gap().filter(|gap| gap.contains(&offset))?;
+            return Some(Loss { offsets, cause: ObjectError::Missing, is_page: false });
         };
-        let remote = self.remote()?;
-        let path = tier.path_of(object);
+        let remote = self.tier().remote()?;
         let mut offsets = object.offsets();
         let download = async {
-            let index = Arc::clone(remote).download_index(path.clone(), *object).await?;
+            if object.page.is_some() {
+                let paged = Arc::clone(remote).download_page(tier.path_of(&object), object).await?;
+                let Some(found) = paged.iter().find(|it| it.name.next > offset) else {
+                    return Ok(());
+                };
+                object = *found;
+                offsets = object.offsets();
+            }
+            let path = tier.path_of(&object);
+            let index = Arc::clone(remote).download_index(path.clone(), object).await?;
             let Some(block) = index.blocks_from(offset).first() else { return Ok(()) };
             offsets = block.offsets.clone();
-            Arc::clone(remote).download_block(path.clone(), block.clone()).await.map(drop)
+            Arc::clone(remote).download_block(path, block.clone()).await.map(drop)
         };
-        let Err(error) = download.await else {
-            self.tier().clear_unreadable(offset);
-            return Ok(None);
+        let Err(cause) = download.await else {
+            self.tier().clear_failure(offset);
+            return None;
         };
-        let failure = self.report(&path, &offsets, &error);
-        match error {
-            ObjectError::Missing | ObjectError::Damaged(_) => Ok(Some(offsets)),
-            ObjectError::Unavailable(_) => Err(failure),
-        }
+        self.report(&tier.path_of(&object), &offsets, &cause);
+        Some(Loss { offsets, cause, is_page: object.page.is_some() })
     }
 }

@@ -10,7 +10,7 @@ use crate::records::records_within;
 use crate::transaction::{AbortedSet, AbortedTransaction};
 use bytes::Bytes;
 use protocol::api::EpochStart;
-use protocol::batch::RecordBatch;
+use protocol::batch::{Decision, RecordBatch};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -50,6 +50,15 @@ pub struct Upload {
     pub epochs: Vec<EpochStart>,
 }
 
+/// What a restore takes from an object.
+#[derive(Debug, Default)]
+pub struct CommittedBatches {
+    /// The batches and commit markers, without aborted transactions.
+    pub batches: Vec<RecordBatch>,
+    /// The offsets of the blocks that are damaged.
+    pub damaged: Vec<Range<u64>>,
+}
+
 /// Assembles an object from consecutive reads of a log.
 #[derive(Debug)]
 pub(crate) struct ObjectBuilder {
@@ -57,6 +66,38 @@ pub(crate) struct ObjectBuilder {
     chunks: Vec<Bytes>,
     blocks: Vec<Block>,
     aborted: BTreeMap<u64, AbortedTransaction>,
+}
+
+impl Object {
+    /// Verifies and splits the whole contents of an object.
+    pub fn committed_batches(&self, contents: &Bytes) -> CommittedBatches {
+        let verified = |range: Range<u64>, crc: u32| {
+            let range = usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?;
+            (crc32c::crc32c(contents.get(range.clone())?) == crc).then(|| contents.slice(range))
+        };
+        let index = verified(self.batch_bytes..self.bytes(), self.name.crc);
+        let Some(index) = index.and_then(|it| storage::codec::decode::<ObjectIndex>(&it).ok())
+        else {
+            return CommittedBatches { batches: Vec::new(), damaged: vec![self.offsets()] };
+        };
+        let aborted = AbortedSet::new(&index.aborted);
+        let is_committed = |batch: &RecordBatch| {
+            if batch.is_control() {
+                matches!(batch.decision(), Ok(Some(Decision::Commit)))
+            } else {
+                batch.record_count() > 0 && !aborted.has_batch(batch)
+            }
+        };
+        let mut found = CommittedBatches::default();
+        for block in index.blocks {
+            let bytes = verified(block.bytes, block.crc);
+            match bytes.and_then(|bytes| RecordBatch::split_stored(bytes).ok()) {
+                Some(batches) => found.batches.extend(batches.into_iter().filter(is_committed)),
+                None => found.damaged.push(block.offsets),
+            }
+        }
+        found
+    }
 }
 
 impl ObjectIndex {

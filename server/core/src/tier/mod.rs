@@ -3,6 +3,8 @@
 //!
 //! ```text
 //!   state      the replicated list of a partition's objects
+//!   pages      the parts of that list that are kept in the bucket
+//!   manifest   the copy of that list from which a partition is restored
 //!   replica    what one replica knows of its tier
 //!   format     the contents of an object
 //!   summary    its totals
@@ -14,6 +16,8 @@
 
 mod downloads;
 mod format;
+mod manifest;
+mod pages;
 mod policy;
 mod remote;
 mod replica;
@@ -22,11 +26,16 @@ mod store;
 mod summary;
 
 pub(crate) use format::{BLOCK_BYTES, Block, ObjectBuilder, ObjectIndex};
-pub use format::{OBJECT_BYTES_MAX, Upload};
+pub use format::{CommittedBatches, OBJECT_BYTES_MAX, Upload};
+pub use manifest::{
+    DELETED_FILE, MANIFESTS_DIR, MARKER_FILE, Manifest, ManifestListing, ManifestName,
+    TopicDefinition, abandoned_file, decode_checked, encode_checked, manifest_directory,
+};
+pub use pages::{PageSize, Paging};
 pub use policy::{PlannedObject, TierPolicy};
 pub use remote::RemoteTier;
 pub use replica::ReplicaTier;
-pub(crate) use state::Piece;
 pub use state::{DISCARDS_MAX, OBJECTS_MAX, Object, ObjectName, Tier, TierChange, TierCommand};
+pub(crate) use state::{Piece, TierExtension};
 pub use store::{MESSAGE_PREFIX, ObjectError, ObjectStore, StoreError, StoreResult, TierReadError};
 pub(crate) use summary::Summary;

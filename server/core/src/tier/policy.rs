@@ -6,8 +6,8 @@ use super::state::{Object, Tier};
 use crate::retention::Retention;
 use storage::{Index, Marker, Offset, Position, SealedEnd, Term};
 
-/// The number of objects from which only large ones are added, so that small ones cannot fill the
-/// list.
+/// The number of objects from which a list without pages takes only large ones, so that small ones
+/// cannot fill it.
 const SMALL_OBJECTS_MAX: usize = 4096;
 /// The minimum size of a large object. A segment of the default size has at least that many bytes
 /// of batches.
@@ -15,6 +15,8 @@ const LARGE_OBJECT_BYTES: u64 = OBJECT_BYTES_MAX / 2;
 /// Retention deletes whole objects, so segments share one only within this fraction of the
 /// retention limits.
 const RETENTION_PARTS: u64 = 16;
+/// The longest time between the segments of an object, because the retention may be lowered later.
+const AGE_SPAN_MS_MAX: u64 = 60_000;
 
 /// The settings of a tiered topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub struct TierPolicy {
     /// How long replicas keep the records that are uploaded.
     pub local_retention: Retention,
     pub uploads: bool,
+    /// The age at which a segment is sealed.
+    pub segment_ms: u64,
 }
 
 /// The next object of a partition. It begins at the tier's end, and may be full before `end`.
@@ -33,6 +37,16 @@ pub struct PlannedObject {
 }
 
 impl TierPolicy {
+    /// Returns whether the active segment must be sealed although no append is waiting, given the
+    /// ages of its first and its last record.
+    pub fn is_due_for_sealing(&self, first_age_ms: u64, last_age_ms: u64) -> bool {
+        // With equal limits, retention deletes the segment instead.
+        let local_ms =
+            self.local_retention.ms.filter(|_| self.local_retention.ms != self.retention.ms);
+        self.uploads
+            && (first_age_ms > self.segment_ms || local_ms.is_some_and(|ms| last_age_ms > ms))
+    }
+
     /// Chooses among the `sealed` segments that end at or below the last stable offset.
     pub fn next_object(
         &self,
@@ -44,8 +58,10 @@ impl TierPolicy {
             |it: &&SealedEnd| (tier.end + 1..=stable).contains(&it.marker.next_offset.get());
         let mut due = sealed.iter().filter(|_| self.uploads).filter(is_due);
         let first = due.next()?;
-        let bytes_min = if tier.objects.len() < SMALL_OBJECTS_MAX { 0 } else { LARGE_OBJECT_BYTES };
+        let has_room = tier.uploads_below > 0 || tier.objects.len() < SMALL_OBJECTS_MAX;
+        let bytes_min = if has_room { 0 } else { LARGE_OBJECT_BYTES };
         let share = |limit: Option<u64>| limit.map_or(u64::MAX, |limit| limit / RETENTION_PARTS);
+        let span_max = share(self.retention.ms).min(self.segment_ms).min(AGE_SPAN_MS_MAX);
         let mut planned =
             PlannedObject { end: first.marker.next_offset.get(), appended_ms: first.appended_ms };
         let mut bytes = first.bytes;
@@ -53,7 +69,7 @@ impl TierPolicy {
             let age_span =
                 segment.appended_ms.zip(first.appended_ms).map(|(new, old)| new.abs_diff(old));
             let fits = bytes + segment.bytes <= OBJECT_BYTES_MAX.min(share(self.retention.bytes))
-                && age_span.is_some_and(|span| span <= share(self.retention.ms));
+                && age_span.is_some_and(|span| span <= span_max);
             if !fits && bytes >= bytes_min {
                 break;
             }
@@ -114,7 +130,7 @@ mod tests {
 
     fn policy(bytes: Option<u64>) -> TierPolicy {
         let retention = Retention { ms: None, bytes };
-        TierPolicy { retention, local_retention: retention, uploads: true }
+        TierPolicy { retention, local_retention: retention, uploads: true, segment_ms: 1000 }
     }
 
     #[test]
@@ -138,6 +154,22 @@ mod tests {
             let planned = policy(retained).next_object(&tier_with([10]), &sealed, stable);
             assert_eq!(planned.map(|it| it.end), end, "{retained:?} {stable}");
         }
+    }
+
+    #[test]
+    fn segments_of_different_ages_stay_apart_without_a_retention_limit() {
+        let mut sealed = segments([10, 20, 30]);
+        sealed[1].appended_ms = Some(1000);
+        sealed[2].appended_ms = Some(1001);
+        assert_eq!(policy(None).next_object(&tier_with([]), &sealed, 30).unwrap().end, 20);
+    }
+
+    #[test]
+    fn an_idle_segment_is_sealed_at_its_age_limit_or_the_local_one() {
+        let mut policy = policy(None);
+        assert!(policy.is_due_for_sealing(1001, 0) && !policy.is_due_for_sealing(1000, 1000));
+        policy.local_retention.ms = Some(10);
+        assert!(policy.is_due_for_sealing(11, 11) && !policy.is_due_for_sealing(500, 10));
     }
 
     #[test]

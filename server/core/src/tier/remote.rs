@@ -8,18 +8,28 @@ use super::store::{ObjectError, ObjectStore, StoreError, StoreResult};
 use crate::tasks::{Tasks, blocking};
 use bytes::Bytes;
 use futures::FutureExt;
+use parking_lot::Mutex;
 use protocol::batch::RecordBatch;
+use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use storage::MemoryPart;
+use storage::{MemoryPart, planted};
 use tokio::time::timeout;
 
 /// The memory for downloaded blocks.
 const BLOCK_CACHE_BYTES_MAX: usize = 256 << 20;
 /// The memory for the indexes of objects.
 const INDEX_CACHE_BYTES_MAX: usize = 32 << 20;
+/// The memory for the pages of object lists.
+const PAGE_CACHE_BYTES_MAX: usize = 16 << 20;
+/// The maximum size of an object that is read without knowing its size.
+const SMALL_OBJECT_BYTES_MAX: u64 = 16 << 20;
+/// The number of blocks that one request reads to verify an object.
+const VERIFIED_BLOCKS_MAX: usize = 8;
+/// The maximum number of events that wait for the node's event log.
+const EVENTS_MAX: usize = 100;
 /// An upper bound on the memory that an index takes for each byte of its encoding.
 const INDEX_EXPANSION: u64 = 8;
 /// The time limit of a request, before the time that its data takes at [`BYTES_PER_SECOND_MIN`].
@@ -36,6 +46,9 @@ pub struct RemoteTier {
     store: OnceLock<Arc<dyn ObjectStore>>,
     indexes: Arc<Downloads<ObjectIndex>>,
     blocks: Arc<Downloads<Vec<RecordBatch>>>,
+    pages: Arc<Downloads<Vec<Object>>>,
+    /// The kinds and texts of the events that the node has yet to record.
+    events: Mutex<Vec<(&'static str, String)>>,
     pub uploaded_bytes: AtomicU64,
     pub downloaded_bytes: AtomicU64,
     pub failed_requests: AtomicU64,
@@ -51,6 +64,8 @@ impl RemoteTier {
             store: OnceLock::new(),
             indexes: Downloads::new(INDEX_CACHE_BYTES_MAX, tasks.clone()),
             blocks: Downloads::new(BLOCK_CACHE_BYTES_MAX, tasks.clone()),
+            pages: Downloads::new(PAGE_CACHE_BYTES_MAX, tasks.clone()),
+            events: Mutex::default(),
             uploaded_bytes: AtomicU64::new(0),
             downloaded_bytes: AtomicU64::new(0),
             failed_requests: AtomicU64::new(0),
@@ -65,11 +80,23 @@ impl RemoteTier {
         self.store.get().is_some()
     }
 
-    pub fn memory(&self) -> [MemoryPart; 2] {
+    pub fn memory(&self) -> [MemoryPart; 3] {
         [
             MemoryPart::new("tier_blocks", self.blocks.bytes(), BLOCK_CACHE_BYTES_MAX),
             MemoryPart::new("tier_indexes", self.indexes.bytes(), INDEX_CACHE_BYTES_MAX),
+            MemoryPart::new("tier_pages", self.pages.bytes(), PAGE_CACHE_BYTES_MAX),
         ]
+    }
+
+    pub fn add_event(&self, kind: &'static str, text: String) {
+        let mut events = self.events.lock();
+        if events.len() < EVENTS_MAX {
+            events.push((kind, text));
+        }
+    }
+
+    pub fn take_events(&self) -> Vec<(&'static str, String)> {
+        std::mem::take(&mut self.events.lock())
     }
 
     fn store(&self) -> Result<&Arc<dyn ObjectStore>, ObjectError> {
@@ -112,6 +139,37 @@ impl RemoteTier {
         count_max: usize,
     ) -> Result<Vec<(String, u64)>, ObjectError> {
         self.request(LIST_TIMEOUT, self.store()?.list(directory, count_max)).await
+    }
+
+    pub async fn list_after(
+        &self,
+        directory: &str,
+        after: &str,
+        count_max: usize,
+    ) -> Result<Vec<(String, u64)>, ObjectError> {
+        self.request(LIST_TIMEOUT, self.store()?.list_after(directory, after, count_max)).await
+    }
+
+    /// Reads an object that has its own checksum, or returns `None` if it does not exist.
+    pub async fn read_small<T>(
+        &self,
+        path: &str,
+        decode: fn(&[u8]) -> io::Result<T>,
+    ) -> Result<Option<T>, ObjectError> {
+        let read = async || {
+            let get = self.store()?.get(path, 0..SMALL_OBJECT_BYTES_MAX).map(|read| match read {
+                Err(StoreError::NotFound) => Ok(None),
+                read => read.map(Some),
+            });
+            let bytes = self.request(REQUEST_TIMEOUT, get.boxed()).await?;
+            let decoded = bytes.map(|bytes| decode(&bytes)).transpose();
+            decoded.map_err(|error| ObjectError::Damaged(error.to_string()))
+        };
+        match read().await {
+            // A transfer can fail too.
+            Err(ObjectError::Damaged(_)) => read().await,
+            result => result,
+        }
     }
 
     pub async fn directories(&self, directory: &str) -> Result<Vec<String>, ObjectError> {
@@ -168,13 +226,59 @@ impl RemoteTier {
         Ok(batches)
     }
 
-    /// Succeeds if the location has an object up to its last byte now.
+    /// Succeeds if an object has these contents.
+    pub async fn check_contents(&self, path: &str, contents: &[u8]) -> Result<(), ObjectError> {
+        self.read_verified(path, 0..length(contents), crc32c::crc32c(contents)).await.map(drop)
+    }
+
+    /// Downloads the objects of a page, bypassing the cache.
+    pub async fn download_page(
+        self: Arc<Self>,
+        path: String,
+        page: Object,
+    ) -> Result<Vec<Object>, ObjectError> {
+        let length = page.page.map_or(0, |size| size.bytes);
+        let bytes = self.read_verified(&path, 0..length, page.name.crc).await?;
+        storage::codec::decode(&bytes).map_err(|error| ObjectError::Damaged(error.to_string()))
+    }
+
+    /// Succeeds if the location now has the index of an object intact, and all its blocks among
+    /// `offsets`.
     pub async fn check_object(
         self: &Arc<Self>,
         tier: &Tier,
         object: &Object,
+        offsets: Range<u64>,
     ) -> Result<(), ObjectError> {
-        Arc::clone(self).download_index(tier.path_of(object), *object).await.map(drop)
+        let path = tier.path_of(object);
+        let index = Arc::clone(self).download_index(path.clone(), *object).await?;
+        if planted!(EvictUnverified) {
+            return Ok(());
+        }
+        let blocks = index.blocks_from(offsets.start);
+        let (blocks, _) =
+            blocks.split_at(blocks.partition_point(|it| it.offsets.start < offsets.end));
+        for run in blocks.chunks(VERIFIED_BLOCKS_MAX) {
+            let mut range = run.first().map_or(0..0, |first| first.bytes.start..first.bytes.start);
+            let mut crc = 0;
+            for block in run {
+                let length = usize::try_from(block.bytes.end - range.end).unwrap_or(usize::MAX);
+                crc = crc32c::crc32c_combine(crc, block.crc, length);
+                range.end = block.bytes.end;
+            }
+            self.read_verified(&path, range, crc).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the objects of a page.
+    pub async fn page(
+        self: &Arc<Self>,
+        path: &str,
+        page: &Object,
+    ) -> Result<Arc<Vec<Object>>, ObjectError> {
+        let download = || Arc::clone(self).download_page(path.to_owned(), *page).boxed();
+        self.pages.get((path.to_owned(), 0), page_memory(page), download).await
     }
 
     pub(crate) async fn index(
@@ -195,11 +299,34 @@ impl RemoteTier {
         self.blocks.get((path.to_owned(), block.bytes.start), block_memory(block), download).await
     }
 
+    /// Returns the first objects that end after an offset. It stops at a page that is not cached,
+    /// and starts its download.
+    fn objects_ahead(self: &Arc<Self>, tier: &Tier, offset: u64) -> Vec<Object> {
+        let mut objects = Vec::new();
+        for entry in tier.objects_from(offset) {
+            if objects.len() >= READ_AHEAD_BLOCKS {
+                break;
+            } else if entry.page.is_none() {
+                objects.push(*entry);
+                continue;
+            }
+            let path = tier.path_of(entry);
+            let download = || Arc::clone(self).download_page(path.clone(), *entry).boxed();
+            let Some(paged) = self.pages.prefetch(&(path.clone(), 0), page_memory(entry), download)
+            else {
+                break;
+            };
+            let unread = paged.iter().skip(paged.partition_point(|it| it.name.next <= offset));
+            objects.extend(unread.filter(|it| tier.needs(it)).take(READ_AHEAD_BLOCKS));
+        }
+        objects
+    }
+
     /// Starts the downloads of the first blocks among `offsets`. An object whose index is not
     /// cached counts as one block.
     pub(crate) fn read_ahead(self: &Arc<Self>, tier: &Tier, offsets: Range<u64>) {
         let mut blocks_left = READ_AHEAD_BLOCKS;
-        for object in tier.objects_from(offsets.start) {
+        for object in &self.objects_ahead(tier, offsets.start) {
             if blocks_left == 0 || object.name.first >= offsets.end {
                 return;
             }
@@ -231,6 +358,11 @@ fn transfer_timeout(bytes: u64) -> Duration {
 
 fn index_memory(object: &Object) -> usize {
     usize::try_from(object.index_bytes * INDEX_EXPANSION).unwrap_or(INDEX_CACHE_BYTES_MAX)
+}
+
+fn page_memory(page: &Object) -> usize {
+    let objects = page.page.and_then(|size| usize::try_from(size.objects).ok());
+    objects.unwrap_or(0).saturating_mul(size_of::<Object>())
 }
 
 fn block_memory(block: &Block) -> usize {

@@ -11,14 +11,27 @@ use std::sync::{Arc, OnceLock};
 /// The maximum number of unreadable ranges that a replica reports. The earliest ones are kept.
 const UNREADABLE_MAX: usize = 20;
 
+/// The number of checks that an object must fail, while its location responds, to be reported.
+const REPORTED_FAILURES: u32 = 3;
+/// The number of such checks after which nothing waits for the object any longer.
+const LOST_FAILURES: u32 = 30;
+
+/// Offsets whose last read has failed.
+#[derive(Debug)]
+struct Failure {
+    end: u64,
+    reason: String,
+    /// The number of checks that have confirmed it.
+    checks: u32,
+}
+
 /// The tier of one replica, shared between its state machine, its readers and its maintenance.
 #[derive(Debug, Default)]
 pub struct ReplicaTier {
     applied: Mutex<Arc<Tier>>,
     remote: OnceLock<Arc<RemoteTier>>,
-    /// The end of each range whose object is missing or damaged, and the reason, by its first
-    /// offset.
-    unreadable: Mutex<BTreeMap<u64, (u64, String)>>,
+    /// The ranges that could not be read, by their first offset.
+    failures: Mutex<BTreeMap<u64, Failure>>,
     /// Why the last round of uploads has failed.
     pub upload_error: Mutex<Option<String>>,
 }
@@ -58,27 +71,57 @@ impl ReplicaTier {
         *self.applied.lock() = Arc::new(tier);
     }
 
-    /// Records that offsets cannot be read, and returns whether that is news.
-    pub(crate) fn add_unreadable(&self, offsets: &Range<u64>, reason: &str) -> bool {
-        let mut unreadable = self.unreadable.lock();
-        let is_new = unreadable.insert(offsets.start, (offsets.end, reason.to_owned())).is_none();
-        if unreadable.len() > UNREADABLE_MAX {
-            unreadable.pop_last();
+    /// Records that offsets cannot be read, and returns whether that is news. Unless their object
+    /// `is_lost`, the location may be at fault, so they are reported only after further checks.
+    pub(crate) fn add_failure(&self, offsets: &Range<u64>, reason: &str, is_lost: bool) -> bool {
+        let mut failures = self.failures.lock();
+        let earlier = failures.get(&offsets.start).map_or(0, |it| it.checks);
+        let checks = if is_lost { LOST_FAILURES } else { earlier };
+        let failure = Failure { end: offsets.end, reason: reason.to_owned(), checks };
+        failures.insert(offsets.start, failure);
+        if failures.len() > UNREADABLE_MAX {
+            // An outage must not displace the objects that are known to be at fault.
+            let weakest = failures.iter().rev().min_by_key(|(_, it)| it.checks).map(|it| *it.0);
+            failures.retain(|first, _| Some(*first) != weakest);
             return false;
         }
-        is_new
+        earlier < checks
+    }
+
+    /// Records that an offset could not be read although the location responds. Returns the reason
+    /// if the failure is reported from now on.
+    pub fn confirm_failure(&self, offset: u64) -> Option<String> {
+        let mut failures = self.failures.lock();
+        let (_, failure) = failures.range_mut(..=offset).rfind(|(_, it)| offset < it.end)?;
+        failure.checks = failure.checks.saturating_add(1);
+        (failure.checks == REPORTED_FAILURES).then(|| failure.reason.clone())
     }
 
     /// Forgets the failure of the range that contains an offset.
-    pub(crate) fn clear_unreadable(&self, offset: u64) {
-        self.unreadable.lock().retain(|first, (end, _)| !(*first..*end).contains(&offset));
+    pub(crate) fn clear_failure(&self, offset: u64) {
+        self.failures.lock().retain(|first, it| !(*first..it.end).contains(&offset));
     }
 
-    /// Returns the ranges that cannot be read, after dropping those that were trimmed.
-    pub(crate) fn unreadable(&self, log_start: u64) -> Vec<(Range<u64>, String)> {
-        let mut unreadable = self.unreadable.lock();
-        unreadable.retain(|_, (end, _)| *end > log_start);
-        let ranges = unreadable.iter();
-        ranges.map(|(first, (end, reason))| (log_start.max(*first)..*end, reason.clone())).collect()
+    /// Returns the ranges whose last read has failed, after dropping those that were forgotten.
+    pub fn failed(&self) -> Vec<Range<u64>> {
+        self.failures_from(0).into_iter().map(|(offsets, _)| offsets).collect()
+    }
+
+    /// Returns the ranges whose objects are at fault, each with the reason.
+    pub(crate) fn unreadable(&self) -> Vec<(Range<u64>, String)> {
+        self.failures_from(REPORTED_FAILURES)
+    }
+
+    /// Returns the ranges that no retry is expected to read.
+    pub(crate) fn lost(&self) -> Vec<Range<u64>> {
+        self.failures_from(LOST_FAILURES).into_iter().map(|(offsets, _)| offsets).collect()
+    }
+
+    fn failures_from(&self, checks_min: u32) -> Vec<(Range<u64>, String)> {
+        let start = self.applied.lock().start;
+        let mut failures = self.failures.lock();
+        failures.retain(|_, it| it.end > start);
+        let confirmed = failures.iter().filter(|(_, it)| it.checks >= checks_min);
+        confirmed.map(|(first, it)| (start.max(*first)..it.end, it.reason.clone())).collect()
     }
 }

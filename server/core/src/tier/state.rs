@@ -1,5 +1,5 @@
 //! The list of a partition's objects, which is replicated in the partition's own log. It requires
-//! feature level 5.
+//! feature level 5, and level 6 for [pages](super::pages) and [`TierChange::Skip`].
 //!
 //! Invariants:
 //!
@@ -11,6 +11,7 @@
 //!   it. So an object of an earlier revision that is not listed can never be listed again,
 //!   whichever leader has uploaded it.
 //! - An inactive tier has no objects.
+//! - Once `uploads_below` is set, every entry that was ever listed has a lower revision.
 //!
 //! No command depends on what a replica has on its disk, because that differs between replicas. The
 //! leader ensures that `start` is at most the log start offset, and that objects end at or below
@@ -19,6 +20,7 @@
 //! [`EPOCHS_MAX`] decides how a command is applied, so **a change needs a new feature level**. Only
 //! the leader enforces [`OBJECTS_MAX`] and [`DISCARDS_MAX`].
 
+use super::pages::PageSize;
 use super::summary::Summary;
 use crate::invariants::{CheckResult, ensure};
 use protocol::api::{EpochStart, RECOVERY_EPOCH_STEP};
@@ -27,13 +29,17 @@ use std::fmt;
 use std::ops::Range;
 use storage::planted;
 
-/// The maximum number of objects of a partition. Every checkpoint lists all of them, in about 60
-/// bytes each.
+/// The maximum number of objects and pages in the list of a partition. Every checkpoint has all of
+/// them, in about 60 bytes each.
 pub const OBJECTS_MAX: usize = 16_384;
 /// The maximum number of separate ranges that an operator has discarded.
 pub const DISCARDS_MAX: usize = 1000;
 /// The number of leader epochs that are remembered. Older ones are dropped.
 const EPOCHS_MAX: usize = 1000;
+/// The highest revision to which a tier can skip, which leaves room for all later commands.
+const SKIPPED_REVISION_MAX: u64 = 1 << 62;
+const OBJECT_EXTENSION: &str = "log";
+const PAGE_EXTENSION: &str = "list";
 
 /// The tier of a partition. This is also its checkpoint format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,11 +55,23 @@ pub struct Tier {
     pub evicted: u64,
     /// The offset at which the next object begins.
     pub end: u64,
+    /// The objects, and the pages that stand for runs of them.
     pub objects: Vec<Object>,
     /// The offsets that an operator has given up, in order.
     pub discarded: Vec<Range<u64>>,
     /// The leader epochs of the uploaded records, oldest first.
     pub epochs: Vec<EpochStart>,
+    /// The revision after the last upload, or 0 before the first [`TierChange::Skip`].
+    #[serde(skip)]
+    pub uploads_below: u64,
+}
+
+/// The fields that feature level 6 adds to a [`Tier`]. They are encoded after it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TierExtension {
+    uploads_below: u64,
+    /// The pages, by their position in the list.
+    pages: Vec<(usize, PageSize)>,
 }
 
 /// The fields of an object's name. Two objects with the same name have the same contents, so an
@@ -70,7 +88,7 @@ pub struct ObjectName {
     pub crc: u32,
 }
 
-/// A listed object.
+/// A listed object, or a page with the totals of its objects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
     pub name: ObjectName,
@@ -80,6 +98,8 @@ pub struct Object {
     pub(crate) summary: Summary,
     /// When its newest record was appended.
     pub appended_ms: Option<i64>,
+    #[serde(skip)]
+    pub page: Option<PageSize>,
 }
 
 /// A command in a partition's log.
@@ -107,12 +127,20 @@ pub enum TierChange {
     Discard { offsets: Range<u64> },
     /// Ends tiering, once all evicted records are forgotten.
     End,
+    /// Raises the revision to at least `to`, past those that another history of the partition has
+    /// used in the location.
+    Skip { to: u64 },
+    /// Replaces a run of objects by the page that lists them.
+    Page { page: Object, size: PageSize },
+    /// Replaces a page by its objects.
+    Unpage { objects: Vec<Object> },
 }
 
 /// Where the tier has an offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Piece<'a> {
-    Object(&'a Object),
+pub(crate) enum Piece {
+    /// An object, or the page that lists it.
+    Object(Object),
     /// The offsets up to `end` have no records any more.
     Discarded {
         end: u64,
@@ -145,8 +173,18 @@ impl Tier {
             TierChange::Discard { offsets } => self.discard(offsets),
             TierChange::End => {
                 let directory = std::mem::take(&mut self.directory);
-                *self = Self { revision: self.revision, directory, ..Self::default() };
+                let Self { revision, uploads_below, .. } = *self;
+                *self = Self { revision, directory, uploads_below, ..Self::default() };
             }
+            TierChange::Skip { to } => {
+                self.revision = self.revision.max(to);
+                self.uploads_below = self.revision;
+            }
+            TierChange::Page { page, size } => {
+                self.replace(&page.offsets(), vec![Object { page: Some(size), ..page }]);
+                self.uploads_below = self.revision;
+            }
+            TierChange::Unpage { objects } => self.unpage(objects),
         }
         true
     }
@@ -154,6 +192,7 @@ impl Tier {
     fn allows(&self, change: &TierChange) -> bool {
         match change {
             TierChange::Begin { .. } => !self.is_active,
+            TierChange::Skip { to } => *to <= SKIPPED_REVISION_MAX,
             _ if !self.is_active => false,
             TierChange::Add { object: Object { name, .. }, .. } => {
                 name.revision == self.revision && name.first == self.end && name.next > name.first
@@ -163,10 +202,12 @@ impl Tier {
             TierChange::Forget { .. } => true,
             TierChange::Retract { from } => {
                 let Piece::Object(object) = self.piece_at(*from) else { return false };
-                *from >= self.evicted && *from == self.needed_from(object)
+                *from >= self.evicted && *from == self.needed_from(&object)
             }
             TierChange::Discard { offsets } => !offsets.is_empty() && offsets.start <= self.end,
             TierChange::End => self.start >= self.evicted,
+            TierChange::Page { page, .. } => self.can_page(page),
+            TierChange::Unpage { objects } => self.can_unpage(objects),
         }
     }
 
@@ -174,6 +215,23 @@ impl Tier {
         self.end = object.name.next;
         self.objects.push(object);
         self.epochs = self.epochs_with(epochs);
+        if self.uploads_below > 0 {
+            self.uploads_below = self.revision;
+        }
+    }
+
+    pub(crate) fn extension(&self) -> TierExtension {
+        let pages = self.objects.iter().enumerate().filter_map(|(at, it)| Some((at, it.page?)));
+        TierExtension { uploads_below: self.uploads_below, pages: pages.collect() }
+    }
+
+    pub(crate) fn set_extension(&mut self, extension: TierExtension) {
+        self.uploads_below = extension.uploads_below;
+        for (at, size) in extension.pages {
+            if let Some(page) = self.objects.get_mut(at) {
+                page.page = Some(size);
+            }
+        }
     }
 
     /// Returns the tier's epochs, followed by those of `later` that it does not have.
@@ -212,12 +270,12 @@ impl Tier {
         self.discarded.sort_by_key(|offsets| offsets.start);
     }
 
-    pub(crate) fn piece_at(&self, offset: u64) -> Piece<'_> {
+    pub(crate) fn piece_at(&self, offset: u64) -> Piece {
         if let Some(discarded) = self.discarded.iter().find(|it| it.contains(&offset)) {
             return Piece::Discarded { end: discarded.end };
         }
         let object = self.objects_from(offset).first().filter(|it| it.name.first <= offset);
-        object.map_or(Piece::Unlisted, Piece::Object)
+        object.copied().map_or(Piece::Unlisted, Piece::Object)
     }
 
     /// Returns the first offset of an object that is neither forgotten nor discarded.
@@ -226,7 +284,12 @@ impl Tier {
         self.discarded.iter().find(|it| it.contains(&first)).map_or(first, |it| it.end)
     }
 
-    /// Returns the objects that end after an offset.
+    /// Returns whether an object has offsets that are neither forgotten nor discarded.
+    pub fn needs(&self, object: &Object) -> bool {
+        self.needed_from(object) < object.name.next
+    }
+
+    /// Returns the objects and pages that end after an offset.
     pub fn objects_from(&self, offset: u64) -> &[Object] {
         self.objects.split_at(self.objects.partition_point(|it| it.name.next <= offset)).1
     }
@@ -237,13 +300,16 @@ impl Tier {
     }
 
     pub fn path_of(&self, object: &Object) -> String {
-        format!("{}/{}", self.directory, object.name)
+        let extension = if object.page.is_some() { PAGE_EXTENSION } else { OBJECT_EXTENSION };
+        format!("{}/{}.{extension}", self.directory, object.name)
     }
 
-    /// Returns whether an object in the tier's directory will never be read. `term` is that of the
-    /// current leader.
-    pub fn is_garbage(&self, name: &ObjectName, term: u64, log_start: u64) -> bool {
-        if self.objects_from(name.first).first().is_some_and(|listed| listed.name == *name) {
+    /// Returns whether an object in the tier's directory will never be read. `paged` has the
+    /// objects of the page at its first offset, if there is one, and `term` is that of the leader.
+    pub fn is_garbage(&self, name: &ObjectName, paged: &[Object], term: u64) -> bool {
+        let listed = self.objects_from(name.first).first();
+        let in_page = paged.get(paged.partition_point(|it| it.name.next <= name.first));
+        if listed.into_iter().chain(in_page).any(|it| it.name == *name && self.needs(it)) {
             return false;
         }
         if planted!(SweepStateFirst) {
@@ -252,7 +318,7 @@ impl Tier {
         // A recovery may have lost the command that listed the object, and it may be the only copy
         // of its records.
         let predates_recovery = term.saturating_sub(name.term) >= RECOVERY_EPOCH_STEP;
-        name.revision < self.revision && (!predates_recovery || name.next <= log_start)
+        name.revision < self.revision && (!predates_recovery || name.next <= self.start)
     }
 
     pub(crate) fn check_invariants(&self) -> CheckResult {
@@ -270,6 +336,9 @@ impl Tier {
         ensure!(is_ordered, "objects overlap");
         let is_old = |object: &Object| object.name.revision < self.revision;
         ensure!(self.objects.iter().all(is_old), "an object has a future revision");
+        let is_counted = |it: &Object| it.name.revision < self.uploads_below;
+        let is_tracked = self.uploads_below == 0 || self.objects.iter().all(is_counted);
+        ensure!(is_tracked, "an entry is newer than revision {}", self.uploads_below);
         let mut offset = start;
         while offset < end {
             offset = match self.piece_at(offset) {
@@ -288,7 +357,7 @@ impl Object {
         self.name.first..self.name.next
     }
 
-    /// Returns the size of the object in the bucket.
+    /// Returns the size of the object in the bucket, or that of the objects of a page.
     pub fn bytes(&self) -> u64 {
         self.batch_bytes + self.index_bytes
     }
@@ -306,14 +375,15 @@ impl ObjectName {
             term: parts.next()?.parse().ok()?,
             crc: u32::from_str_radix(parts.next()?, 16).ok()?,
         };
-        (name.to_string() == file).then_some(name)
+        let extension = file.strip_prefix(&name.to_string())?.strip_prefix('.')?;
+        [OBJECT_EXTENSION, PAGE_EXTENSION].contains(&extension).then_some(name)
     }
 }
 
 impl fmt::Display for ObjectName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { first, next, revision, term, crc } = self;
-        write!(f, "{first:020}.{next:020}.{revision}.{term}.{crc:08x}.log")
+        write!(f, "{first:020}.{next:020}.{revision}.{term}.{crc:08x}")
     }
 }
 
@@ -322,11 +392,11 @@ pub(super) mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn change(tier: &mut Tier, change: TierChange) -> bool {
+    pub(in crate::tier) fn change(tier: &mut Tier, change: TierChange) -> bool {
         tier.apply(TierCommand { revision: tier.revision, change })
     }
 
-    fn next_object(tier: &Tier, next: u64) -> Object {
+    pub(in crate::tier) fn next_object(tier: &Tier, next: u64) -> Object {
         let name = ObjectName { first: tier.end, next, revision: tier.revision, term: 1, crc: 7 };
         Object { name, batch_bytes: 100, appended_ms: Some(0), ..Object::default() }
     }
@@ -363,14 +433,16 @@ pub(super) mod tests {
             revision: tier.revision,
             change: TierChange::Add { object, epochs: Vec::new() },
         };
-        assert!(!tier.is_garbage(&object.name, 2, 0));
+        assert!(!tier.is_garbage(&object.name, &[], 2));
         assert!(change(&mut tier, TierChange::Evict { below: 10 }));
-        assert!(tier.is_garbage(&object.name, 2, 0) && !tier.apply(late));
-        assert!(!tier.is_garbage(&tier.objects[0].name, 2, 0));
+        assert!(tier.is_garbage(&object.name, &[], 2) && !tier.apply(late));
+        assert!(!tier.is_garbage(&tier.objects[0].name, &[], 2));
 
         let recovered = 2 * RECOVERY_EPOCH_STEP;
-        assert!(!tier.is_garbage(&object.name, recovered, 19));
-        assert!(tier.is_garbage(&object.name, recovered, 20));
+        for (below, is_garbage) in [(19, false), (20, true)] {
+            assert!(change(&mut tier, TierChange::Forget { below }));
+            assert_eq!(tier.is_garbage(&object.name, &[], recovered), is_garbage);
+        }
     }
 
     #[test]
@@ -390,8 +462,9 @@ pub(super) mod tests {
 
     proptest! {
         #[test]
-        fn no_sequence_of_commands_breaks_the_invariants(steps in prop::collection::vec((0..9, 0..40_u64, 0..6_u64), 0..80)) {
+        fn no_sequence_of_commands_breaks_the_invariants(steps in prop::collection::vec((0..13, 0..40_u64, 0..6_u64), 0..80)) {
             let mut tier = Tier::default();
+            let mut paged = Vec::new();
             for (kind, offset, length) in steps {
                 let next = match kind {
                     0 => TierChange::Begin { directory: "d".into(), start: length },
@@ -400,6 +473,12 @@ pub(super) mod tests {
                     3 => TierChange::Retract { from: offset },
                     4 => TierChange::Discard { offsets: offset..offset + length },
                     5 => TierChange::End,
+                    6 => TierChange::Skip { to: offset },
+                    7 => {
+                        paged = tier.objects_from(offset).iter().take(3).copied().collect();
+                        tier.build_page(&paged, 1).1
+                    }
+                    8 => TierChange::Unpage { objects: paged.clone() },
                     _ => TierChange::Add { object: next_object(&tier, tier.end + length), epochs: Vec::new() },
                 };
                 change(&mut tier, next);

@@ -27,6 +27,15 @@ pub trait ObjectStore: Debug + Send + Sync {
         count_max: usize,
     ) -> StoreResult<'a, Vec<(String, u64)>>;
 
+    /// Returns the first `count_max` objects directly in a directory whose paths sort after
+    /// `after`, in that order.
+    fn list_after<'a>(
+        &'a self,
+        directory: &'a str,
+        after: &'a str,
+        count_max: usize,
+    ) -> StoreResult<'a, Vec<(String, u64)>>;
+
     /// Returns the names of the directories that are directly in a directory.
     fn directories<'a>(&'a self, directory: &'a str) -> StoreResult<'a, Vec<String>>;
 

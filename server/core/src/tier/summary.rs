@@ -21,6 +21,12 @@ impl Summary {
         }
     }
 
+    pub(super) fn merge(&mut self, other: &Self) {
+        self.committed_records += other.committed_records;
+        self.aborted_records += other.aborted_records;
+        self.max_timestamp = self.max_timestamp.max(other.max_timestamp);
+    }
+
     pub(super) fn add(&mut self, batch: &RecordBatch, records: u64, is_aborted: bool) {
         if is_aborted {
             self.aborted_records += records;

@@ -77,6 +77,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(trim::trim))
         .routes(routes!(tiering::status))
         .routes(routes!(tiering::discard))
+        .routes(routes!(tiering::take_over))
         .routes(routes!(copy::copy))
         .routes(routes!(copy::end_transactions))
         .routes(routes!(inventory::inventory))

@@ -10,6 +10,7 @@ use axum::extract::State;
 use protocol::api::RecoveryView;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
+use server_broker::StoredPartition;
 use server_core::error::{Error, ErrorKind};
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -25,6 +26,19 @@ pub(super) struct Losses {
     /// plan.
     #[serde(default)]
     cluster_id: Option<Uuid>,
+    /// Whether new records may get offsets that the tier location has records for.
+    #[serde(default)]
+    reuse_offsets: bool,
+}
+
+/// A recovery, with the records that only the tier location has.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct RecoveryReport {
+    #[serde(flatten)]
+    view: RecoveryView,
+    /// The tiered partitions whose records in the location end after those of the survivor, or
+    /// cannot be counted.
+    stored: Vec<StoredPartition>,
 }
 
 /// Recovers partitions that have permanently lost their quorum.
@@ -32,30 +46,56 @@ pub(super) struct Losses {
 /// Each affected partition continues from its most up-to-date surviving replica, and other replicas
 /// then join it. Records that existed only on the lost brokers are lost. The lost brokers are
 /// removed from the cluster, so that they cannot return and elect a leader among themselves. Fails
-/// with 409 if any of them responds.
+/// with 409 if any of them responds, or if the tier location has records whose offsets would be
+/// reused.
 #[utoipa::path(
     post, path = "/v1/cluster/recovery", tag = "cluster", params(TimeParams), request_body = Losses,
-    responses((status = 200, description = "The partitions that were recovered, or would be in a dry run", body = RecoveryView))
+    responses((status = 200, description = "The partitions that were recovered, or would be in a dry run", body = RecoveryReport))
 )]
 pub(super) async fn recover(
     State(state): State<HttpState>,
     QueryParams(query): QueryParams<TimeParams>,
-    JsonBody(Losses { lost, cluster_id }): JsonBody<Losses>,
-) -> Result<Json<RecoveryView>, Error> {
+    JsonBody(Losses { lost, cluster_id, reuse_offsets }): JsonBody<Losses>,
+) -> Result<Json<RecoveryReport>, Error> {
     let cluster = state.broker.cluster();
     let lost = lost.into_iter().map(NodeId).collect::<Vec<_>>();
-    let Some(confirmed) = cluster_id else {
-        return cluster
-            .plan_recovery(&lost)
-            .await
-            .map(|plan| Json(plan.view))
-            .map_err(as_body_error);
-    };
-    let actual = cluster.metadata().cluster();
-    if confirmed != actual {
-        let message = format!("this is cluster {actual}, not {confirmed}");
-        return Err(as_body_error(Error::new(ErrorKind::PolicyViolation, message)));
+    if let Some(confirmed) = cluster_id {
+        check_cluster_id(&state, confirmed)?;
     }
-    let deadline = state.deadline(query.timeout_ms)?;
-    cluster.recover(&lost, deadline).await.map(Json).map_err(as_body_error)
+    let mut view = cluster.plan_recovery(&lost).await.map_err(as_body_error)?.view;
+    let stored = Box::pin(state.broker.tiering().stored_beyond(&view)).await;
+    if cluster_id.is_some() {
+        if !reuse_offsets {
+            check_no_reuse(&stored)?;
+        }
+        let deadline = state.deadline(query.timeout_ms)?;
+        view = cluster.recover(&lost, deadline).await.map_err(as_body_error)?;
+    }
+    Ok(Json(RecoveryReport { view, stored }))
+}
+
+pub(super) fn check_cluster_id(state: &HttpState, confirmed: Uuid) -> Result<(), Error> {
+    let actual = state.broker.cluster().metadata().cluster();
+    if confirmed == actual {
+        return Ok(());
+    }
+    let message = format!("this is cluster {actual}, not {confirmed}");
+    Err(as_body_error(Error::new(ErrorKind::PolicyViolation, message)))
+}
+
+fn check_no_reuse(stored: &[StoredPartition]) -> Result<(), Error> {
+    let Some((partition, end)) = stored.iter().find_map(|it| Some((it, it.survivor_end_offset?)))
+    else {
+        return Ok(());
+    };
+    let finding = match (partition.stored_end_offset, &partition.error) {
+        (Some(stored_end), _) => format!("has it up to offset {stored_end}"),
+        (None, error) => format!("cannot be read ({})", error.as_deref().unwrap_or_default()),
+    };
+    let message = format!(
+        "{} survives up to offset {end}, but the tier location {finding}; new records would reuse \
+         those offsets, so review the plan and confirm with --reuse-offsets",
+        partition.name
+    );
+    Err(as_body_error(Error::new(ErrorKind::PolicyViolation, message)))
 }

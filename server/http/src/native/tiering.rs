@@ -1,4 +1,5 @@
-//! `GET /v1/tiering` and `POST /v1/topics/{topic}/partitions/{partition}/discard`.
+//! `GET /v1/tiering`, `POST /v1/cluster/tier-takeover` and
+//! `POST /v1/topics/{topic}/partitions/{partition}/discard`.
 
 use super::topic::TimeParams;
 use crate::auth::RequestPrincipal;
@@ -13,6 +14,7 @@ use server_broker::PartitionTierStatus;
 use server_core::error::Error;
 use server_core::security::{Operation, ResourceKind};
 use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
 
 /// The topic to look at.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -29,7 +31,8 @@ pub(super) struct TieringParams {
 pub(super) struct TieringView {
     /// Whether the responding node has a tier location.
     has_location: bool,
-    /// The brokers that responded. Empty if none of the selected topics is tiered.
+    /// The brokers that responded. Empty if the selected topic is not tiered, or the cluster has
+    /// never used a location.
     nodes: Vec<NodeTiering>,
 }
 
@@ -47,6 +50,12 @@ struct NodeTiering {
     downloaded_bytes: Option<u64>,
     /// The number of failed requests to the location.
     failed_requests: Option<u64>,
+    /// The number of objects deleted from the location.
+    deleted_objects: Option<u64>,
+    /// The size of the unused objects that the last sweep has left in the location.
+    undeleted_bytes: Option<u64>,
+    /// Why the last sweep has failed, or null.
+    deletion_error: Option<String>,
     /// The tiered partitions that the broker leads.
     partitions: Vec<PartitionTierStatus>,
 }
@@ -57,6 +66,24 @@ struct NodeTiering {
 pub(super) struct Discard {
     /// An offset that cannot be read.
     offset: u64,
+    /// Whether to discard offsets that may still exist, such as those of an archived object.
+    #[serde(default)]
+    force: bool,
+}
+
+/// A request to take over the tier location.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TierTakeover {
+    /// The cluster id, as confirmation.
+    cluster_id: Uuid,
+}
+
+/// The result of a takeover.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct TierTakenOver {
+    /// False if the cluster already owned the location.
+    changed: bool,
 }
 
 /// The offsets that readers skip from now on.
@@ -104,6 +131,9 @@ pub(super) async fn status(
                 uploaded_bytes: sees_cluster.then_some(status.uploaded_bytes),
                 downloaded_bytes: sees_cluster.then_some(status.downloaded_bytes),
                 failed_requests: sees_cluster.then_some(status.failed_requests),
+                deleted_objects: sees_cluster.then_some(status.deleted_objects),
+                undeleted_bytes: sees_cluster.then_some(status.undeleted_bytes),
+                deletion_error: status.deletion_error.filter(|_| sees_cluster),
                 partitions: status.partitions,
             });
         }
@@ -129,10 +159,26 @@ pub(super) async fn discard(
     State(state): State<HttpState>,
     PartitionPath(topic, partition): PartitionPath,
     QueryParams(query): QueryParams<TimeParams>,
-    JsonBody(Discard { offset }): JsonBody<Discard>,
+    JsonBody(Discard { offset, force }): JsonBody<Discard>,
 ) -> Result<Json<Discarded>, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
     let at = TopicPartition::new(topic, partition);
-    let offsets = state.broker.tiering().discard(&at, offset, deadline).await?;
+    let offsets = state.broker.tiering().discard(&at, offset, force, deadline).await?;
     Ok(Json(Discarded { first_offset: offsets.start, last_offset: offsets.end.saturating_sub(1) }))
+}
+
+/// Makes this cluster the owner of a tier location that a copy of it has used.
+///
+/// A cluster that was restored from snapshots of its disks, or whose metadata was recovered,
+/// uploads and deletes nothing until then. Fails with 409 while another cluster uses the location.
+#[utoipa::path(
+    post, path = "/v1/cluster/tier-takeover", tag = "cluster", request_body = TierTakeover,
+    responses((status = 200, description = "The cluster owns the location", body = TierTakenOver))
+)]
+pub(super) async fn take_over(
+    State(state): State<HttpState>,
+    JsonBody(TierTakeover { cluster_id }): JsonBody<TierTakeover>,
+) -> Result<Json<TierTakenOver>, Error> {
+    super::recovery::check_cluster_id(&state, cluster_id)?;
+    Ok(Json(TierTakenOver { changed: Box::pin(state.broker.tiering().take_over()).await? }))
 }

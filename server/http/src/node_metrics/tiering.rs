@@ -16,7 +16,7 @@ const TOPIC_SERIES_MAX: usize = 1000;
 /// A metric of a topic: name, help text and accessor.
 type TopicMetricSpec = (&'static str, &'static str, fn(&TieredTopic) -> u64);
 
-const TOPIC_METRICS: [TopicMetricSpec; 6] = [
+const TOPIC_METRICS: [TopicMetricSpec; 7] = [
     ("topic_tier_local_bytes", "Bytes of a tiered topic on the disks of its leaders", |it| {
         it.local_bytes
     }),
@@ -29,6 +29,11 @@ const TOPIC_METRICS: [TopicMetricSpec; 6] = [
         "topic_tier_upload_lag_seconds",
         "Age of the oldest sealed segment that is not uploaded yet",
         |it| it.lag_ms / 1000,
+    ),
+    (
+        "topic_tier_unsaved_seconds",
+        "Age of the oldest record that the tier location alone could not restore",
+        |it| it.unsaved_ms / 1000,
     ),
     (
         "topic_tier_unreadable_offsets",
@@ -49,6 +54,7 @@ struct TieredTopic {
     objects: u64,
     lag_bytes: u64,
     lag_ms: u64,
+    unsaved_ms: u64,
     unreadable: u64,
 }
 
@@ -66,6 +72,12 @@ impl Collector for TierMetrics {
             ("tier_uploaded_bytes", "Bytes written to the tier location", status.uploaded_bytes),
             ("tier_downloaded_bytes", "Bytes read from the tier location", status.downloaded_bytes),
             (
+                "tier_deleted_objects",
+                "Objects deleted from the tier location",
+                status.deleted_objects,
+            ),
+            ("tier_deleted_bytes", "Bytes deleted from the tier location", status.deleted_bytes),
+            (
                 "tier_failed_requests",
                 "Failed requests to the tier location",
                 status.failed_requests,
@@ -78,10 +90,20 @@ impl Collector for TierMetrics {
                 MetricType::Counter,
             )?)?;
         }
-        let unusable = usize::from(status.error.is_some());
-        let left_out = topics.len().saturating_sub(TOPIC_SERIES_MAX);
+        let unusable = u64::from(status.error.is_some());
+        let left_out = topics.len().saturating_sub(TOPIC_SERIES_MAX).try_into().unwrap_or(u64::MAX);
         for (name, help, value) in [
             ("tier_location_unusable", "1 if this node cannot use the tier location", unusable),
+            (
+                "tier_undeleted_bytes",
+                "Bytes of unused objects that the last sweep has left in the tier location",
+                status.undeleted_bytes,
+            ),
+            (
+                "tier_deletions_failing",
+                "1 if the last sweep of the tier location has failed",
+                u64::from(status.deletion_error.is_some()),
+            ),
             (
                 "tier_topics_left_out",
                 "Tiered topics that have no series because of the series limit",
@@ -108,6 +130,7 @@ fn topics_by_urgency(partitions: &[PartitionTierStatus]) -> Vec<(&str, TieredTop
         topic.objects += partition.objects;
         topic.lag_bytes += partition.upload_lag_bytes;
         topic.lag_ms = topic.lag_ms.max(partition.upload_lag_ms);
+        topic.unsaved_ms = topic.unsaved_ms.max(partition.unsaved_ms);
         let ranges = partition.unreadable.iter();
         topic.unreadable +=
             ranges.map(|it| it.last_offset.saturating_sub(it.first_offset) + 1).sum::<u64>();

@@ -12,6 +12,7 @@ use crate::metadata::level::Software;
 use crate::metadata::origin::Origins;
 use crate::metadata::queue::Queue;
 use crate::metadata::registration::{BrokerState, Listeners, Registration};
+use crate::metadata::tier_location::TierLocation;
 use crate::security::UserName;
 use protocol::TopicName;
 use raft::NodeId;
@@ -25,7 +26,7 @@ use storage::codec::{decode_within, encode_versioned, version_of};
 use storage::{GroupId, planted};
 use uuid::Uuid;
 
-pub(super) const FORMAT_MAX: u8 = 10;
+pub(super) const FORMAT_MAX: u8 = 11;
 
 /// Image format 1, the original format.
 #[derive(Deserialize)]
@@ -154,6 +155,19 @@ impl From<ImageFormatV10<'_>> for Image {
     }
 }
 
+/// Image format 11, which adds the record of the tier location.
+#[derive(Serialize, Deserialize)]
+struct ImageFormatV11<'a> {
+    tenth: ImageFormatV10<'a>,
+    tier_location: Arc<TierLocation>,
+}
+
+impl From<ImageFormatV11<'_>> for Image {
+    fn from(ImageFormatV11 { tenth, tier_location }: ImageFormatV11<'_>) -> Self {
+        Self { tier_location, ..tenth.into() }
+    }
+}
+
 pub(super) fn encode_image(image: &Image) -> Vec<u8> {
     let mut has_origins = !image.origins.is_empty();
     if planted!(OriginNotStored) {
@@ -165,12 +179,16 @@ pub(super) fn encode_image(image: &Image) -> Vec<u8> {
         deleted_users: Cow::Borrowed(deleted_users),
     };
     let ninth = ImageFormatV9 { eighth, origins: Arc::clone(&image.origins) };
-    if !image.queues.is_empty() {
-        encode_versioned(10, &ImageFormatV10 { ninth, queues: Arc::clone(&image.queues) })
+    let tenth = ImageFormatV10 { ninth, queues: Arc::clone(&image.queues) };
+    if *image.tier_location != TierLocation::default() {
+        let tier_location = Arc::clone(&image.tier_location);
+        encode_versioned(11, &ImageFormatV11 { tenth, tier_location })
+    } else if !image.queues.is_empty() {
+        encode_versioned(10, &tenth)
     } else if has_origins {
-        encode_versioned(9, &ninth)
+        encode_versioned(9, &tenth.ninth)
     } else if !deleted_users.is_empty() {
-        encode_versioned(8, &ninth.eighth)
+        encode_versioned(8, &tenth.ninth.eighth)
     } else {
         encode_versioned(7, image)
     }
@@ -189,6 +207,7 @@ pub(super) fn decode_image(bytes: &[u8]) -> io::Result<Image> {
         8 => decode::<ImageFormatV8<'_>>(bytes)?.into(),
         9 => decode::<ImageFormatV9<'_>>(bytes)?.into(),
         10 => decode::<ImageFormatV10<'_>>(bytes)?.into(),
+        11 => decode::<ImageFormatV11<'_>>(bytes)?.into(),
         format => {
             let message = format!(
                 "the metadata has format {format}; this version supports formats up to {FORMAT_MAX}"

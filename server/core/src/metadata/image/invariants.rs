@@ -18,6 +18,8 @@ impl Image {
         }
         self.check_coordinators()?;
         self.check_references()?;
+        let mut deleted = self.tier_location.deleted_topics().iter();
+        ensure!(!deleted.any(|id| self.names.contains_key(id)), "a topic exists and is deleted");
         self.access.check_invariants()?;
         let totals = Totals::of(self);
         ensure!(self.totals == totals, "the totals are {:?} instead of {totals:?}", self.totals);

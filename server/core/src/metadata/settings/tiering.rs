@@ -30,6 +30,7 @@ impl Settings {
                 bytes: local(LOCAL_RETENTION_BYTES, retention.bytes),
             },
             uploads: texts.text(REMOTE_COPY_DISABLE) != "true",
+            segment_ms: self.roll().ms.unwrap_or(u64::MAX),
         })
     }
 
@@ -40,7 +41,8 @@ impl Settings {
     }
 
     pub(super) fn check_tiering(&self) -> Result<(), Error> {
-        let Some(TierPolicy { retention, local_retention, uploads }) = self.tier_policy() else {
+        let Some(TierPolicy { retention, local_retention, uploads, .. }) = self.tier_policy()
+        else {
             return Ok(());
         };
         if !self.can_be_tiered() {

@@ -9,13 +9,13 @@ use crate::partition::copied::CopiedTransactions;
 use crate::partition::transactions::TransactionsCheckpoint;
 use crate::producers::ProducerCheckpoint;
 use crate::queue::{Extensions, QueuesCheckpoint};
-use crate::tier::Tier;
+use crate::tier::{Tier, TierExtension};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use storage::codec::{decode, encode, encode_versioned, version_of};
 
-const VERSION_MAX: u8 = 5;
+const VERSION_MAX: u8 = 6;
 
 /// The replicated state of a partition, independent of the version that stores it.
 pub(super) struct Checkpoint {
@@ -58,6 +58,12 @@ struct CheckpointV5 {
     tier: Arc<Tier>,
 }
 
+#[derive(Default, Serialize, Deserialize)]
+struct CheckpointV6 {
+    v5: CheckpointV5,
+    tier_extension: TierExtension,
+}
+
 impl Checkpoint {
     pub(super) fn encode(self) -> Vec<u8> {
         let Self { producers, compactions, transactions, mut queues, copied, tier } = self;
@@ -66,12 +72,16 @@ impl Checkpoint {
         let needs_v3 = queues != QueuesCheckpoint::default();
         let needs_v4 = copied != CopiedTransactions::default() || !queue_extensions.is_empty();
         let needs_v5 = tier.revision > 0;
+        let tier_extension = tier.extension();
+        let needs_v6 = tier_extension != TierExtension::default();
 
         let v1 = CheckpointV1 { producers, compactions };
         let v2 = CheckpointV2 { v1, transactions };
         let v3 = CheckpointV3 { v2, queues };
         let v4 = CheckpointV4 { v3, copied, queue_extensions };
-        if needs_v5 {
+        if needs_v6 {
+            encode_versioned(6, &CheckpointV6 { v5: CheckpointV5 { v4, tier }, tier_extension })
+        } else if needs_v5 {
             encode_versioned(5, &CheckpointV5 { v4, tier })
         } else if needs_v4 {
             encode_versioned(4, &v4)
@@ -86,15 +96,16 @@ impl Checkpoint {
 
     pub(super) fn decode(bytes: &[u8]) -> io::Result<Self> {
         // The fields that an earlier version lacks stay empty.
-        let mut v5 = CheckpointV5::default();
+        let mut v6 = CheckpointV6::default();
         match version_of(bytes) {
             // The checkpoint predates partition state.
             _ if bytes.is_empty() => {}
-            1 => v5.v4.v3.v2.v1 = decode(bytes)?,
-            2 => v5.v4.v3.v2 = decode(bytes)?,
-            3 => v5.v4.v3 = decode(bytes)?,
-            4 => v5.v4 = decode(bytes)?,
-            5 => v5 = decode(bytes)?,
+            1 => v6.v5.v4.v3.v2.v1 = decode(bytes)?,
+            2 => v6.v5.v4.v3.v2 = decode(bytes)?,
+            3 => v6.v5.v4.v3 = decode(bytes)?,
+            4 => v6.v5.v4 = decode(bytes)?,
+            5 => v6.v5 = decode(bytes)?,
+            6 => v6 = decode(bytes)?,
             version => {
                 let message = format!(
                     "the partition checkpoint has format {version}; this version supports formats \
@@ -103,7 +114,9 @@ impl Checkpoint {
                 return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }
         }
-        let CheckpointV5 { v4, tier } = v5;
+        let CheckpointV6 { v5, tier_extension } = v6;
+        let CheckpointV5 { v4, mut tier } = v5;
+        Arc::make_mut(&mut tier).set_extension(tier_extension);
         let CheckpointV4 { v3, copied, queue_extensions } = v4;
         let CheckpointV3 { v2, mut queues } = v3;
         let CheckpointV2 { v1, transactions } = v2;

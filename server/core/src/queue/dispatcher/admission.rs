@@ -50,21 +50,61 @@ impl Dispatcher {
     /// Returns the next step towards a delivery from a log that is stable below `end`, or `None` if
     /// there is none.
     pub fn next(&self, end: u64) -> Option<Next> {
+        self.next_readable(end, &[])
+    }
+
+    /// Like [`Self::next`], but passes over the records that are `unreadable` for the moment.
+    pub fn next_readable(&self, end: u64, unreadable: &[Range<u64>]) -> Option<Next> {
         if self.locked >= self.settings.locks_max {
             return None;
         }
-        let earlier = self.redriven.first().map(|run| run.start).or(self.due_offset());
-        let earlier = earlier.filter(|_| self.room() > 0);
-        // A redriven or scheduled record may have to go before a ready one with the same key.
-        if let Some(offset) = earlier.filter(|_| self.settings.order_by_key) {
-            return Some(Next::Read(offset));
+        let is_readable = |offset: &u64| !unreadable.iter().any(|it| it.contains(offset));
+        let earlier = self.redriven.iter().map(|run| run.start).chain(self.due_offset());
+        let mut earlier = earlier.take_while(|_| self.room() > 0);
+        // A redriven or scheduled record may have to go before a ready one with the same key, and
+        // only a read shows its key.
+        if self.settings.order_by_key
+            && let Some(offset) = earlier.next()
+        {
+            return is_readable(&offset).then_some(Next::Read(offset));
         }
-        if let Some(&offset) = self.ready.first() {
+        if let Some(offset) = self.ready.iter().copied().find(is_readable) {
             let deliveries = self.progress.unfinished.get(&offset)?.deliveries;
             let alone = deliveries > 0 && deliveries >= self.settings.deliveries_max - 1;
             return Some(Next::Deliver { offset, alone });
         }
-        earlier.or(self.next_unread(end)).map(Next::Read)
+        earlier.chain(self.next_unread(end)).find(is_readable).map(Next::Read)
+    }
+
+    /// Releases the due records that are `unreadable`, so that they do not hold back the schedule.
+    /// Half of the room stays free for the records that can be read.
+    pub fn release_unreadable(&mut self, unreadable: &[Range<u64>]) {
+        while let Some(offset) = self.due_offset()
+            && unreadable.iter().any(|it| it.contains(&offset))
+            && !self.settings.order_by_key
+            && self.room() > UNFINISHED_MAX / 2
+        {
+            self.admit(offset, Arrival::default());
+        }
+    }
+
+    /// Passes a gap like [`Self::skip`], and counts its `discarded` records as expired. The unread
+    /// ones are counted by their offsets, because nothing else is known of them.
+    pub fn skip_gap(&mut self, gap: Range<u64>, discarded: &[Range<u64>]) {
+        for offsets in discarded {
+            let lost = offsets.start.max(gap.start)..offsets.end.min(gap.end);
+            if lost.is_empty() {
+                continue;
+            }
+            self.progress.totals.expired += if gap.start >= self.progress.next {
+                lost.end - lost.start
+            } else if self.redriven.contains(&gap.start) {
+                total(&self.failed_in(&lost, Failed::Redriven))
+            } else {
+                u64::from(lost.start == gap.start)
+            };
+        }
+        self.skip(gap);
     }
 
     /// Returns the first unread offset, if it can be admitted now.
