@@ -6,7 +6,7 @@ use crate::cli::output::Output;
 use clap::Args;
 use protocol::batch::RecordBatch;
 use server::config::Engine;
-use server::metadata::{Command, Image, METADATA_GROUP};
+use server::metadata::{Image, METADATA_GROUP};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
@@ -151,7 +151,7 @@ pub(crate) fn load_image(store: &Store) -> io::Result<Image> {
     for_each_entry(&log, applied, |kind, payload| {
         if kind == EntryKind::Command {
             // A command that the cluster rejected fails here too, and has no effect.
-            image.apply(storage::codec::decode::<Command>(&payload)?).ok();
+            image.apply_entry(&payload, |_| Ok(()))?.ok();
         }
         Ok(())
     })?;

@@ -4,6 +4,9 @@
 //! |---|---|
 //! | partitions, while the cluster has a controller | `recover plan`, then `recover apply` |
 //! | the metadata, so that there is no controller | `recover metadata` on one surviving broker's disk, then `recover plan` and `recover apply` |
+//!
+//! After that, or after a start from snapshots, `recover tier` resumes the use of the tier
+//! location.
 
 use super::moves::format_ids;
 use super::offline::{DataArgs, load_image};
@@ -16,10 +19,12 @@ use clap::{Args, Subcommand};
 use client::{Call, Client};
 use protocol::api::RecoveryView;
 use raft::{Member, NodeId, read_membership, take_over};
-use serde::Serialize;
+use reqwest::Method;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use server::broker::record_recovery;
 use server::metadata::{Command, Identity, METADATA_GROUP};
+use server::tier::StoredPartition;
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
@@ -43,6 +48,31 @@ pub(crate) enum RecoverCommand {
     /// Recover the cluster metadata from one surviving node after its quorum is lost; the node must
     /// be stopped
     Metadata(MetadataArgs),
+    /// Resume uploads and deletions in a tier location that a lost copy of this cluster has used
+    Tier(TierArgs),
+}
+
+/// Flags of `ottla recover tier`.
+#[derive(Debug, Args)]
+pub(crate) struct TierArgs {
+    /// The cluster id, as shown by `ottla cluster info`; passing it confirms that the other cluster
+    /// is gone
+    #[arg(long, value_name = "ID")]
+    cluster: Uuid,
+}
+
+/// A recovery, with the records that only the tier location has.
+#[derive(Debug, Serialize, Deserialize)]
+struct Report {
+    #[serde(flatten)]
+    view: RecoveryView,
+    #[serde(default)]
+    stored: Vec<StoredPartition>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct TakenOver {
+    changed: bool,
 }
 
 /// The `--lost` flag.
@@ -62,6 +92,10 @@ pub(crate) struct ApplyArgs {
     /// The cluster id, as shown by `ottla cluster info`; passing it confirms the data loss
     #[arg(long, value_name = "ID")]
     cluster: Uuid,
+    /// Let new records take offsets that the tier location has records for; those stay in the
+    /// location, and `ottla backup restore` can restore them under another name
+    #[arg(long)]
+    reuse_offsets: bool,
 }
 
 /// Flags of `ottla recover metadata`.
@@ -104,26 +138,53 @@ pub(crate) async fn run(
         RecoverCommand::Plan(LostArgs { lost }) => {
             output.result(&plan(&lost, client, output).await?, |view| format_plan(view, false))?;
         }
-        RecoverCommand::Apply(ApplyArgs { lost: LostArgs { lost }, cluster }) => {
+        RecoverCommand::Apply(ApplyArgs { lost: LostArgs { lost }, cluster, reuse_offsets }) => {
             if let Some(failure) = await_controller(&lost, client).await? {
                 return Err(failure);
             }
-            let view = client.recover(&lost, Some(&cluster.to_string())).await?;
+            let view = request(client, &lost, Some(cluster), reuse_offsets).await?;
             output.result(&view, |view| format_plan(view, true))?;
         }
         RecoverCommand::Metadata(args) => {
             let view = recover_metadata(&args)?;
             output.result(&view, |view| format_metadata(view, &args))?;
         }
+        RecoverCommand::Tier(TierArgs { cluster }) => {
+            let call = Call::new(Method::POST, "/v1/cluster/tier-takeover");
+            let call = call.json(&json!({ "cluster_id": cluster })).repeatable();
+            let taken: TakenOver =
+                output.with_spinner("checking", client.call(&call)).await?.json()?;
+            output.done(&taken, |taken| {
+                let state = if taken.changed { "now owns" } else { "already owns" };
+                format!("the cluster {state} its tier location")
+            })?;
+        }
     }
     Ok(Exit::Done)
 }
 
+/// Requests a recovery, or without `cluster` its plan.
+async fn request(
+    client: &Client,
+    lost: &[u64],
+    cluster: Option<Uuid>,
+    reuse_offsets: bool,
+) -> Result<Report, client::Error> {
+    // A broker of an earlier release rejects the unknown field.
+    let body = if reuse_offsets {
+        json!({ "lost": lost, "cluster_id": cluster, "reuse_offsets": true })
+    } else {
+        json!({ "lost": lost, "cluster_id": cluster })
+    };
+    let call = Call::new(Method::POST, "/v1/cluster/recovery").json(&body).forward_timeout();
+    client.call(&call).await?.json()
+}
+
 /// Requests the plan. A broker that has lost its controller can still make one, unless it has
 /// restarted since.
-async fn plan(lost: &[u64], client: &Client, output: &Output) -> Result<RecoveryView, Failure> {
+async fn plan(lost: &[u64], client: &Client, output: &Output) -> Result<Report, Failure> {
     let Some(failure) = await_controller(lost, client).await? else {
-        return Ok(client.recover(lost, None).await?);
+        return Ok(request(client, lost, None, false).await?);
     };
     // Listing the topics also fails until the broker has loaded the metadata, and `send` does not
     // retry.
@@ -131,7 +192,7 @@ async fn plan(lost: &[u64], client: &Client, output: &Output) -> Result<Recovery
     if has_metadata.is_err_and(|error| error.is_transient()) {
         return Err(failure);
     }
-    let view = client.recover(lost, None).await?;
+    let view = request(client, lost, None, false).await?;
     let hint = failure.hint.unwrap_or_default();
     output.warn(format!("this plan cannot be applied yet: {}; {hint}", failure.message));
     Ok(view)
@@ -158,7 +219,7 @@ async fn await_controller(lost: &[u64], client: &Client) -> Result<Option<Failur
     }
 }
 
-fn format_plan(view: &RecoveryView, is_applied: bool) -> String {
+fn format_plan(Report { view, stored }: &Report, is_applied: bool) -> String {
     let mut lines = Vec::new();
     if view.survivors.is_empty() && view.nothing_left.is_empty() {
         lines.push("every partition has a quorum".to_owned());
@@ -187,6 +248,9 @@ fn format_plan(view: &RecoveryView, is_applied: bool) -> String {
             "No replica of {names} survives: delete the topic, or restore one of the disks."
         ));
     }
+    if !stored.is_empty() {
+        lines.push(format_stored(stored, is_applied));
+    }
     if !is_applied && !view.survivors.is_empty() {
         lines.push(
             "To apply this plan, run ottla recover apply with --cluster and the same --lost."
@@ -194,6 +258,30 @@ fn format_plan(view: &RecoveryView, is_applied: bool) -> String {
         );
     }
     lines.join("\n\n")
+}
+
+fn format_stored(stored: &[StoredPartition], is_applied: bool) -> String {
+    let mut table = Table::new(["PARTITION", "SURVIVOR END", "TIER END"]).right_align([1]);
+    for partition in stored {
+        let stored_end = partition.stored_end_offset.map(|end| end.to_string());
+        table.row([
+            partition.name.clone(),
+            partition.survivor_end_offset.map_or_else(|| "none".to_owned(), |end| end.to_string()),
+            stored_end.or_else(|| partition.error.clone()).unwrap_or_default(),
+        ]);
+    }
+    let reuses = !is_applied && stored.iter().any(|it| it.survivor_end_offset.is_some());
+    let consent = if reuses {
+        " New records will reuse their offsets, so apply needs --reuse-offsets."
+    } else {
+        ""
+    };
+    format!(
+        "The tier location has records that no replica has.{consent}\n\n{}\n\nAfter the recovery, find them with \
+         ottla backup list LOCATION, and restore them with ottla backup restore LOCATION --snapshot NAME --topic \
+         TOPIC --as NEW. Do that before you delete a topic, because its objects are deleted with it.",
+        table.render()
+    )
 }
 
 /// Reads the node's metadata log and, if `--cluster` confirms the recovery, makes the node the only

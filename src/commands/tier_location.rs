@@ -96,6 +96,15 @@ impl ObjectStore for TierStore {
         self.0.list(directory, count_max).map_err(store_error).boxed()
     }
 
+    fn list_after<'a>(
+        &'a self,
+        directory: &'a str,
+        after: &'a str,
+        count_max: usize,
+    ) -> StoreResult<'a, Vec<(String, u64)>> {
+        self.0.list_after(directory, after, count_max).map_err(store_error).boxed()
+    }
+
     fn directories<'a>(&'a self, directory: &'a str) -> StoreResult<'a, Vec<String>> {
         self.0.directories(directory).map_err(store_error).boxed()
     }

@@ -33,8 +33,6 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_mins(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of earlier snapshots that are searched for files to reuse.
 const PREVIOUS_SNAPSHOTS_MAX: usize = 16;
-/// The maximum number of omissions that a snapshot lists.
-const OMITTED_MAX: usize = 100;
 
 /// What a backup contains, and how it treats earlier ones.
 #[derive(Debug)]
@@ -45,6 +43,8 @@ pub struct BackupOptions {
     pub include_users: bool,
     /// Whether every file is written again, even if an earlier backup has it.
     pub full: bool,
+    /// Whether the records of tiered topics are left to the tier location.
+    pub without_tiered_records: bool,
     /// The number of complete backups to keep; `None` keeps all.
     pub keep: Option<u32>,
 }
@@ -67,6 +67,7 @@ pub struct BackupSummary {
 /// A backup that is being written.
 struct Backup<'a> {
     storage: &'a Storage,
+    /// The snapshot without the topics whose records are saved.
     snapshot: Snapshot,
     /// The id and the partitions of each topic.
     topics: BTreeMap<String, (Uuid, Vec<PartitionSaveJob<'a>>)>,
@@ -89,8 +90,9 @@ pub async fn create(
         previous.clear();
     }
     let mut backup = Backup::plan(options, &cluster, storage, previous, reporter).await?;
-    backup.snapshot = backup.current_snapshot();
-    backup.snapshot.reserve_name(storage, names.last().map(String::as_str)).await?;
+    let mut first = backup.current_snapshot();
+    first.reserve_name(storage, names.last().map(String::as_str)).await?;
+    backup.snapshot.begun = first.begun;
 
     let writer = BackupWriter::new(storage, &existing, reporter);
     let mut result = backup.save(&writer, reporter).await;
@@ -162,8 +164,10 @@ async fn previous_topics(
         if snapshot.version < snapshot::VERSION_WITH_EPOCHS {
             break;
         }
-        let is_full_backup = snapshot.is_complete && snapshot.selection.is_none();
-        for topic in snapshot.topics.into_values() {
+        let is_full_backup = snapshot.is_complete
+            && snapshot.selection.is_none()
+            && !snapshot.without_tiered_records;
+        for topic in snapshot.topics.into_values().filter(|topic| !topic.is_in_location) {
             topics.entry(topic.id).or_insert(topic);
         }
         if is_full_backup {
@@ -183,7 +187,14 @@ impl<'a> Backup<'a> {
         reporter: &dyn Reporter,
     ) -> Result<Self, Error> {
         let selection = options.topics.as_ref().map(|pattern| pattern.as_str().to_owned());
-        let snapshot = Snapshot::new(cluster.cluster_id(), selection);
+        let mut snapshot = Snapshot::new(cluster.cluster_id(), selection);
+        snapshot.without_tiered_records = options.without_tiered_records;
+        if options.without_tiered_records && !cluster.has_tier_manifests() {
+            let message =
+                "below feature level 6, records cannot be restored from the tier location";
+            return Err(Error::new(ErrorKind::Conflict, message)
+                .hint("finish the upgrade with `ottla cluster finalize`"));
+        }
         let mut backup = Self { storage, snapshot, topics: BTreeMap::new(), omission_kind: None };
         if options.topics.is_none() {
             backup.snapshot.cluster.read_cluster_wide(cluster.client()).await?;
@@ -248,12 +259,44 @@ impl<'a> Backup<'a> {
             && !inventory.topics.iter().any(|topic| topic.name == registry::TOPIC);
         for topic in inventory.topics {
             let topic = SourceTopic::from_inventory(cluster.cluster_id(), topic)?;
+            let uploads = topic.settings().tier_policy().is_some_and(|policy| policy.uploads);
+            if options.without_tiered_records && uploads {
+                backup.add_tiered_topic(cluster, &topic).await;
+                continue;
+            }
             let saved =
                 previous.remove(&topic.id).map(|topic| topic.partitions).unwrap_or_default();
             let jobs = partition_jobs(cluster, &topic, saved, may_lack_schemas);
             backup.topics.insert(topic.name.to_string(), (topic.id, jobs));
         }
         Ok(backup)
+    }
+
+    /// Records a topic without its records, but with the offsets below which the output lies that
+    /// transactions have committed with the saved group offsets.
+    async fn add_tiered_topic(&mut self, cluster: &RemoteCluster, topic: &SourceTopic) {
+        let reads = stream::iter(RemoteLog::all(cluster, topic))
+            .map(|log| async move { (log.name(), log.history_with_decisions().await) });
+        let mut partitions = Vec::new();
+        for (name, history) in reads.buffered(CONCURRENT_REQUESTS_MAX).collect::<Vec<_>>().await {
+            let history = history.unwrap_or_else(|failure| {
+                self.omit(failure.kind, format!("{name}: {}", failure.message));
+                None
+            });
+            partitions.push(history.map_or_else(SavedPartition::default, |history| {
+                let next = history.ends.high_watermark;
+                let commits_end = history.transactions.as_ref().map_or(next, |it| it.commits_end);
+                SavedPartition {
+                    log_start: history.ends.log_start_offset,
+                    next,
+                    is_complete: true,
+                    offsets_end: Some(next.min(commits_end)),
+                    ..SavedPartition::default()
+                }
+            }));
+        }
+        let saved = SavedTopic { id: topic.id, is_in_location: true, partitions };
+        self.snapshot.topics.insert(topic.name.to_string(), saved);
     }
 
     /// Reports what the user may not describe. Only a backup of the whole cluster is incomplete
@@ -281,21 +324,18 @@ impl<'a> Backup<'a> {
 
     fn omit(&mut self, kind: ErrorKind, omission: String) {
         self.omission_kind.get_or_insert(kind);
-        match self.snapshot.omitted.len() {
-            ..OMITTED_MAX => self.snapshot.omitted.push(omission),
-            OMITTED_MAX => self.snapshot.omitted.push("and more".to_owned()),
-            _ => {}
-        }
+        self.snapshot.omit(omission);
     }
 
     /// Returns the snapshot with everything that is saved so far.
     fn current_snapshot(&self) -> Snapshot {
         let topic = |(name, (id, partitions)): (&String, &(Uuid, Vec<PartitionSaveJob<'_>>))| {
             let partitions = partitions.iter().map(|job| job.saved.lock().clone()).collect();
-            (name.clone(), SavedTopic { id: *id, partitions })
+            (name.clone(), SavedTopic { id: *id, is_in_location: false, partitions })
         };
-        Snapshot { topics: self.topics.iter().map(topic).collect(), ..self.snapshot.clone() }
-            .with_required_version()
+        let mut snapshot = self.snapshot.clone();
+        snapshot.topics.extend(self.topics.iter().map(topic));
+        snapshot.with_required_version()
     }
 
     /// Marks the backup as incomplete if the first schema was registered while it ran.

@@ -12,6 +12,7 @@
 
 use super::reader::{FileCheckResult, SavedLog, TransactionBatch};
 use super::safe_offsets::LackingPartition;
+use super::tier_source::Gap;
 use super::verify::check_files;
 use crate::error::Error;
 use crate::report::Reporter;
@@ -21,6 +22,7 @@ use crate::transfer::log::Log;
 use crate::transfer::source::SourceTopic;
 use planted::planted;
 use protocol::api::TransactionSpans;
+use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// The maximum number of partitions that get warnings of their own.
@@ -33,6 +35,32 @@ pub(super) struct Ends {
     pub(super) lines: Vec<String>,
     /// The partitions that lack committed transactions which the offsets of the backup rely on.
     pub(super) lacking: Vec<LackingPartition>,
+    pub(super) stored: Vec<StoredEnd>,
+}
+
+/// What a restore takes of a partition in a tier location.
+#[derive(Debug, Clone, Serialize)]
+pub struct StoredEnd {
+    /// The name of the topic in the location.
+    pub topic: String,
+    /// The number of the partition.
+    pub partition: u32,
+    /// The first offset.
+    pub log_start_offset: u64,
+    /// The offset after the last one. Later records were not uploaded, or not with their whole
+    /// transaction.
+    pub end_offset: u64,
+    /// The offsets in between whose records are lost.
+    pub gaps: Vec<Gap>,
+}
+
+impl StoredEnd {
+    pub(super) fn lines(&self) -> Vec<String> {
+        let Self { topic, partition, log_start_offset: start, end_offset: end, gaps } = self;
+        let range = format!("= {topic}-{partition}: from offset {start}, ends at offset {end}");
+        let gaps = gaps.iter().map(|gap| format!("! {topic}-{partition}: {}", gap.describe()));
+        [range].into_iter().chain(gaps).collect()
+    }
 }
 
 /// Follows the transactions of one partition through its files.
@@ -97,7 +125,8 @@ impl Scan {
     }
 }
 
-/// Ends each partition between transactions. With `until`, this verifies all files.
+/// Ends each partition between transactions. This verifies the objects of a tier location, and with
+/// `until` all files.
 pub(super) async fn choose(
     sources: &mut [(SourceTopic, Vec<SavedLog<'_>>)],
     until: Option<i64>,
@@ -108,11 +137,34 @@ pub(super) async fn choose(
     let mut ends = Ends::default();
     let mut unbounded = Vec::new();
     let mut has_transactions = false;
+    let mut stored_with_transactions = Vec::new();
     let mut remaining = scans.iter_mut();
     for (topic, logs) in sources.iter_mut() {
         for ((number, log), scan) in (0..).zip(logs.iter_mut()).zip(remaining.by_ref()) {
             let saved = log.saved();
             let stable_end = end_partition(log, scan, can_abort, &mut ends.lines);
+            if let Some(gaps) = saved.gaps.clone() {
+                let (topic, range) = (topic.name.to_string(), log.ends());
+                if stable_end < saved.offsets_end.unwrap_or(0) {
+                    ends.lacking.push(LackingPartition {
+                        topic: topic.clone(),
+                        number,
+                        stable_end,
+                    });
+                }
+                stored_with_transactions
+                    .extend((!scan.began_earlier.is_empty()).then(|| log.name()));
+                let (log_start_offset, end_offset) = (range.log_start_offset, range.high_watermark);
+                let partition = number;
+                ends.stored.push(StoredEnd {
+                    topic,
+                    partition,
+                    log_start_offset,
+                    end_offset,
+                    gaps,
+                });
+                continue;
+            }
             let Some(transactions) = &saved.transactions else {
                 // A cluster that reports no leader epochs has no transactions either.
                 unbounded.extend((!saved.epochs.is_empty()).then(|| log.name()));
@@ -137,7 +189,13 @@ pub(super) async fn choose(
         ends.lines.splice(LISTED_MAX.., [format!("! and {more}")]);
     }
     let names: Vec<String> = sources.iter().flat_map(|(_, logs)| logs).map(Log::name).collect();
-    let split = split_partitions(&scans, names);
+    let mut split = split_partitions(&scans, names);
+    has_transactions |= !stored_with_transactions.is_empty();
+    // Partitions upload at different times, and nothing tells what the others have lost.
+    if scans.iter().filter(|scan| !scan.began_earlier.is_empty()).count() > 1 {
+        stored_with_transactions.retain(|name| !split.contains(name));
+        split.append(&mut stored_with_transactions);
+    }
     ends.lines.extend((!split.is_empty()).then(|| format!("! {}", describe_split(&split))));
     ends.lines.extend((!unbounded.is_empty()).then(|| describe_unbounded(&unbounded)));
     ends.lines
@@ -156,9 +214,14 @@ async fn scan(
 ) -> Result<Vec<Scan>, Error> {
     let logs: Vec<&SavedLog<'_>> = sources.iter().flat_map(|(_, logs)| logs).collect();
     let mut scans: Vec<Scan> = logs.iter().map(|_| Scan::default()).collect();
-    if until.is_some() {
-        let files = logs.iter().flat_map(|log| log.saved().files.iter().map(|file| (*log, file)));
-        let counts = logs.iter().map(|log| log.saved().files.len()).enumerate();
+    let scanned = logs.iter().map(|log| {
+        let is_scanned = until.is_some() || log.is_in_location();
+        if is_scanned { log.saved().files.as_slice() } else { &[] }
+    });
+    if scanned.clone().any(|files| !files.is_empty()) {
+        let files = logs.iter().zip(scanned.clone());
+        let files = files.flat_map(|(log, files)| files.iter().map(|file| (*log, file)));
+        let counts = scanned.map(<[_]>::len).enumerate();
         let mut owners = counts.flat_map(|(index, count)| std::iter::repeat_n(index, count));
         let follow = |file| {
             if let Some(scan) = owners.next().and_then(|index| scans.get_mut(index)) {
@@ -167,7 +230,8 @@ async fn scan(
         };
         check_files(&files.collect::<Vec<_>>(), until, reporter, follow).await?;
     }
-    for (log, scan) in logs.iter().zip(&mut scans).filter(|(_, scan)| scan.limit.is_none()) {
+    let uncut = logs.iter().zip(&mut scans).filter(|(_, scan)| scan.limit.is_none());
+    for (log, scan) in uncut.filter(|(log, _)| !log.is_in_location()) {
         scan.spans = log.saved().transactions.clone().unwrap_or_default().unfinished;
     }
     Ok(scans)

@@ -8,6 +8,8 @@
 //!   merge         joins the short files of frequent backups
 //!   prune         removes old backups
 //!   reader        reads the files of one partition
+//!   tier_catalog  reads the manifests in a tier location
+//!   tier_source   presents the topics in a tier location as a backup
 //!   verify        lists and checks backups
 //!   ends          where a restore ends each partition
 //!   safe_offsets  the group offsets that are not ahead of the restored output
@@ -27,9 +29,13 @@ mod reader;
 mod restore;
 mod safe_offsets;
 mod snapshot;
+mod tier_catalog;
+mod tier_source;
 mod verify;
 mod writer;
 
 pub use create::{BackupOptions, BackupSummary, create};
+pub use ends::StoredEnd;
 pub use restore::{RestoreDryRun, RestoreOptions, RestoreOutcome, RestoreSummary, restore};
-pub use verify::{BackupListEntry, VerifySummary, list, verify};
+pub use tier_source::Gap;
+pub use verify::{BackupListEntry, TieredTopicEntry, VerifySummary, list, verify};

@@ -44,7 +44,9 @@ pub(super) async fn prune(
             snapshot => snapshot?,
         };
         is_any_unfinished |= !snapshot.is_complete;
-        if name <= newest.name() && snapshot.selection == newest.selection {
+        let is_same_kind = snapshot.selection == newest.selection
+            && snapshot.without_tiered_records == newest.without_tiered_records;
+        if name <= newest.name() && is_same_kind {
             // An empty backup must not displace one with topics: the cluster may have lost them, or
             // the user may lack the permission to describe them.
             let is_spared =

@@ -1,6 +1,7 @@
 //! Reads the topics of a backup.
 
 use super::snapshot::{self, SavedFile, SavedPartition, Snapshot};
+use super::tier_source::{Gap, read_object};
 use crate::error::{Error, ErrorKind};
 use crate::transfer::batch::{self, span};
 use crate::transfer::log::{History, Log, Page};
@@ -13,6 +14,7 @@ use protocol::batch::{BatchError, Compression, RecordBatch};
 use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server_core::metadata::settings;
 use server_core::tasks::blocking;
+use server_core::tier::Object;
 use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
 use uuid::Uuid;
@@ -40,7 +42,7 @@ pub(super) struct FileCheckResult {
     pub(super) records: u64,
     /// The offset of the first record whose timestamp is at or after `--until`.
     pub(super) cutoff: Option<u64>,
-    /// With `--until`, the batches and markers of transactions.
+    /// With `--until` and in a tier location, the batches and markers of transactions.
     pub(super) transactions: Vec<TransactionBatch>,
 }
 
@@ -82,10 +84,13 @@ pub(super) fn open_topic<'a>(
     let values = declared.config.iter().map(|(name, value)| (name, Some(value)));
     settings::check(values)
         .map_err(|error| corruption(&format!("has an invalid setting: {error}")))?;
-    if !saved.partitions.iter().all(|partition| is_covered(partition, snapshot.version)) {
+    // The objects of a tier location were compared with its listing when they were found.
+    let is_checked = saved.is_in_location;
+    if !is_checked && !saved.partitions.iter().all(|it| is_covered(it, snapshot.version)) {
         return Err(corruption("has offsets that no file covers"));
     }
-    if let Some((path, _)) = saved.files(name).find(|(path, file)| !file.is_listed(listing, path)) {
+    let mut files = saved.files(name).take_while(|_| !is_checked);
+    if let Some((path, _)) = files.find(|(path, file)| !file.is_listed(listing, path)) {
         let (kind, reason) = match listing.get(&path) {
             Some(_) => (ErrorKind::Corrupt, "is damaged: it has the wrong size"),
             None => (ErrorKind::NotFound, "is missing"),
@@ -144,6 +149,12 @@ impl<'a> SavedLog<'a> {
         self.saved
     }
 
+    /// Returns whether the partition is read from a tier location. Only its objects then show which
+    /// transactions are unfinished at its end.
+    pub(super) fn is_in_location(&self) -> bool {
+        self.saved.gaps.is_some()
+    }
+
     /// Returns the offset below which compaction may have removed records and markers.
     pub(super) fn compacted_below(&self) -> u64 {
         match self.saved.compaction {
@@ -184,6 +195,7 @@ impl<'a> SavedLog<'a> {
         let batches = self.load(file).await?;
         let log_start = self.saved.log_start;
         let batches = batch::flatten_below(batches, self.unmarked_below());
+        let lists_transactions = until.is_some() || self.is_in_location();
         let result = blocking(move || {
             batches.into_iter().try_fold(FileCheckResult::default(), |mut result, batch| {
                 result.records += batch::record_count(&batch);
@@ -191,7 +203,7 @@ impl<'a> SavedLog<'a> {
                 if let (None, Some(until)) = (result.cutoff, until) {
                     result.cutoff = first_at_or_after(&batch, log_start, until)?;
                 }
-                if until.is_some() && batch.is_transactional() && span(&batch).end > log_start {
+                if lists_transactions && batch.is_transactional() && span(&batch).end > log_start {
                     result.transactions.push(TransactionBatch {
                         offset: span(&batch).start,
                         producer_id: batch.producer_id(),
@@ -210,6 +222,9 @@ impl<'a> SavedLog<'a> {
 
     /// Reads a file and checks its checksum and the order of its batches.
     async fn load(&self, file: &SavedFile) -> Result<Vec<RecordBatch>, Error> {
+        if let Some(object) = file.object {
+            return self.load_object(file, object).await;
+        }
         let bytes = self.storage.read(&file.path(&self.directory)).await?;
         let read = blocking(move || (Sha256::digest(&bytes), RecordBatch::split_stored(bytes)));
         let (digest, batches) =
@@ -225,6 +240,24 @@ impl<'a> SavedLog<'a> {
             return Err(self.corruption_failure(file, "its batches are out of order"));
         }
         Ok(batches)
+    }
+
+    async fn load_object(
+        &self,
+        file: &SavedFile,
+        object: Object,
+    ) -> Result<Vec<RecordBatch>, Error> {
+        let mut read = read_object(self.storage, &file.path(&self.directory), object).await?;
+        let gaps = self.saved.gaps.as_deref().unwrap_or_default();
+        for offsets in read.damaged.iter().filter(|it| it.end > self.saved.log_start) {
+            let (first, last) = (offsets.start.max(self.saved.log_start), offsets.end - 1);
+            if !gaps.iter().any(|gap: &Gap| gap.contains(first) && gap.contains(last)) {
+                let reason = format!("offsets {first} to {last} of {} cannot be read", self.name);
+                return Err(self.corruption_failure(file, &reason));
+            }
+        }
+        read.batches.retain(|batch| !gaps.iter().any(|gap| gap.contains(span(batch).end - 1)));
+        Ok(read.batches)
     }
 
     async fn load_cached(&self, file: &SavedFile) -> Result<Vec<RecordBatch>, Error> {
@@ -243,9 +276,12 @@ impl<'a> SavedLog<'a> {
     fn corruption_failure(&self, file: &SavedFile, reason: &str) -> Error {
         let location = self.storage.name();
         let path = file.path(&self.directory);
-        Error::new(ErrorKind::Corrupt, format!("{location}/{path} is damaged: {reason}")).hint(
-            "`ottla backup create --full` writes it again, if the cluster still has its records",
-        )
+        let hint = if self.is_in_location() {
+            "put the object back, or restore the other records with --allow-incomplete"
+        } else {
+            "`ottla backup create --full` writes it again, if the cluster still has its records"
+        };
+        Error::new(ErrorKind::Corrupt, format!("{location}/{path} is damaged: {reason}")).hint(hint)
     }
 }
 

@@ -1,9 +1,10 @@
 //! Restores a backup: checks it and the target, reports a plan, and only then changes anything.
 
-use super::ends;
+use super::ends::{self, StoredEnd};
 use super::reader::{SavedLog, open_topic};
 use super::safe_offsets::{self, Fallback};
 use super::snapshot::{GroupOffsets, RECORDS_DIR, SavedFile, Snapshot};
+use super::tier_source::TierSource;
 use super::verify::{check_files, select_snapshot, topic_names};
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
@@ -21,6 +22,7 @@ use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::transfer::schemas;
 use crate::transfer::session::{Session, SessionOptions};
 use crate::transfer::source::{SourceTopic, with_topic_name};
+use crate::transfer::tiering;
 use bucket::Storage;
 use client::{Client, Commit, TopicName};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -48,6 +50,8 @@ const LISTED_MAX: usize = 20;
 pub struct RestoreOptions {
     /// The name of the backup; `None` selects the newest complete one.
     pub snapshot: Option<String>,
+    /// The tier location that has the records which the backup has left to it.
+    pub tier_location: Option<Storage>,
     /// The topics to restore; an empty list selects all.
     pub topics: Vec<TopicName>,
     /// The name of the restored topic. `topics` must then list exactly one.
@@ -92,6 +96,9 @@ pub struct RestoreSummary {
     pub records: u64,
     /// The size of those records.
     pub bytes: u64,
+    /// The partitions that come from a tier location.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tiered_partitions: Vec<StoredEnd>,
 }
 
 /// The result of a dry run.
@@ -102,6 +109,9 @@ pub struct RestoreDryRun {
     dry_run: bool,
     /// The total size of the files that contain records missing from the target.
     pub bytes_max: u64,
+    /// The partitions that come from a tier location.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tiered_partitions: Vec<StoredEnd>,
 }
 
 /// A restore that is being planned.
@@ -122,6 +132,7 @@ struct Plan<'a> {
     target_ids: BTreeMap<Uuid, Uuid>,
     /// The topics whose group offsets and queues are restored.
     offset_topics: Vec<SourceTopic>,
+    stored: Vec<StoredEnd>,
     lines: Vec<String>,
 }
 
@@ -134,8 +145,7 @@ pub async fn restore(
     reporter: &dyn Reporter,
     stop: impl Future<Output = Error>,
 ) -> Result<RestoreOutcome, Error> {
-    let snapshot =
-        select_snapshot(storage, options.snapshot.as_deref(), &options.topics, reporter).await?;
+    let snapshot = Box::pin(open_snapshot(storage, options, reporter)).await?;
     let target = RemoteCluster::connect(client).await?;
     let session = Session::new(&target, CopyKind::Restore, &options.session);
     let restore = Restore {
@@ -149,12 +159,46 @@ pub async fn restore(
         reporter.plan(&plan.lines)?;
         if options.dry_run {
             let bytes_max = plan.missing_files().map(|(_, file)| file.bytes).sum();
-            let dry_run = RestoreDryRun { snapshot: snapshot.name(), dry_run: true, bytes_max };
+            let dry_run = RestoreDryRun {
+                snapshot: snapshot.name(),
+                dry_run: true,
+                bytes_max,
+                tiered_partitions: plan.stored,
+            };
             return Ok(RestoreOutcome::Planned(dry_run));
         }
         restore.apply(plan, reporter).await.map(RestoreOutcome::Restored)
     };
     session.run(Box::pin(work), || None, stop).await
+}
+
+/// Selects the backup, and adds the records that it has left to the tier location.
+async fn open_snapshot(
+    storage: &Storage,
+    options: &RestoreOptions,
+    reporter: &dyn Reporter,
+) -> Result<Snapshot, Error> {
+    let source =
+        TierSource { storage, topics: &options.topics, skips_damage: options.allow_incomplete };
+    let mut snapshot = select_snapshot(&source, options.snapshot.as_deref(), reporter).await?;
+    let name = snapshot.name();
+    let mut left_out = snapshot.topics.iter().filter(|(_, topic)| topic.is_in_location);
+    match (&options.tier_location, snapshot.without_tiered_records) {
+        (Some(storage), true) => TierSource { storage, ..source }.complete(&mut snapshot).await?,
+        (Some(_), false) => {
+            let message = format!("backup {name} was not created with --without-tiered-records");
+            return Err(Error::new(ErrorKind::Conflict, message).hint(
+                "restore it without --tier-location; a restore of the tier location then adds the later records",
+            ));
+        }
+        (None, true) if left_out.any(|(name, _)| source.selects(name)) => {
+            let message = format!("backup {name} does not have the records of its tiered topics");
+            return Err(Error::new(ErrorKind::Conflict, message)
+                .hint("pass the cluster's location with --tier-location"));
+        }
+        (None, _) => {}
+    }
+    Ok(snapshot)
 }
 
 fn combine_failures(failures: Vec<Error>) -> Result<(), Error> {
@@ -166,7 +210,9 @@ impl<'a> Restore<'a> {
         let listing = storage.list(RECORDS_DIR).await?;
         let mut sources = Vec::new();
         for name in self.selected_topics()? {
-            sources.push(open_topic(storage, &listing, self.snapshot, name)?);
+            let is_in_location = self.snapshot.topics.get(name).is_some_and(|it| it.is_in_location);
+            let location = self.options.tier_location.as_ref().filter(|_| is_in_location);
+            sources.push(open_topic(location.unwrap_or(storage), &listing, self.snapshot, name)?);
         }
         let can_abort = self.session.target().supports_copied_transactions();
         // Producers choose timestamps, so a record from before `--until` can name a schema from
@@ -175,7 +221,7 @@ impl<'a> Restore<'a> {
         let mut uncut: Vec<_> = sources
             .extract_if(.., |(it, _)| keeps_schemas && it.settings().is_registry())
             .collect();
-        let ends = ends::choose(&mut sources, self.options.until, can_abort, reporter).await?;
+        let mut ends = ends::choose(&mut sources, self.options.until, can_abort, reporter).await?;
         let (cluster_state, mut lines) = self.plan_cluster_state().await?;
         if !uncut.is_empty() {
             // No timestamp is this late, so the files are only verified.
@@ -196,6 +242,7 @@ impl<'a> Restore<'a> {
             offsets: BTreeMap::new(),
             target_ids: BTreeMap::new(),
             offset_topics: Vec::new(),
+            stored: std::mem::take(&mut ends.stored),
             lines,
         };
         if let Some(new_name) = &self.options.new_name {
@@ -212,8 +259,16 @@ impl<'a> Restore<'a> {
             let offset_topics = self.plan_topics(sources, &mut plan).await?;
             self.plan_readers(storage, offset_topics, ends, &mut plan).await?;
         }
+        plan.lines.extend(plan.stored.iter().flat_map(StoredEnd::lines));
+        if !plan.stored.is_empty() && !self.snapshot.without_tiered_records {
+            plan.lines.push(
+                "! a tier location has no group offsets, queues, schemas, ACLs or topics that are not tiered"
+                    .to_owned(),
+            );
+        }
         if self.options.until.is_none() && !self.options.skip_verify {
-            check_files(&plan.missing_files().collect::<Vec<_>>(), None, reporter, drop).await?;
+            let unchecked = plan.missing_files().filter(|(log, _)| !log.is_in_location());
+            check_files(&unchecked.collect::<Vec<_>>(), None, reporter, drop).await?;
         }
         Ok(plan)
     }
@@ -243,9 +298,13 @@ impl<'a> Restore<'a> {
     /// Returns whether the backup has a built-in registry that the target neither has nor gets.
     fn lacks_schemas(&self) -> bool {
         let selected = &self.options.topics;
-        let is_restored = selected.is_empty() || selected.contains(&registry::topic_name());
-        if is_restored || self.options.session.without_schemas {
+        let is_saved = self.snapshot.topics.contains_key(registry::TOPIC);
+        let is_selected = selected.is_empty() || selected.contains(&registry::topic_name());
+        if (is_saved && is_selected) || self.options.session.without_schemas {
             return false;
+        }
+        if let Some(id) = self.snapshot.registry_id.filter(|_| !is_saved) {
+            return !self.inventory.topics.iter().any(|topic| schemas::has_schemas(topic, id, 0));
         }
         let declared = self.snapshot.cluster.topics.get(registry::TOPIC);
         let is_built_in = declared.is_some_and(|it| Settings::of(it.config.clone()).is_registry());
@@ -424,6 +483,9 @@ impl<'a> Restore<'a> {
                 );
                 !matches!(lineage, Lineage::Shorter | Lineage::Diverged)
             };
+        }
+        if let Some(existing) = existing {
+            tiering::check_no_losses(target, source, logs, existing).await?;
         }
         if is_intact {
             return Ok(None);
@@ -638,6 +700,7 @@ impl<'a> Restore<'a> {
             partitions,
             records,
             bytes,
+            tiered_partitions: plan.stored,
         })
     }
 }

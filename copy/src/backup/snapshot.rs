@@ -7,7 +7,10 @@
 //! Format version 3 has the batches and commit markers of transactions in its files, or group
 //! offsets that must not be restored. A backup without either stays at version 2, which earlier
 //! releases can read.
+//!
+//! Format version 4 leaves the records of tiered topics to the tier location.
 
+use super::tier_source::Gap;
 use crate::declaration::Declaration;
 use crate::error::{Error, ErrorKind};
 use crate::text::first_names;
@@ -17,18 +20,22 @@ use jiff::{SignedDuration, Timestamp};
 use protocol::api::{CompactionMark, EpochStart, TransactionSpans, UserCredentials};
 use serde::{Deserialize, Serialize};
 use server_core::registry;
+use server_core::tier::Object;
 use std::collections::BTreeMap;
 use tokio::time::sleep;
 use uuid::Uuid;
 
 /// The current format version. Snapshots with a higher version are rejected.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
+const VERSION_WITH_TRANSACTIONS: u32 = 3;
 /// The first version that records leader epochs.
 pub(super) const VERSION_WITH_EPOCHS: u32 = 2;
 /// The directory of the snapshots.
 const SNAPSHOTS_DIR: &str = "snapshots";
 /// The directory of the records.
 pub(super) const RECORDS_DIR: &str = "records";
+/// The maximum number of omissions that a snapshot lists.
+const OMITTED_MAX: usize = 100;
 /// The resolution of snapshot names.
 const NAME_RESOLUTION: SignedDuration = SignedDuration::from_secs(1);
 
@@ -47,6 +54,12 @@ pub(super) struct Snapshot {
     /// The value of `--topics`, for a backup of a subset of the topics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) selection: Option<String>,
+    /// Whether the backup was created with `--without-tiered-records`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) without_tiered_records: bool,
+    /// The topic id of the built-in registry, according to the manifests in a tier location.
+    #[serde(skip)]
+    pub(super) registry_id: Option<Uuid>,
     /// What is missing from a finished but incomplete backup, with the reason for each item.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) omitted: Vec<String>,
@@ -86,6 +99,9 @@ pub(super) struct SavedProgress {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SavedTopic {
     pub(super) id: Uuid,
+    /// Whether the records are in the tier location.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_in_location: bool,
     /// The partitions, by number.
     pub(super) partitions: Vec<SavedPartition>,
 }
@@ -126,6 +142,9 @@ pub(super) struct SavedPartition {
     pub(super) names_schemas: bool,
     /// The files, by offset.
     pub(super) files: Vec<SavedFile>,
+    /// The offsets that are lost, if the partition was read from a tier location.
+    #[serde(skip)]
+    pub(super) gaps: Option<Vec<Gap>>,
 }
 
 impl SavedPartition {
@@ -171,6 +190,9 @@ pub(super) struct SavedFile {
     /// The file name within the partition's directory. In version 1 it is derived from the offsets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) name: Option<String>,
+    /// Set if the file is an object in a tier location. `name` is then its whole path.
+    #[serde(skip)]
+    pub(super) object: Option<Object>,
 }
 
 impl Snapshot {
@@ -182,6 +204,8 @@ impl Snapshot {
             begun: String::new(),
             is_complete: false,
             selection,
+            without_tiered_records: false,
+            registry_id: None,
             omitted: Vec::new(),
             cluster: Declaration::default(),
             replaced_offsets: None,
@@ -198,8 +222,23 @@ impl Snapshot {
         let has_batches =
             partitions.any(|it| it.transactions.as_ref().is_some_and(|it| it.has_batches));
         let has_replaced = self.replaced_offsets.as_ref().is_some_and(|it| !it.is_empty());
-        let version = if has_batches || has_replaced { VERSION } else { VERSION_WITH_EPOCHS };
+        let version = if self.without_tiered_records {
+            VERSION
+        } else if has_batches || has_replaced {
+            VERSION_WITH_TRANSACTIONS
+        } else {
+            VERSION_WITH_EPOCHS
+        };
         Self { version, ..self }
+    }
+
+    /// Records something that is missing.
+    pub(super) fn omit(&mut self, omission: String) {
+        match self.omitted.len() {
+            ..OMITTED_MAX => self.omitted.push(omission),
+            OMITTED_MAX => self.omitted.push("and more".to_owned()),
+            _ => {}
+        }
     }
 
     /// Returns the id of a topic, if the backup has it.
@@ -353,12 +392,18 @@ impl SavedFile {
     /// expect of a segment file.
     pub(super) fn new(first: u64, next: u64, bytes: u64, sha256: String) -> Self {
         let name = format!("{first:020}.{next}.{}.log", sha256.get(..16).unwrap_or_default());
-        Self { first, next, bytes, sha256, name: Some(name) }
+        Self { first, next, bytes, sha256, name: Some(name), object: None }
+    }
+
+    pub(super) fn of_object(object: Object, path: String) -> Self {
+        let (first, next, bytes) = (object.name.first, object.name.next, object.bytes());
+        Self { first, next, bytes, sha256: String::new(), name: Some(path), object: Some(object) }
     }
 
     /// Returns the path of the file.
     pub(super) fn path(&self, directory: &str) -> String {
         match &self.name {
+            Some(path) if self.object.is_some() => path.clone(),
             Some(name) => format!("{directory}/{name}"),
             None => format!("{directory}/{:020}-{:020}.log", self.first, self.next),
         }

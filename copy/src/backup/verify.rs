@@ -2,6 +2,8 @@
 
 use super::reader::{FileCheckResult, SavedLog, open_topic};
 use super::snapshot::{RECORDS_DIR, SavedFile, Snapshot};
+use super::tier_catalog::{self, Catalog};
+use super::tier_source::TierSource;
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::text::Size;
@@ -9,6 +11,8 @@ use bucket::Storage;
 use client::TopicName;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
+use server_core::tier::Object;
+use uuid::Uuid;
 
 /// The maximum number of files that are verified concurrently. Each is held in memory.
 const CONCURRENT_FILES_MAX: usize = 4;
@@ -30,6 +34,25 @@ pub struct BackupListEntry {
     pub omitted: Vec<String>,
     /// The reason why the snapshot cannot be read.
     pub error: Option<String>,
+    /// Whether a restore needs the tier location too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub without_tiered_records: bool,
+    /// The topics, if this is a state of a tier location.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tiered_topics: Option<Vec<TieredTopicEntry>>,
+}
+
+/// A topic in a tier location.
+#[derive(Debug, Serialize)]
+pub struct TieredTopicEntry {
+    /// The name of the topic.
+    pub topic: String,
+    /// The offset at which the objects of each partition end, or `None` without a manifest.
+    pub end_offsets: Vec<Option<u64>>,
+    /// The size of its objects.
+    pub bytes: u64,
+    /// When its last manifest was written, in milliseconds since the Unix epoch.
+    pub updated_ms: i64,
 }
 
 /// The result of a successful check.
@@ -45,7 +68,7 @@ pub struct VerifySummary {
     pub records: u64,
 }
 
-/// Lists the backups, oldest first.
+/// Lists the backups, oldest first, and then the states of a tier location.
 pub async fn list(storage: &Storage) -> Result<Vec<BackupListEntry>, Error> {
     let mut entries = Vec::new();
     for snapshot in Snapshot::names(storage).await? {
@@ -59,7 +82,8 @@ pub async fn list(storage: &Storage) -> Result<Vec<BackupListEntry>, Error> {
                 let manifest = manifest?;
                 let topics = manifest.topics.len();
                 let bytes = manifest.bytes();
-                let Snapshot { is_complete, selection, omitted, .. } = manifest;
+                let Snapshot { is_complete, selection, omitted, without_tiered_records, .. } =
+                    manifest;
                 BackupListEntry {
                     snapshot,
                     is_complete,
@@ -67,12 +91,45 @@ pub async fn list(storage: &Storage) -> Result<Vec<BackupListEntry>, Error> {
                     bytes,
                     selection,
                     omitted,
-                    error: None,
+                    without_tiered_records,
+                    ..BackupListEntry::default()
                 }
             }
         });
     }
+    for cluster in tier_catalog::clusters(storage).await? {
+        let catalog = Catalog::read(storage, cluster).await?;
+        entries.extend((0..catalog.depth()).map(|depth| state_entry(&catalog, depth)));
+    }
     Ok(entries)
+}
+
+/// Describes a state of a tier location by its manifests alone.
+fn state_entry(catalog: &Catalog, depth: usize) -> BackupListEntry {
+    let undescribed = catalog.undescribed.iter().filter(|_| depth == 0);
+    let mut omitted: Vec<String> = undescribed.map(|it| format!("the manifests of {it}")).collect();
+    let mut topics = Vec::new();
+    for (name, topic) in catalog.topics(depth) {
+        let manifest = |number| topic.partitions.get(&number)?.as_ref().ok();
+        let manifests: Vec<_> = (0..topic.newest.topic.partitions).map(manifest).collect();
+        omitted.extend(manifests.contains(&None).then(|| format!("a manifest of {name}")));
+        let objects = manifests.iter().flatten().flat_map(|it| &it.tier.objects);
+        topics.push(TieredTopicEntry {
+            topic: name.clone(),
+            end_offsets: manifests.iter().map(|it| it.map(|it| it.tier.end)).collect(),
+            bytes: objects.map(Object::bytes).sum(),
+            updated_ms: topic.newest.written_ms,
+        });
+    }
+    BackupListEntry {
+        snapshot: catalog.name(depth),
+        is_complete: omitted.is_empty(),
+        topics: topics.len(),
+        bytes: topics.iter().map(|topic| topic.bytes).sum(),
+        omitted,
+        tiered_topics: Some(topics),
+        ..BackupListEntry::default()
+    }
 }
 
 /// Runs all checks that a restore runs on the backup itself. Without a `name`, checks the newest
@@ -82,7 +139,11 @@ pub async fn verify(
     name: Option<&str>,
     reporter: &dyn Reporter,
 ) -> Result<VerifySummary, Error> {
-    let snapshot = select_snapshot(storage, name, &[], reporter).await?;
+    let source = TierSource { storage, topics: &[], skips_damage: false };
+    let snapshot = select_snapshot(&source, name, reporter).await?;
+    if snapshot.without_tiered_records {
+        reporter.note("the records of tiered topics are in the tier location; verify that too");
+    }
     if !snapshot.is_complete {
         return Err(snapshot.incomplete_failure(ErrorKind::Other));
     }
@@ -140,12 +201,21 @@ pub(super) async fn check_files(
 ///
 /// A backup created with `--topics` is selected only if it contains all of `topics`, or if there is
 /// no complete backup of the whole cluster.
+///
+/// A location without backups may be a tier location, and `name` may be one of its states.
 pub(super) async fn select_snapshot(
-    storage: &Storage,
+    source: &TierSource<'_>,
     name: Option<&str>,
-    topics: &[TopicName],
     reporter: &dyn Reporter,
 ) -> Result<Snapshot, Error> {
+    let TierSource { storage, topics, .. } = *source;
+    let state = match name {
+        Some(name) => tier_catalog::parse_name(name),
+        None => only_cluster(storage).await?.map(|cluster| (cluster, 0)),
+    };
+    if let Some((cluster, depth)) = state {
+        return Box::pin(source.snapshot(&Catalog::read(storage, cluster).await?, depth)).await;
+    }
     let snapshot = match name {
         Some(name) => Snapshot::read(storage, name).await?,
         None => newest_complete(storage, topics, reporter).await?,
@@ -167,6 +237,21 @@ pub(super) async fn select_snapshot(
         ));
     }
     Ok(snapshot)
+}
+
+/// Returns the cluster whose tier location this is, unless it has backups.
+async fn only_cluster(storage: &Storage) -> Result<Option<Uuid>, Error> {
+    if !Snapshot::names(storage).await?.is_empty() {
+        return Ok(None);
+    }
+    let clusters = tier_catalog::clusters(storage).await?;
+    if clusters.len() > 1 {
+        let message =
+            format!("{} is the tier location of {} clusters", storage.name(), clusters.len());
+        return Err(Error::new(ErrorKind::Conflict, message)
+            .hint("find the cluster with `ottla backup list`, and select it with --snapshot"));
+    }
+    Ok(clusters.first().copied())
 }
 
 async fn newest_complete(

@@ -280,6 +280,7 @@ impl<'a> BackupWriter<'a> {
         let next = saved.files.last().map_or(log_start, |file| file.next);
         let is_settled = compaction == history.compaction_applied || !saved.files.is_empty();
         Ok(SavedPartition {
+            gaps: None,
             log_start,
             next,
             is_complete: false,

@@ -43,4 +43,4 @@ pub mod remote;
 pub(crate) mod schemas;
 pub(crate) mod session;
 pub mod source;
-mod tiering;
+pub(crate) mod tiering;

@@ -17,7 +17,7 @@ use protocol::api::{
 use protocol::batch::RecordBatch;
 use protocol::levels::{
     COPIED_TRANSACTIONS_LEVEL, COPIES_LEVEL, QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL, REGISTRY_LEVEL,
-    TIERING_LEVEL,
+    TIER_MANIFESTS_LEVEL, TIERING_LEVEL,
 };
 use reqwest::Method;
 use serde::Deserialize;
@@ -158,6 +158,11 @@ impl RemoteCluster {
         }
         let call = Call::get(format!("/v1/tiering?topic={topic}"));
         Ok(self.retry(|| self.client.call(&call)).await?.json::<Tiering>()?.has_location)
+    }
+
+    /// Returns whether the tier location describes its records.
+    pub(crate) fn has_tier_manifests(&self) -> bool {
+        self.feature_level.load(Ordering::Relaxed) >= TIER_MANIFESTS_LEVEL
     }
 
     /// Retries an idempotent request after transient errors, until the retry timeout expires.

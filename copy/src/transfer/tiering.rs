@@ -1,4 +1,4 @@
-//! Chooses the tier settings of a copy.
+//! Chooses the tier settings of a copy, and finds the tiered records that a target has lost.
 //!
 //! | source     | target                    | the copy gets             |
 //! |------------|---------------------------|---------------------------|
@@ -9,10 +9,14 @@
 //! A copy never disables tiering, because that would delete the records that only the location has.
 //! Applying the result and choosing again gives the same result, so a running mirror settles.
 
+use super::compare;
+use super::log::Log;
 use super::remote::RemoteCluster;
 use super::source::SourceTopic;
 use crate::error::{Error, ErrorKind};
+use client::Call;
 use protocol::api::InventoryTopic;
+use serde::Deserialize;
 use server_core::metadata::Settings;
 use server_core::metadata::settings::TIER_SETTINGS;
 use std::collections::BTreeMap;
@@ -45,6 +49,65 @@ pub(super) async fn fit_to_target(
     Ok(Vec::from_iter(is_source_tiered.then(|| {
         format!("! topic {name} is not tiered, so all its records stay on disk; the target needs --tier-location and a finalized upgrade")
     })))
+}
+
+/// The part of `GET /v1/tiering` that tells which offsets are lost.
+#[derive(Deserialize)]
+struct Losses {
+    nodes: Vec<NodeLosses>,
+}
+
+#[derive(Deserialize)]
+struct NodeLosses {
+    partitions: Vec<PartitionLosses>,
+}
+
+#[derive(Deserialize)]
+struct PartitionLosses {
+    partition: usize,
+    unreadable: Vec<LostOffsets>,
+    #[serde(default)]
+    discarded: Vec<LostOffsets>,
+}
+
+#[derive(Deserialize)]
+struct LostOffsets {
+    first_offset: u64,
+    last_offset: u64,
+}
+
+/// Fails if `logs` have records that the existing topic has lost in its tier. A copy only appends,
+/// so it cannot put them back.
+pub(crate) async fn check_no_losses(
+    target: &RemoteCluster,
+    source: &SourceTopic,
+    logs: &[impl Log],
+    existing: &InventoryTopic,
+) -> Result<(), Error> {
+    if !existing.config.as_ref().is_some_and(|it| Settings::of(it.clone()).is_tiered()) {
+        return Ok(());
+    }
+    let call = Call::get(format!("/v1/tiering?topic={}", source.name));
+    let losses: Losses = target.retry(|| target.client().call(&call)).await?.json()?;
+    for partition in losses.nodes.into_iter().flat_map(|node| node.partitions) {
+        let Some(log) = logs.get(partition.partition) else { continue };
+        for lost in partition.unreadable.iter().chain(&partition.discarded) {
+            let LostOffsets { first_offset: first, last_offset: last } = *lost;
+            let is_saved =
+                compare::first_offset(log, first..last.saturating_add(1)).await?.is_some();
+            log.release();
+            if is_saved {
+                let name = log.name();
+                let message = format!(
+                    "{name} has lost offsets {first} to {last} in its tier, and a restore cannot put \
+                     records back into the middle of a partition"
+                );
+                let hint = format!("restore them beside it with --topic {} --as NEW", source.name);
+                return Err(Error::new(ErrorKind::Conflict, message).hint(hint));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn is_tier_setting(name: &str) -> bool {

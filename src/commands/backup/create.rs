@@ -30,6 +30,9 @@ pub(crate) struct CreateArgs {
     /// Read and write every file again, which replaces damaged ones
     #[arg(long)]
     full: bool,
+    /// Leave out the records of tiered topics; a restore reads them from the tier location
+    #[arg(long)]
+    without_tiered_records: bool,
 }
 
 /// Data that is backed up only with `--include`.
@@ -50,6 +53,7 @@ pub(super) async fn run(
         topics: args.topics.clone(),
         include_users: args.include.contains(&OptionalBackupContent::Users),
         full: args.full,
+        without_tiered_records: args.without_tiered_records,
         keep: args.keep,
     };
     let summary = backup::create(client, &storage, &options, &OutputReporter::new(output)).await?;

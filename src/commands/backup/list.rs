@@ -7,7 +7,8 @@ use crate::cli::output::Output;
 use crate::cli::size::Size;
 use crate::cli::table::Table;
 use clap::Args;
-use copy::backup;
+use copy::backup::{self, BackupListEntry};
+use jiff::Timestamp;
 
 /// Flags of `ottla backup list`.
 #[derive(Debug, Args)]
@@ -25,6 +26,9 @@ pub(super) async fn run(args: &ListArgs, output: &mut Output) -> Result<Exit, Fa
         for entry in entries {
             let complete = match (entry.is_complete, &entry.selection, entry.omitted.first()) {
                 _ if entry.error.is_some() => "no, unreadable".to_owned(),
+                (true, None, _) if entry.without_tiered_records => {
+                    "yes, with the tier location".to_owned()
+                }
                 (true, None, _) => "yes".to_owned(),
                 (true, Some(pattern), _) => format!("yes, for --topics {pattern}"),
                 (false, _, Some(first)) => format!("no, missing {first}"),
@@ -34,7 +38,24 @@ pub(super) async fn run(args: &ListArgs, output: &mut Output) -> Result<Exit, Fa
             let size = Size(entry.bytes).to_string();
             table.row([entry.snapshot.clone(), topics, size, complete]);
         }
-        table.render()
+        let states = entries.iter().filter_map(format_tiered_topics);
+        [table.render()].into_iter().chain(states).collect::<Vec<_>>().join("\n\n")
     })?;
     Ok(Exit::Done)
+}
+
+fn format_tiered_topics(entry: &BackupListEntry) -> Option<String> {
+    let topics = entry.tiered_topics.as_ref().filter(|topics| !topics.is_empty())?;
+    let mut table = Table::new(["TOPIC", "PARTITIONS", "SIZE", "UPDATED"]).right_align([1, 2]);
+    for topic in topics {
+        let updated = Timestamp::from_millisecond(topic.updated_ms).unwrap_or_default();
+        table.row([
+            topic.topic.clone(),
+            topic.end_offsets.len().to_string(),
+            Size(topic.bytes).to_string(),
+            updated.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+        ]);
+    }
+    let kind = if entry.snapshot.contains('.') { "Abandoned histories" } else { "Tiered topics" };
+    Some(format!("{kind} in {}:\n{}", entry.snapshot, table.render()))
 }

@@ -17,7 +17,11 @@ pub(super) struct Location {
 impl Location {
     /// Opens the location. A missing directory is created if `create` is set.
     pub(super) fn open(&self, create: bool) -> Result<Storage, Failure> {
-        let opened = Storage::open(&self.place, create, || Box::new(Wait::begin("S3")));
-        opened.map_err(|error| copy::Error::from(error).into())
+        open(&self.place, create)
     }
+}
+
+pub(super) fn open(place: &str, create: bool) -> Result<Storage, Failure> {
+    let opened = Storage::open(place, create, || Box::new(Wait::begin("S3")));
+    opened.map_err(|error| copy::Error::from(error).into())
 }

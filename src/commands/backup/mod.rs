@@ -19,12 +19,13 @@ use client::Client;
 pub(crate) enum BackupCommand {
     /// Back up a cluster incrementally, reusing the files of the previous backup
     Create(create::CreateArgs),
-    /// List the backups in a directory or bucket
+    /// List the backups in a directory or bucket, or the topics in a tier location
     #[command(visible_alias = "ls")]
     List(list::ListArgs),
     /// Check that a backup is complete and that all its files are intact
     Verify(verify::VerifyArgs),
-    /// Restore topics, records with their offsets, and consumer groups into a cluster
+    /// Restore topics, records with their offsets, and consumer groups from a backup or a tier
+    /// location
     Restore(restore::RestoreArgs),
 }
 

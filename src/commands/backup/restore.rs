@@ -1,6 +1,6 @@
 //! `ottla backup restore`: restores a backup into a cluster.
 
-use super::location::Location;
+use super::location::{self, Location};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -21,9 +21,13 @@ use protocol::timestamp;
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     location: Location,
-    /// The backup to restore [default: the newest complete one]
+    /// The backup, or the state of a tier location, to restore [default: the newest complete one]
     #[arg(long, value_name = "NAME")]
     snapshot: Option<String>,
+    /// The tier location with the records that `backup create --without-tiered-records` has left
+    /// out
+    #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
+    tier_location: Option<String>,
     /// Restore only this topic, with its queues and consumer group offsets; repeatable
     #[arg(long, value_name = "NAME", value_parser = topic::parse_name)]
     topic: Vec<TopicName>,
@@ -61,8 +65,10 @@ pub(crate) struct RestoreArgs {
 }
 
 impl RestoreArgs {
-    fn options(&self) -> RestoreOptions {
-        RestoreOptions {
+    fn options(&self) -> Result<RestoreOptions, Failure> {
+        let tier_location = self.tier_location.as_deref().map(|it| location::open(it, false));
+        Ok(RestoreOptions {
+            tier_location: tier_location.transpose()?,
             snapshot: self.snapshot.clone(),
             topics: self.topic.clone(),
             new_name: self.new_name.clone(),
@@ -74,7 +80,7 @@ impl RestoreArgs {
             skip_verify: self.skip_verify,
             dry_run: self.dry_run,
             session: self.session.options(),
-        }
+        })
     }
 }
 
@@ -90,7 +96,7 @@ pub(super) async fn run(
     let storage = args.location.open(false)?;
     let reporter = OutputReporter::new(output);
     let stop = stop_copy(ErrorKind::Interrupted);
-    match backup::restore(&storage, client, &args.options(), &reporter, stop).await? {
+    match backup::restore(&storage, client, &args.options()?, &reporter, stop).await? {
         RestoreOutcome::Restored(summary) => output.done(&summary, format_summary)?,
         RestoreOutcome::Planned(dry_run) => output.result(&dry_run, format_dry_run)?,
     }

@@ -8,6 +8,7 @@ use client::{Call, Client};
 use protocol::TopicName;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 /// Flags of `ottla topic discard`.
 #[derive(Debug, clap::Args)]
@@ -28,6 +29,9 @@ pub(crate) struct DiscardArgs {
     /// An offset that cannot be read
     #[arg(long, short, value_name = "N", allow_negative_numbers = true)]
     offset: u64,
+    /// Also discard offsets that may still exist, such as those of an archived object
+    #[arg(long)]
+    force: bool,
     /// Skip the confirmation prompt, which appears only on a terminal
     #[arg(long, short)]
     yes: bool,
@@ -45,15 +49,20 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let DiscardArgs { name, partition, offset, yes } = args;
+    let DiscardArgs { name, partition, offset, force, yes } = args;
     super::check_partition_exists(client, &name, partition).await?;
     let question = format!(
         "Permanently give up the unreadable records of {name} partition {partition} around offset {offset}?"
     );
     output.confirm(yes, &question).await?;
     let path = format!("/v1/topics/{name}/partitions/{partition}/discard");
-    let call =
-        Call::new(Method::POST, path).json(&serde_json::json!({ "offset": offset })).repeatable();
+    // A broker of an earlier release rejects the unknown field.
+    let body = if force {
+        json!({ "offset": offset, "force": true })
+    } else {
+        json!({ "offset": offset })
+    };
+    let call = Call::new(Method::POST, path).json(&body).repeatable();
     let discarded: Discarded =
         output.with_spinner("discarding", client.call(&call)).await?.json()?;
     output.done(&discarded, |Discarded { first_offset, last_offset }| {

@@ -1,0 +1,249 @@
+//! Presents the tiered topics in a location as those of a backup, so that the same restore reads
+//! both. Nothing here writes to the location.
+
+use super::snapshot::{SavedFile, SavedPartition, SavedTopic, SavedTransactions, Snapshot};
+use super::tier_catalog::{CONCURRENT_READS_MAX, Catalog, StoredTopic};
+use crate::declaration::TopicDeclaration;
+use crate::error::{Error, ErrorKind};
+use bucket::Storage;
+use client::TopicName;
+use futures::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+use server_core::tasks::blocking;
+use server_core::tier::{CommittedBatches, Manifest, Object, Tier};
+use std::ops::Range;
+
+/// The maximum number of objects that are searched for damage at a time. Each is in memory.
+const CONCURRENT_OBJECTS_MAX: usize = 4;
+
+/// Reads the topics of one state of a location.
+pub(super) struct TierSource<'a> {
+    pub(super) storage: &'a Storage,
+    /// The topics to read; an empty list selects all.
+    pub(super) topics: &'a [TopicName],
+    /// Whether damaged blocks become gaps, which takes a further read of every object.
+    pub(super) skips_damage: bool,
+}
+
+/// Offsets whose records the location lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Gap {
+    /// The first of them.
+    pub first_offset: u64,
+    /// The last of them.
+    pub last_offset: u64,
+    /// Why they are missing.
+    pub reason: String,
+}
+
+impl Gap {
+    fn new(offsets: &Range<u64>, reason: String) -> Self {
+        Self { first_offset: offsets.start, last_offset: offsets.end.saturating_sub(1), reason }
+    }
+
+    pub(super) fn contains(&self, offset: u64) -> bool {
+        (self.first_offset..=self.last_offset).contains(&offset)
+    }
+
+    pub(super) fn describe(&self) -> String {
+        format!(
+            "offsets {} to {} are missing: {}",
+            self.first_offset, self.last_offset, self.reason
+        )
+    }
+}
+
+impl TierSource<'_> {
+    /// Returns a state of the location as a backup.
+    pub(super) async fn snapshot(
+        &self,
+        catalog: &Catalog,
+        depth: usize,
+    ) -> Result<Snapshot, Error> {
+        let name = catalog.name(depth);
+        if depth >= catalog.depth() {
+            let message = format!("{} has no state {name}", self.storage.name());
+            return Err(Error::new(ErrorKind::NotFound, message));
+        }
+        let mut snapshot = Snapshot::new(catalog.cluster, None);
+        snapshot.begun = name;
+        snapshot.omitted.extend(catalog.undescribed.iter().filter(|_| depth == 0).map(
+            |directory| {
+                format!(
+                    "{directory}: no manifest describes its objects, which needs feature level 6"
+                )
+            },
+        ));
+        for (name, topic) in catalog.topics(depth).filter(|(name, _)| self.selects(name)) {
+            self.add_topic(&mut snapshot, name, topic).await?;
+        }
+        snapshot.is_complete = snapshot.omitted.is_empty();
+        Ok(snapshot)
+    }
+
+    /// Gives a backup the records of the tiered topics, which it has left to the location.
+    pub(super) async fn complete(&self, backup: &mut Snapshot) -> Result<(), Error> {
+        let catalog = Catalog::read(self.storage, backup.cluster_id).await?;
+        let mut missing = backup.topics.clone();
+        missing.retain(|name, topic| topic.is_in_location && self.selects(name));
+        for (name, topic) in catalog.topics(0).filter(|(name, _)| self.selects(name)) {
+            // A topic of the backup keeps its name, because the offsets of its groups belong to it.
+            let is_wanted = match backup.topics.get(name) {
+                Some(saved) => saved.is_in_location && saved.id == topic.id,
+                None => backup.selection.is_none(),
+            };
+            if is_wanted {
+                missing.remove(name);
+                self.add_topic(backup, name, topic).await?;
+            }
+        }
+        for (name, topic) in missing {
+            backup.omitted.push(format!(
+                "topic {name}: the tier location does not have it; it may have been deleted since"
+            ));
+            let empty = SavedPartition { gaps: Some(Vec::new()), ..SavedPartition::default() };
+            let partitions = vec![empty; topic.partitions.len()];
+            backup.topics.insert(name, SavedTopic { partitions, ..topic });
+        }
+        backup.is_complete &= backup.omitted.is_empty();
+        Ok(())
+    }
+
+    pub(super) fn selects(&self, name: &str) -> bool {
+        self.topics.is_empty() || self.topics.iter().any(|it| it.as_str() == name)
+    }
+
+    async fn add_topic(
+        &self,
+        snapshot: &mut Snapshot,
+        name: &str,
+        topic: &StoredTopic,
+    ) -> Result<(), Error> {
+        let definition = &topic.newest.topic;
+        let mut partitions = Vec::new();
+        for number in 0..definition.partitions {
+            let mut omissions = Vec::new();
+            let manifest = topic.partitions.get(&number).cloned();
+            let manifest = manifest.filter(|it| !it.as_ref().is_ok_and(|it| !it.tier.is_active));
+            let mut partition = match manifest.unwrap_or_else(|| Err("it has no manifest".into())) {
+                Ok(manifest) => self.partition(&manifest, &mut omissions).await?,
+                Err(reason) => {
+                    omissions.push(reason);
+                    SavedPartition { gaps: Some(Vec::new()), ..SavedPartition::default() }
+                }
+            };
+            partition.is_complete = omissions.is_empty();
+            partition.offsets_end = snapshot.partition(name, number).and_then(|it| it.offsets_end);
+            omissions.into_iter().for_each(|it| snapshot.omit(format!("{name}-{number}: {it}")));
+            partitions.push(partition);
+        }
+        let declared = TopicDeclaration {
+            partitions: definition.partitions,
+            replication_factor: definition.replication_factor,
+            config: definition.config.clone(),
+        };
+        snapshot.cluster.topics.insert(name.to_owned(), declared);
+        let saved = SavedTopic { id: topic.id, is_in_location: true, partitions };
+        snapshot.topics.insert(name.to_owned(), saved);
+        snapshot.registry_id = snapshot.registry_id.or(topic.newest.registry);
+        Ok(())
+    }
+
+    /// Lists the objects of a partition. `omissions` gets the losses that no operator has accepted.
+    async fn partition(
+        &self,
+        manifest: &Manifest,
+        omissions: &mut Vec<String>,
+    ) -> Result<SavedPartition, Error> {
+        let Manifest { tier, log_start, .. } = manifest;
+        let mut gaps = Vec::new();
+        let listing = self.storage.list(&tier.directory).await?;
+        let mut files = Vec::new();
+        for object in self.objects(tier, *log_start, &mut gaps).await? {
+            let path = tier.path_of(&object);
+            if listing.contains_key(&path) {
+                files.push(SavedFile::of_object(object, path));
+            } else {
+                gaps.push(Gap::new(&object.offsets(), format!("the object {path} does not exist")));
+            }
+        }
+        if self.skips_damage {
+            gaps.extend(self.find_damage(&files).await?);
+        }
+        gaps.retain_mut(|gap| {
+            gap.first_offset = gap.first_offset.max(*log_start);
+            let is_accepted =
+                |it: &Range<u64>| it.start <= gap.first_offset && gap.last_offset < it.end;
+            gap.first_offset <= gap.last_offset && !tier.discarded.iter().any(is_accepted)
+        });
+        omissions.extend(gaps.iter().map(Gap::describe));
+        let discarded = tier.discarded.iter().filter(|it| it.end > *log_start);
+        gaps.extend(discarded.map(|offsets| Gap::new(offsets, "they were discarded".to_owned())));
+        gaps.sort_by_key(|gap| gap.first_offset);
+        // A gap may have had the commit marker of any earlier batch.
+        let gaps_end = gaps.iter().map(|gap| gap.last_offset + 1).max().unwrap_or(0);
+        let unmarked_below = manifest.unmarked_below.max(gaps_end);
+        Ok(SavedPartition {
+            log_start: *log_start,
+            next: tier.end.max(*log_start),
+            leader_epoch: tier.epochs.last().map_or(0, |it| it.epoch),
+            epochs: tier.epochs.clone(),
+            transactions: Some(SavedTransactions {
+                unmarked_below,
+                ..SavedTransactions::default()
+            }),
+            files,
+            gaps: Some(gaps),
+            ..SavedPartition::default()
+        })
+    }
+
+    /// Returns the objects that end after `log_start`, with those of the pages.
+    async fn objects(
+        &self,
+        tier: &Tier,
+        log_start: u64,
+        gaps: &mut Vec<Gap>,
+    ) -> Result<Vec<Object>, Error> {
+        let reads = stream::iter(tier.objects_from(log_start)).map(|entry| async move {
+            if entry.page.is_none() {
+                return Ok((entry, Some(vec![*entry])));
+            }
+            match self.storage.read(&tier.path_of(entry)).await.map_err(Error::from) {
+                Err(error) if error.kind == ErrorKind::NotFound => Ok((entry, None)),
+                contents => contents.map(|contents| (entry, entry.objects_of_page(&contents))),
+            }
+        });
+        let mut reads = reads.buffered(CONCURRENT_READS_MAX);
+        let mut objects = Vec::new();
+        while let Some((entry, listed)) = reads.try_next().await? {
+            if listed.is_none() {
+                let reason = format!("the page {} is missing or damaged", tier.path_of(entry));
+                gaps.push(Gap::new(&entry.offsets(), reason));
+            }
+            let listed = listed.into_iter().flatten();
+            objects.extend(listed.filter(|it| it.name.next > log_start && tier.needs(it)));
+        }
+        Ok(objects)
+    }
+
+    async fn find_damage(&self, files: &[SavedFile]) -> Result<Vec<Gap>, Error> {
+        let objects = files.iter().filter_map(|file| Some((file.object?, file.name.as_ref()?)));
+        let reads = stream::iter(objects).map(|(object, path)| async move {
+            let damaged = read_object(self.storage, path, object).await?.damaged;
+            let gap = |offsets| Gap::new(offsets, format!("the object {path} is damaged"));
+            Ok::<_, Error>(damaged.iter().map(gap).collect::<Vec<_>>())
+        });
+        reads.buffered(CONCURRENT_OBJECTS_MAX).try_concat().await
+    }
+}
+
+pub(super) async fn read_object(
+    storage: &Storage,
+    path: &str,
+    object: Object,
+) -> Result<CommittedBatches, Error> {
+    let contents = storage.read(path).await?;
+    let batches = blocking(move || object.committed_batches(&contents)).await;
+    batches.map_err(|error| Error::new(ErrorKind::Other, error.to_string()))
+}
