@@ -48,7 +48,7 @@ pub use breakage::{InfraFault, RepairAction, links_of};
 pub use coverage::Coverage;
 pub use entropy::set_wall_clock_offset;
 pub use fault_table::draw_weighted;
-pub use machine::{CYCLE_MS_MAX, Machine, ProcessResources, StoreSizes, Termination};
+pub use machine::{CYCLE_MS_MAX, DiskCopy, Machine, ProcessResources, StoreSizes, Termination};
 pub use options::{Format, Options};
 pub use propagation::{DisturbedMessages, Propagation};
 pub use runner::{Run, Simulation, Summary};

@@ -59,6 +59,9 @@ pub struct ProcessResources {
     pub since: Instant,
 }
 
+/// The disks of a machine that it does not use at the moment.
+pub struct DiskCopy(FaultyDisk);
+
 /// A simulated machine that runs one node.
 pub struct Machine {
     /// The node that runs on it.
@@ -165,6 +168,29 @@ impl Machine {
         // from the copy.
         fs::remove_dir_all(&dir).unwrap();
         fs::rename(self.snapshot_dir(), dir).unwrap();
+    }
+
+    /// Copies the disks of a machine that has lost power. It can have one copy at a time.
+    pub fn copy_disks(&mut self) -> DiskCopy {
+        let original = self.disk.clone();
+        self.disk = original.power_cut();
+        copy_dir(&self.dir(), &self.copy_dir());
+        DiskCopy(original.power_cut())
+    }
+
+    /// Exchanges the disks of a machine without a process for their copy.
+    pub fn swap_disks(&mut self, copy: &mut DiskCopy) {
+        std::mem::swap(&mut self.disk, &mut copy.0);
+        let aside = self.copy_dir().with_extension("aside");
+        for (from, to) in
+            [(self.dir(), aside.clone()), (self.copy_dir(), self.dir()), (aside, self.copy_dir())]
+        {
+            fs::rename(from, to).unwrap();
+        }
+    }
+
+    fn copy_dir(&self) -> PathBuf {
+        PathBuf::from(format!("copy-{}", self.id))
     }
 
     /// In two of three calls, makes the disk stop partway through its next operations and waits for

@@ -155,6 +155,10 @@ impl Bucket {
         self.contents.lock().requests
     }
 
+    pub fn objects(&self) -> BTreeMap<String, Bytes> {
+        self.contents.lock().objects.clone()
+    }
+
     /// Returns the path and size of every object that holds records.
     pub fn record_objects(&self) -> Vec<(String, u64)> {
         let mut objects = self.contents.lock().below("");
@@ -229,6 +233,19 @@ impl ObjectStore for Connection {
         // The interface promises no order.
         async move { Ok(self.list_all(directory).await?.into_iter().rev().take(count_max).collect()) }
             .boxed()
+    }
+
+    fn list_after<'a>(
+        &'a self,
+        directory: &'a str,
+        after: &'a str,
+        count_max: usize,
+    ) -> StoreResult<'a, Vec<(String, u64)>> {
+        let listing = async move {
+            let objects = self.list_all(directory).await?.into_iter();
+            Ok(objects.filter(|(path, _)| path.as_str() > after).take(count_max).collect())
+        };
+        listing.boxed()
     }
 
     fn directories<'a>(&'a self, directory: &'a str) -> StoreResult<'a, Vec<String>> {

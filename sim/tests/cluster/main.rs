@@ -13,6 +13,7 @@
 //!     ├── queue_drill ── failures while a record of a queue is in a particular state
 //!     ├── tiering ─ faults of the bucket, evictions and sweeps
 //!     ├── tier_drill ── failures between the upload of a record and its download
+//!     ├── disasters ── a clone on the same bucket, and the loss of all disks
 //!     ├── bucket ── the object store of tiered storage
 //!     ├── history ─ checks what the clients saw
 //!     ├── outside ─ how clients and attackers reach the nodes

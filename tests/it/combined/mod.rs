@@ -17,6 +17,7 @@ mod checks;
 mod consumers;
 mod copier;
 mod copies;
+mod disasters;
 mod model;
 mod operations;
 mod queue;
@@ -266,5 +267,8 @@ impl World {
         self.check_sizes().await;
         self.check().await;
         self.read_everything(self.source_subject()).await;
+        if self.has(Feature::Tiering) {
+            Box::pin(self.lose_all_disks()).await;
+        }
     }
 }

@@ -198,8 +198,12 @@ impl World {
         for node in nodes {
             cluster.start_node(*node);
         }
-        cluster.wait_until_healthy().await;
-        cluster.wait_until_in_sync(OUTPUT.0).await;
+        self.await_restart().await;
+    }
+
+    pub async fn await_restart(&mut self) {
+        self.source.cluster.wait_until_healthy().await;
+        self.source.cluster.wait_until_in_sync(OUTPUT.0).await;
         self.reconnect_producers().await;
         self.sessions.clear();
     }

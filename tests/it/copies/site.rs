@@ -239,9 +239,9 @@ impl Site {
         .await
     }
 
-    /// Permanently kills nodes 2 and 3, and recovers the cluster from node 1, which must be down.
-    pub async fn recover(&mut self) {
-        let id = self.get("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
+    /// Permanently kills nodes 2 and 3, and recovers the metadata from node 1, which must be down.
+    pub async fn recover_metadata(&mut self) -> String {
+        let id = self.cluster_id().await;
         let data = self.cluster.nodes[0].data.display();
         let metadata =
             self.command(&format!("recover metadata --data {data} --lost 2,3 --cluster {id}"));
@@ -249,6 +249,12 @@ impl Site {
         self.cluster.kill(2);
         assert_eq!(CommandOutput::capture(metadata).await.code, 0);
         self.cluster.start_node(0);
+        id
+    }
+
+    /// Recovers the metadata in that way, and then the partitions.
+    pub async fn recover(&mut self) {
+        let id = self.recover_metadata().await;
         let apply = format!("recover apply --cluster {id}");
         eventually("the partitions are recovered", async || {
             (self.run(&apply).await.code == 0).then_some(())

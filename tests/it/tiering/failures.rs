@@ -1,6 +1,6 @@
 //! A location that is down, and objects that are missing or damaged.
 
-use super::{EVICTING, Tiered};
+use super::{EVICTING, ONE_OBJECT_EACH, Tiered};
 use crate::harness::eventually;
 use serde_json::{Value, json};
 use std::fs;
@@ -92,6 +92,57 @@ async fn an_object_that_is_lost_before_its_eviction_is_uploaded_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_object_that_is_damaged_before_its_index_is_uploaded_again() {
+    let tiered = Tiered::start(1, "segment").await;
+    let site = &tiered.site;
+    site.run_ok(&format!("topic create t -p 1 -c remote.storage.enable=true {SMALL_OBJECTS}"))
+        .await;
+    site.fill_segments(3).await;
+    tiered.wait_for(|status| status["remote_end_offset"].as_u64() >= Some(2)).await;
+    let object = &tiered.objects()[1];
+    let mut damaged = fs::read(object).unwrap();
+    damaged[4096..8192].fill(0);
+    fs::write(object, &damaged).unwrap();
+    site.run_ok("topic alter t -c local.retention.ms=1").await;
+    tiered.wait_for_eviction(3).await;
+    let mut copies = tiered.objects().into_iter().filter(|it| super::offsets_of(it).contains(&1));
+    assert!(copies.any(|it| it != *object), "the only intact copy was evicted");
+    assert_eq!(site.offsets_of_t().await, [0, 1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_that_can_be_neither_read_nor_deleted_is_reported() {
+    let tiered = Tiered::start(1, "segment").await;
+    let site = &tiered.site;
+    site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH} {SMALL_OBJECTS}")).await;
+    site.fill_segments(3).await;
+    tiered.wait_for_eviction(3).await;
+    // Like an archived object, a directory fails without showing that the records are lost.
+    let object = tiered.objects().remove(1);
+    let blocker = object.with_extension("blocker");
+    fs::create_dir_all(blocker.join("child")).unwrap();
+    fs::remove_file(&object).unwrap();
+    fs::rename(blocker, &object).unwrap();
+    let name = object.file_name().unwrap().to_str().unwrap();
+    eventually("a read names the object", async || {
+        let message = tiered.failed_read(1).await;
+        (message.contains(name) && !message.contains("is missing")).then_some(())
+    })
+    .await;
+    site.wait_for_health("reasons", name).await;
+    let discard = "topic discard t -p 0 --offset 1";
+    site.run_failing(discard, 5, "may still exist").await;
+    site.run_ok(&format!("{discard} --force")).await;
+    assert_eq!(site.offsets_of_t().await, [0, 2]);
+
+    site.wait_for_health("reasons", "cannot delete unused objects").await;
+    assert!(site.metric(0, "ottla_tier_undeleted_bytes").await > 0);
+    fs::remove_dir_all(&object).unwrap();
+    site.cluster.wait_until_healthy().await;
+    assert!(site.run_ok("events").await.result.to_string().contains("were discarded"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_keeps_the_objects_that_its_survivor_does_not_know() {
     let mut tiered = Tiered::start(3, "segment").await;
     tiered.site.run_ok(&format!("topic create t -p 1 {EVICTING} {SMALL_OBJECTS}")).await;
@@ -101,18 +152,42 @@ async fn a_recovery_keeps_the_objects_that_its_survivor_does_not_know() {
     tiered.site.cluster.kill(0);
     tiered.site.fill_segments(3).await;
     tiered.wait_for_eviction(5).await;
+    let first = tiered.objects().remove(0);
     let only_copy = tiered
         .objects()
         .into_iter()
         .find(|it| it.to_str().unwrap().contains("/00000000000000000004."))
         .unwrap();
-    tiered.site.recover().await;
-    tiered.site.fill_segments(8).await;
+    tiered.wait_until_restorable(6).await;
+    let id = tiered.site.cluster_id().await;
+    tiered.site.recover_metadata().await;
+    let site = &tiered.site;
+    let apply = format!("recover apply --cluster {id}");
+    let plan = eventually("there is a plan", async || {
+        Some(site.run("recover plan").await).filter(|it| it.code == 0)
+    })
+    .await;
+    let stored = &plan.result["stored"][0];
+    assert_eq!(
+        (&stored["survivor_end_offset"], &stored["stored_end_offset"]),
+        (&json!(3), &json!(6))
+    );
+    site.run_failing(&apply, 5, "new records would reuse those offsets").await;
+    site.run_ok(&format!("{apply} --reuse-offsets")).await;
+    site.run_ok(&format!("recover tier --cluster {id}")).await;
+    site.cluster.wait_until_healthy().await;
+
+    let location = tiered.location.display();
+    tiered.wait_for(|status| status["abandoned_histories"] == 1).await;
+    site.run_ok(&format!("backup restore {location} --snapshot {id}.1 --topic t --as lost")).await;
+    assert_eq!(site.partition("lost", 0).await.records.len(), 6);
+    site.run_ok("topic delete lost").await;
+
+    site.fill_segments(8).await;
     tiered.wait_for_eviction(8).await;
-    let first = tiered.objects().remove(0);
-    tiered.site.call("POST /v1/topics/t/partitions/0/trim", json!({"offset": 1})).await;
+    site.call("POST /v1/topics/t/partitions/0/trim", json!({"offset": 7})).await;
     eventually("a sweep has removed the trimmed object", async || (!first.exists()).then_some(()))
         .await;
     assert!(only_copy.exists());
-    assert!(tiered.site.offsets_of_t().await.into_iter().take(8).eq(1..9));
+    assert!(site.offsets_of_t().await.into_iter().eq(7..11));
 }

@@ -83,6 +83,11 @@ impl Cluster {
         if needs_segments && self.engine != EngineKind::Segment {
             return;
         }
+        // Generations keep passing through the journal. A disk that loses some of its records then
+        // leaves a damaged journal, with which the node rightly refuses to start.
+        if drill == Drill::LyingDisk && self.topology.bucket.is_some() {
+            return;
+        }
         let node = *self.topology.nodes.choose(&mut self.rng).unwrap();
         self.trace.record_node_event(node, format!("drill: {name}"));
         self.coverage.record(name, &[State::Calm.name()]);

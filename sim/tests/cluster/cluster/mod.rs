@@ -1,6 +1,7 @@
 //! The simulated cluster: runs the nodes, injects and repairs faults, and checks that the cluster
 //! recovers.
 
+mod disasters;
 mod drill;
 mod operation;
 mod queue_drill;

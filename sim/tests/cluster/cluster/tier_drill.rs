@@ -1,7 +1,7 @@
 //! Tiering drills: failures at particular points between the upload of a record and its download.
 //!
 //! Every drill ends with a power cut of all machines, which empties the caches, and reads the whole
-//! partition.
+//! partition. It then checks that the bucket alone has the same records, as if all disks were lost.
 
 use super::{CHANGE_TIMEOUT, Cluster};
 use crate::bucket::BucketFault;
@@ -49,11 +49,19 @@ pub enum TierDrill {
     SlowSweep,
     /// A read of a missing object fails with an error that clients retry.
     MissingObject,
+    /// A cluster that starts from earlier copies of the disks changes nothing in the bucket.
+    Clone,
 }
 
 impl TierDrill {
-    const ALL: [Self; 5] =
-        [Self::Outage, Self::NewReplica, Self::LateAbort, Self::SlowSweep, Self::MissingObject];
+    const ALL: [Self; 6] = [
+        Self::Outage,
+        Self::NewReplica,
+        Self::LateAbort,
+        Self::SlowSweep,
+        Self::MissingObject,
+        Self::Clone,
+    ];
 
     const fn name(self) -> &'static str {
         match self {
@@ -62,6 +70,7 @@ impl TierDrill {
             Self::LateAbort => "late-abort",
             Self::SlowSweep => "slow-sweep",
             Self::MissingObject => "missing-object",
+            Self::Clone => "clone",
         }
     }
 
@@ -92,13 +101,16 @@ impl Producer {
         self.client.end(&mut self.session, decision).await.unwrap();
     }
 
-    async fn assert_readable(&mut self) {
+    /// Returns the offsets of the records.
+    async fn assert_readable(&mut self) -> Vec<u64> {
         let mut records = Vec::new();
+        let mut offsets = Vec::new();
         let mut from = 0;
         loop {
             let page = self.client.read_committed(PARTITION, from).await;
             let page = page.expect("evicted records cannot be read");
             records.extend(page.records.iter().map(|(_, id)| *id));
+            offsets.extend(page.records.iter().map(|(offset, _)| *offset));
             if page.next >= page.high_watermark {
                 break;
             }
@@ -106,6 +118,7 @@ impl Producer {
             from = page.next;
         }
         assert_eq!(records, self.committed, "a read differs from the committed records");
+        offsets
     }
 }
 
@@ -142,6 +155,13 @@ impl Cluster {
                 }
             }
             TierDrill::MissingObject => self.read_missing_object(&topic, &reader).await,
+            TierDrill::Clone => {
+                let copies = self.copy_disks();
+                self.settle().await;
+                producer.transact(Decision::Commit).await;
+                self.wait_evicted().await;
+                self.run_clone(copies, &topic).await;
+            }
         }
         self.settle().await;
         producer.transact(Decision::Commit).await;
@@ -149,8 +169,10 @@ impl Cluster {
         self.blackout();
         self.settle().await;
         let downloads = self.bucket().requests().downloads;
-        producer.assert_readable().await;
+        let offsets = producer.assert_readable().await;
         assert!(self.bucket().requests().downloads > downloads, "the read did not use the bucket");
+        let restorable = self.restorable_offsets(&topic, PARTITION.0);
+        assert_eq!(restorable, offsets, "the bucket alone has other records");
         self.delete_topic(&topic).await;
     }
 

@@ -63,7 +63,8 @@ impl Cluster {
             let statuses = self.brokers().map(|(_, broker)| broker.tiering().local_status());
             let partitions: Vec<_> = statuses.flat_map(|status| status.partitions).collect();
             let pending = partitions.iter().find(|it| {
-                it.upload_lag_bytes > 0 || (is_due && it.local_start_offset < it.remote_end_offset)
+                let is_local = it.local_start_offset < it.remote_end_offset || it.unsaved_ms > 0;
+                it.upload_lag_bytes > 0 || (is_due && is_local)
             });
             if pending.is_none() && !partitions.is_empty() {
                 for partition in partitions.into_iter().filter(|it| it.objects > 0) {

@@ -34,6 +34,9 @@ async fn the_tier_status_needs_describe_and_a_discard_needs_delete() {
     assert_eq!(node.send(&bob, discard, json!({"offset": 0})).await.status(), 403);
     node.run("acl allow bob delete --topic t").await;
     assert_eq!(node.send(&bob, discard, json!({"offset": 0})).await.status(), 409);
+    let takeover = "POST /v1/cluster/tier-takeover";
+    let id = node.send_as_admin("GET /v1/cluster", Value::Null).await["cluster_id"].take();
+    assert_eq!(node.send(&bob, takeover, json!({"cluster_id": id})).await.status(), 403);
     eventually("the attempt is audited", async || {
         std::fs::read_to_string(&audit).ok().filter(|text| text.contains(discard))
     })

@@ -1,0 +1,264 @@
+//! Restores from the location alone, and together with a backup that has everything else.
+
+use super::{ONE_OBJECT_EACH, Tiered, files_in, offsets_of, options_at, start_at, with_extension};
+use crate::copies::site::{Site, backup_dir};
+use crate::harness::{Cluster, eventually};
+use serde_json::{Value, json};
+use std::fs;
+use std::path::Path;
+
+/// Enough objects for a page.
+const PAGED_OBJECTS: usize = 70;
+
+impl Site {
+    /// Appends one record to `t-0` for each object.
+    async fn fill_objects(&self, count: usize) {
+        for number in 0..count {
+            self.produce("t", 0, &format!("k={number}")).await;
+            eventually("the record is uploaded", async || {
+                let status = self.tier_status("t", 0).await?;
+                (status["unsaved_ms"] == 0 && status["remote_end_offset"] == self.end_of_t().await)
+                    .then_some(())
+            })
+            .await;
+        }
+    }
+
+    async fn end_of_t(&self) -> u64 {
+        self.get("/v1/topics/t").await["partitions"][0]["high_watermark"].as_u64().unwrap()
+    }
+
+    async fn wait_until_saved(&self) {
+        let end = self.end_of_t().await;
+        eventually("the partition can be restored", async || {
+            (self.tier_status("t", 0).await?["restorable_end_offset"] == end).then_some(())
+        })
+        .await;
+    }
+}
+
+/// Loses a cluster with pages, transactions, a trim and a deleted topic, and restores it.
+async fn restore_after_the_loss_of_all_disks(location: &Path) {
+    let mut source = start_at(location, 1, "segment").await;
+    for topic in ["t", "deleted"] {
+        source.run_ok(&format!("topic create {topic} -p 2 {ONE_OBJECT_EACH}")).await;
+    }
+    source.produce("deleted", 0, "k=v").await;
+    source.fill_objects(PAGED_OBJECTS).await;
+    source.call("DELETE /v1/topics/deleted", Value::Null).await;
+    let mut producer = source.transactional_producer("app").await;
+    for is_committed in [false, true] {
+        producer.produce("t", 0, &["first"]).await;
+        source.produce("t", 0, "k=plain").await;
+        producer.produce("t", 0, &["second"]).await;
+        if is_committed { producer.commit().await } else { producer.abort().await }
+    }
+    source.wait_for_stable_offset(78).await;
+    source.run_ok("topic alter t -c retention.ms=-1").await;
+    source.call("POST /v1/topics/t/partitions/0/trim", json!({"offset": 3})).await;
+    source.produce("t", 0, "k=last").await;
+    source.wait_until_saved().await;
+    let expected = source.topic("t").await.unwrap();
+    producer.produce("t", 0, &["open"]).await;
+    let list = format!("backup list {}", location.display());
+    eventually("the location lists one topic", async || {
+        let listed = source.run_ok(&list).await.result[0]["tiered_topics"].take();
+        (listed.as_array()?.len() == 1 && listed[0]["end_offsets"] == json!([79, 0])).then_some(())
+    })
+    .await;
+    source.cluster.kill(0);
+
+    let (_other, other) = backup_dir();
+    let target = Site::start(1, &["--tier-location", &other]).await;
+    let files = files_in(location);
+    target.run_ok(&format!("backup verify {}", location.display())).await;
+    let restored = target.run_ok(&format!("backup restore {}", location.display())).await;
+    assert!(restored.plan_contains("t-0: from offset 3, ends at offset 79"), "{restored:?}");
+    assert_eq!(restored.result["tiered_partitions"][0]["gaps"], json!([]));
+    assert_eq!(target.topic("t").await.unwrap().content(), expected.content());
+    assert!(target.topic("deleted").await.is_none());
+    assert_eq!(files_in(location), files);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_alone_restores_the_tiered_topics() {
+    let (parent, _) = backup_dir();
+    let location = parent.path().join("tier");
+    restore_after_the_loss_of_all_disks(&location).await;
+    assert!(!with_extension(&location, "list").is_empty(), "no page was written");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the S3 server of tests/clients/with-s3"]
+async fn a_bucket_alone_restores_the_tiered_topics() {
+    let endpoint = std::env::var("AWS_ENDPOINT_URL").unwrap();
+    assert!(
+        endpoint.starts_with("http://127.0.0.1:") && std::env::var("AWS_ACCESS_KEY_ID").is_ok()
+    );
+    let location = format!("{}/restore", std::env::var("TEST_BUCKET").unwrap());
+    restore_after_the_loss_of_all_disks(Path::new(&location)).await;
+
+    // A sweep continues the listing of a long list where the last one has ended.
+    let objects = bucket::Objects::open(&location, bucket::environment()).unwrap();
+    for name in ["c", "a", "d", "b"] {
+        objects.put(&format!("listed/{name}"), vec!["x".into()]).await.unwrap();
+    }
+    let listed = objects.list_after("listed", "listed/a", 2).await.unwrap();
+    assert_eq!(listed, [("listed/b".to_owned(), 1), ("listed/c".to_owned(), 1)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pages_are_read_swept_and_trimmed_like_their_objects() {
+    let mut tiered = Tiered::start(1, "segment").await;
+    tiered.site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    tiered.site.fill_objects(PAGED_OBJECTS).await;
+    let pages = || with_extension(&tiered.location, "list");
+    let page = eventually("a page is written", async || pages().pop()).await;
+    let paged = offsets_of(&page);
+    tiered.restart().await;
+    let site = &tiered.site;
+    assert!(site.offsets_of_t().await.into_iter().eq(0..70));
+    assert_eq!(site.get("/v1/topics/t/counts").await["partitions"][0]["records"], 70);
+
+    let lost = paged.start + 5;
+    let object = tiered.objects().into_iter().find(|it| offsets_of(it).start == lost);
+    fs::remove_file(object.unwrap()).unwrap();
+    tiered.wait_for(|status| status["unreadable"][0]["first_offset"] == lost).await;
+    let discarded = site.run_ok(&format!("topic discard t -p 0 --offset {lost}")).await;
+    assert_eq!(discarded.result, json!({"first_offset": lost, "last_offset": lost}));
+
+    site.call("POST /v1/topics/t/partitions/0/trim", json!({"offset": lost - 1})).await;
+    let remaining: Vec<u64> = (lost - 1..70).filter(|offset| *offset != lost).collect();
+    eventually("the page and the trimmed objects are deleted", async || {
+        (!page.exists() && tiered.objects().len() == remaining.len()).then_some(())
+    })
+    .await;
+    assert_eq!(site.offsets_of_t().await, remaining);
+    assert!(site.metric(0, "ottla_tier_deleted_objects_total").await > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_names_its_gaps_and_ends_before_an_incomplete_transaction() {
+    let mut tiered = Tiered::start(1, "segment").await;
+    let site = &tiered.site;
+    site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    site.fill_objects(5).await;
+    // The first transaction commits, but the second one keeps its end local.
+    let mut first = site.transactional_producer("first").await;
+    let mut second = site.transactional_producer("second").await;
+    first.produce("t", 0, &["uploaded"]).await;
+    tiered.wait_for(|status| status["upload_lag_bytes"] != 0).await;
+    second.produce("t", 0, &["open"]).await;
+    first.produce("t", 0, &["local"]).await;
+    first.commit().await;
+    tiered.wait_until_restorable(6).await;
+    tiered.wait_for(|status| status["unsaved_ms"].as_u64() > Some(100)).await;
+    tiered.site.cluster.kill(0);
+    let objects = tiered.objects();
+    fs::remove_file(&objects[1]).unwrap();
+    let mut damaged = fs::read(&objects[3]).unwrap();
+    damaged[7] ^= 1;
+    fs::write(&objects[3], damaged).unwrap();
+
+    let target = Site::start(1, &[]).await;
+    let restore = format!("backup restore {}", tiered.location.display());
+    target.run_failing(&restore, 5, "t-0: offsets 1 to 1 are missing").await;
+    assert!(target.topic("t").await.is_none());
+    let restored = target.run_ok(&format!("{restore} --allow-incomplete")).await;
+    assert!(restored.plan_contains("t-0 ends at offset 5 instead of 6"), "{restored:?}");
+    let partition = &restored.result["tiered_partitions"][0];
+    let gaps = partition["gaps"].as_array().unwrap().iter().map(|gap| gap["first_offset"].clone());
+    assert_eq!(
+        (Vec::from_iter(gaps), &partition["end_offset"]),
+        (vec![json!(1), json!(3)], &json!(5))
+    );
+    assert_eq!(target.offsets_of_t().await, [0, 2, 4]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_without_tiered_records_supplies_the_rest() {
+    let (mut tiered, target) = tokio::join!(Tiered::start(1, "segment"), Site::start(1, &[]));
+    let site = &tiered.site;
+    site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    site.run_ok("topic create plain -p 1").await;
+    site.produce("plain", 0, "k=v").await;
+    site.call("PUT /v1/queues/q", json!({"topics": ["t"]})).await;
+    site.fill_segments(3).await;
+    site.commit("g", "t", 0, 2).await;
+    let (_backups, backups) = backup_dir();
+    let created = site.run_ok(&format!("backup create {backups} --without-tiered-records")).await;
+    assert!(created.result["bytes"].as_u64() < Some(1000), "{created:?}");
+    site.run_ok(&format!("backup verify {backups}")).await;
+    site.fill_segments(2).await;
+    site.wait_until_saved().await;
+    let expected = site.topic("t").await.unwrap();
+    tiered.site.cluster.kill(0);
+
+    let restore = format!("backup restore {backups}");
+    target.run_failing(&restore, 5, "--tier-location").await;
+    target.run_ok(&format!("{restore} --tier-location {}", tiered.location.display())).await;
+    let restored = target.topic("t").await.unwrap();
+    assert_eq!((restored.partitions, restored.groups), (expected.partitions, expected.groups));
+    assert_eq!(target.partition("plain", 0).await.records.len(), 1);
+    assert_eq!(target.get("/v1/queues/q").await["counts"]["ready"], 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_name_schemas_are_not_restored_without_them() {
+    let (tiered, target) = tokio::join!(Tiered::start(1, "segment"), Site::start(1, &[]));
+    let site = &tiered.site;
+    site.call("POST /subjects/t-value/versions", json!({"schema": "\"string\""})).await;
+    site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    site.produce("t", 0, "k=\0\0\0\0\u{1}\u{2}a").await;
+    site.wait_until_saved().await;
+    let restore = format!("backup restore {}", tiered.location.display());
+    target.run_failing(&restore, 5, "records name schemas that the target lacks").await;
+    target.run_ok(&format!("{restore} --without-schemas")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_of_feature_level_5_become_restorable_without_a_new_upload() {
+    let (parent, _) = backup_dir();
+    let location = parent.path().join("tier");
+    let options = options_at(&location, 1, "segment").with_flag("--feature-level", 5);
+    let site = Site { cluster: Cluster::start(options).await };
+    let mut tiered = Tiered { site, location, _parent: parent };
+    tiered.site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    tiered.site.fill_objects(3).await;
+    let objects = tiered.objects();
+    assert_eq!(files_in(&tiered.location).len(), objects.len() + 1, "more than the marker");
+    let target = Site::start(1, &[]).await;
+    let restore = format!("backup restore {}", tiered.location.display());
+    target.run_failing(&restore, 5, "needs feature level 6").await;
+
+    tiered.site.cluster.options = options_at(&tiered.location, 1, "segment");
+    tiered.restart().await;
+    eventually("the upgrade is finalized", async || {
+        (tiered.site.run("cluster finalize").await.code == 0).then_some(())
+    })
+    .await;
+    tiered.wait_until_restorable(3).await;
+    target.run_ok(&restore).await;
+    assert_eq!((target.offsets_of_t().await, tiered.objects()), (vec![0, 1, 2], objects));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_into_the_original_names_the_offsets_that_it_cannot_put_back() {
+    let tiered = Tiered::start(1, "segment").await;
+    let site = &tiered.site;
+    site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    site.fill_objects(3).await;
+    tiered.wait_for_eviction(3).await;
+    let (_backups, backups) = backup_dir();
+    site.run_ok(&format!("backup create {backups}")).await;
+    fs::remove_file(&tiered.objects()[1]).unwrap();
+    tiered.wait_for(|status| status["unreadable"] != json!([])).await;
+    let restore = format!("backup restore {backups} --topic t");
+    site.run_failing(&restore, 5, "t-0 has lost offsets 1 to 1").await;
+    site.run_ok("topic discard t -p 0 --offset 1").await;
+    site.run_failing(&restore, 5, "--topic t --as NEW").await;
+
+    // A backup from after the discard has nothing to put back.
+    site.run_ok(&format!("backup create {backups} --full")).await;
+    site.run_ok(&restore).await;
+}
