@@ -72,6 +72,9 @@ struct State {
     file: Option<Arc<dyn DiskFile>>,
     lap: u64,
     salt: u64,
+    /// Whether the header of the next lap may be on disk although its sync failed. A replay would
+    /// then ignore this lap, so it takes no more bytes.
+    is_lap_superseded: bool,
     /// The file position of the next record.
     position: u64,
     /// The number of the next record.
@@ -159,7 +162,9 @@ impl Journal {
         }
         files.iter().try_for_each(|file| file.check_health())?;
         let mut state = self.state.lock();
-        if !self.ensure_file(&mut state) || state.position + needed + RESERVED_BYTES > self.capacity
+        if !self.ensure_file(&mut state)
+            || state.is_lap_superseded
+            || state.position + needed + RESERVED_BYTES > self.capacity
         {
             return Ok(false);
         }
@@ -316,6 +321,7 @@ impl State {
         }
         let header = JournalHeader { lap: self.lap + 1, salt };
         let file = self.file.as_ref().expect("the journal file exists");
+        self.is_lap_superseded = true;
         file.write_all_at(
             JournalHeader::position(header.lap),
             &mut [IoSlice::new(&header.encode())],
@@ -323,6 +329,7 @@ impl State {
         file.sync_data()?;
         self.lap = header.lap;
         self.salt = header.salt;
+        self.is_lap_superseded = false;
         self.position = RECORDS_POSITION;
         self.next_number = 0;
         self.durable_end = 0;
