@@ -290,6 +290,7 @@ impl<'a> Backup<'a> {
                     log_start: history.ends.log_start_offset,
                     next,
                     is_complete: true,
+                    epochs: history.epochs.clone(),
                     offsets_end: Some(next.min(commits_end)),
                     ..SavedPartition::default()
                 }

@@ -52,11 +52,14 @@ pub struct StoredEnd {
     pub end_offset: u64,
     /// The offsets in between whose records are lost.
     pub gaps: Vec<Gap>,
+    /// The offset below which no transaction is left out.
+    #[serde(skip)]
+    pub(super) stable_end: u64,
 }
 
 impl StoredEnd {
     pub(super) fn lines(&self) -> Vec<String> {
-        let Self { topic, partition, log_start_offset: start, end_offset: end, gaps } = self;
+        let Self { topic, partition, log_start_offset: start, end_offset: end, gaps, .. } = self;
         let range = format!("= {topic}-{partition}: from offset {start}, ends at offset {end}");
         let gaps = gaps.iter().map(|gap| format!("! {topic}-{partition}: {}", gap.describe()));
         [range].into_iter().chain(gaps).collect()
@@ -162,6 +165,7 @@ pub(super) async fn choose(
                     log_start_offset,
                     end_offset,
                     gaps,
+                    stable_end,
                 });
                 continue;
             }

@@ -30,6 +30,7 @@ mod restore;
 mod safe_offsets;
 mod snapshot;
 mod tier_catalog;
+mod tier_merge;
 mod tier_source;
 mod verify;
 mod writer;

@@ -4,6 +4,7 @@ use super::ends::{self, StoredEnd};
 use super::reader::{SavedLog, open_topic};
 use super::safe_offsets::{self, Fallback};
 use super::snapshot::{GroupOffsets, RECORDS_DIR, SavedFile, Snapshot};
+use super::tier_merge;
 use super::tier_source::TierSource;
 use super::verify::{check_files, select_snapshot, topic_names};
 use crate::error::{Error, ErrorKind};
@@ -184,7 +185,9 @@ async fn open_snapshot(
     let name = snapshot.name();
     let mut left_out = snapshot.topics.iter().filter(|(_, topic)| topic.is_in_location);
     match (&options.tier_location, snapshot.without_tiered_records) {
-        (Some(storage), true) => TierSource { storage, ..source }.complete(&mut snapshot).await?,
+        (Some(storage), true) => {
+            tier_merge::merge(&TierSource { storage, ..source }, &mut snapshot).await?;
+        }
         (Some(_), false) => {
             let message = format!("backup {name} was not created with --without-tiered-records");
             return Err(Error::new(ErrorKind::Conflict, message).hint(
@@ -259,7 +262,13 @@ impl<'a> Restore<'a> {
             let offset_topics = self.plan_topics(sources, &mut plan).await?;
             self.plan_readers(storage, offset_topics, ends, &mut plan).await?;
         }
+        self.check_earlier_gaps(&plan).await?;
         plan.lines.extend(plan.stored.iter().flat_map(StoredEnd::lines));
+        if self.options.topics.is_empty() {
+            let omitted = self.snapshot.omitted.iter().map(|omission| format!("! {omission}"));
+            let unlisted: Vec<String> = omitted.filter(|it| !plan.lines.contains(it)).collect();
+            plan.lines.extend(unlisted);
+        }
         if !plan.stored.is_empty() && !self.snapshot.without_tiered_records {
             plan.lines.push(
                 "! a tier location has no group offsets, queues, schemas, ACLs or topics that are not tiered"
@@ -273,14 +282,41 @@ impl<'a> Restore<'a> {
         Ok(plan)
     }
 
+    /// Fails if an earlier restore from a tier location has left a gap whose records exist now.
+    async fn check_earlier_gaps(&self, plan: &Plan<'a>) -> Result<(), Error> {
+        for (TopicPlan { source, .. }, logs) in &plan.topics {
+            let Some(id) = plan.target_ids.get(&source.id).filter(|id| **id != source.id) else {
+                continue;
+            };
+            let existing = self.inventory.topics.iter().find(|topic| topic.id == *id);
+            let held = (0..).zip(logs).take(existing.map_or(0, |topic| topic.partitions.len()));
+            for (number, log) in held.filter(|(_, log)| log.is_in_location()) {
+                let name = log.name();
+                let is_named = |it: &&StoredEnd| format!("{}-{}", it.topic, it.partition) == name;
+                let end = plan.stored.iter().find(is_named).map_or(0, |it| it.stable_end);
+                let copy = RemoteLog::new(self.session.target(), source, *id, number);
+                tiering::check_no_gaps(source, log, &copy, end).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Plans the group offsets and the queues of `offset_topics`.
     async fn plan_readers(
         &self,
         storage: &Storage,
-        offset_topics: Vec<SourceTopic>,
+        mut offset_topics: Vec<SourceTopic>,
         ends: ends::Ends,
         plan: &mut Plan<'a>,
     ) -> Result<(), Error> {
+        for topic in &mut offset_topics {
+            for (number, ends) in (0..).zip(&mut topic.partitions) {
+                let saved = self.snapshot.partition(topic.name.as_str(), number);
+                if let Some((ends, fork)) = ends.as_mut().zip(saved.and_then(|it| it.fork)) {
+                    ends.high_watermark = ends.high_watermark.min(fork);
+                }
+            }
+        }
         let mut fallback = Box::pin(Fallback::find(storage, self.snapshot, &ends.lacking)).await?;
         fallback.offsets.retain(|group, _| !self.options.latest_offsets.contains(group));
         if !offset_topics.is_empty() {

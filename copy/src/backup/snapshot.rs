@@ -145,6 +145,9 @@ pub(super) struct SavedPartition {
     /// The offsets that are lost, if the partition was read from a tier location.
     #[serde(skip)]
     pub(super) gaps: Option<Vec<Gap>>,
+    /// The offset from which the location has other records than the backup's readers have seen.
+    #[serde(skip)]
+    pub(super) fork: Option<u64>,
 }
 
 impl SavedPartition {

@@ -8,7 +8,7 @@ use bucket::Storage;
 use futures::{StreamExt, TryStreamExt, stream};
 use server_core::metadata::Settings;
 use server_core::tier::{
-    DELETED_FILE, MANIFESTS_DIR, MARKER_FILE, Manifest, ManifestListing, abandoned_file,
+    DELETED_FILE, MANIFESTS_DIR, Manifest, ManifestListing, Object, abandoned_file,
 };
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,6 +18,7 @@ use uuid::Uuid;
 pub(super) const CONCURRENT_READS_MAX: usize = 16;
 /// How often the manifests of a partition are listed, because a running cluster replaces them.
 const LISTINGS_MAX: usize = 5;
+const NO_MANIFEST: &str = "no manifest describes its objects, which needs feature level 6";
 
 /// One history of a topic.
 #[derive(Debug, Clone)]
@@ -25,6 +26,7 @@ pub(super) struct StoredTopic {
     pub(super) id: Uuid,
     /// The manifest that was written last, which has the newest definition of the topic.
     pub(super) newest: Arc<Manifest>,
+    pub(super) partition_count: u32,
     /// The manifest of each partition, or the reason why it cannot be read.
     pub(super) partitions: BTreeMap<u32, Result<Arc<Manifest>, String>>,
 }
@@ -33,9 +35,9 @@ pub(super) struct StoredTopic {
 #[derive(Debug)]
 pub(super) struct Catalog {
     pub(super) cluster: Uuid,
-    /// The histories of each topic name, newest first.
+    /// The histories of each topic name, newest first. In some, the topic may not be tiered.
     histories: BTreeMap<String, Vec<StoredTopic>>,
-    /// The directories with objects that no manifest describes.
+    /// The directories with objects that no readable manifest describes, each with the reason.
     pub(super) undescribed: Vec<String>,
 }
 
@@ -44,14 +46,8 @@ type PartitionHistories = Vec<Result<Arc<Manifest>, String>>;
 
 /// Returns the clusters that have used a location for tiered storage.
 pub(super) async fn clusters(storage: &Storage) -> Result<Vec<Uuid>, Error> {
-    let mut clusters = Vec::new();
-    for name in storage.children("").await? {
-        if let Ok(id) = name.parse()
-            && storage.children(&name).await?.iter().any(|it| it == MARKER_FILE)
-        {
-            clusters.push(id);
-        }
-    }
+    let names = storage.children("").await?;
+    let mut clusters: Vec<Uuid> = names.iter().filter_map(|name| name.parse().ok()).collect();
     clusters.sort_unstable();
     Ok(clusters)
 }
@@ -76,25 +72,27 @@ impl Catalog {
             if storage.children(&directory).await?.iter().any(|it| it == DELETED_FILE) {
                 continue;
             }
-            let histories = histories_of(id, &read_partitions(storage, &directory).await?);
+            let partitions = read_partitions(storage, &directory).await?;
+            let histories = histories_of(id, &partitions);
             if histories.is_empty() && !storage.list(&directory).await?.is_empty() {
-                catalog.undescribed.push(directory);
+                let damage = partitions.values().flatten().find_map(|it| it.as_ref().err());
+                let reason = damage.map_or(NO_MANIFEST, String::as_str);
+                catalog.undescribed.push(format!("{directory}: {reason}"));
             }
             topics.push(histories);
         }
         // A topic that the metadata has lost shares its name with the one that was created again.
         topics.sort_by_key(|histories| Reverse(histories.first().map(|it| it.newest.written_ms)));
         for topic in topics.into_iter().flatten() {
-            if Settings::of(topic.newest.topic.config.clone()).is_tiered() {
-                catalog.histories.entry(topic.newest.topic.name.clone()).or_default().push(topic);
-            }
+            catalog.histories.entry(topic.newest.topic.name.clone()).or_default().push(topic);
         }
         Ok(catalog)
     }
 
     /// Returns the number of states.
     pub(super) fn depth(&self) -> usize {
-        self.histories.values().map(Vec::len).max().unwrap_or(1)
+        let depth_of = |all: &Vec<StoredTopic>| all.iter().rposition(StoredTopic::is_tiered);
+        self.histories.values().filter_map(depth_of).max().unwrap_or(0) + 1
     }
 
     pub(super) fn name(&self, depth: usize) -> String {
@@ -103,22 +101,59 @@ impl Catalog {
 
     /// Returns the topics of a state, by name.
     pub(super) fn topics(&self, depth: usize) -> impl Iterator<Item = (&String, &StoredTopic)> {
-        self.histories.iter().filter_map(move |(name, all)| Some((name, all.get(depth)?)))
+        let topics =
+            self.histories.iter().filter_map(move |(name, all)| Some((name, all.get(depth)?)));
+        topics.filter(|(_, topic)| topic.is_tiered())
+    }
+
+    /// Returns the lowest offset from which a partition has replaced its records since `since_ms`,
+    /// according to its abandoned histories.
+    pub(super) fn fork(&self, name: &str, number: u32, since_ms: i64) -> Option<u64> {
+        let (current, earlier) = self.histories.get(name)?.split_first()?;
+        let manifest_of = |topic: &StoredTopic| topic.partitions.get(&number)?.clone().ok();
+        let kept = manifest_of(current)?;
+        let abandoned = earlier.iter().filter(|it| it.id == current.id).filter_map(manifest_of);
+        let forks = abandoned.filter(|it| it.written_ms >= since_ms).filter_map(|abandoned| {
+            let is_kept = |object: &&Object| {
+                let listed = kept.tier.objects_from(object.name.first).first();
+                listed.is_some_and(|it| it.name == object.name)
+                    || object.name.next <= kept.log_start
+            };
+            abandoned.tier.objects.iter().find(|it| !is_kept(it)).map(|it| it.name.first)
+        });
+        forks.min()
+    }
+}
+
+impl StoredTopic {
+    fn is_tiered(&self) -> bool {
+        Settings::of(self.newest.topic.config.clone()).is_tiered()
     }
 }
 
 /// Returns the histories of a topic. A partition with fewer histories than others takes part with
-/// its current one.
+/// its current one. One that the metadata has lost is part of the earlier histories only.
 fn histories_of(id: Uuid, partitions: &BTreeMap<u32, PartitionHistories>) -> Vec<StoredTopic> {
     let history = |depth: usize| {
         let chosen = partitions.iter().filter_map(|(number, histories)| {
             Some((*number, histories.get(depth).or(histories.first())?.clone()))
         });
         let partitions: BTreeMap<_, _> = chosen.collect();
-        let newest = Arc::clone(partitions.values().flatten().max_by_key(|it| it.written_ms)?);
-        Some(StoredTopic { id, newest, partitions })
+        let readable = partitions.values().flatten();
+        // An earlier history may have been tiered although the current one is not.
+        let is_tiered = |it: &Manifest| depth > 0 && it.tier.is_active;
+        let newest = Arc::clone(readable.max_by_key(|it| (is_tiered(it), it.written_ms))?);
+        let mut partition_count = newest.topic.partitions;
+        if depth > 0 {
+            partition_count = partition_count.max(partitions.keys().last()? + 1);
+        }
+        Some(StoredTopic { id, newest, partition_count, partitions })
     };
-    (0..partitions.values().map(Vec::len).max().unwrap_or(0)).filter_map(history).collect()
+    let mut count = partitions.values().map(Vec::len).max().unwrap_or(0);
+    if history(0).is_some_and(|it| it.partitions.range(it.partition_count..).next().is_some()) {
+        count = count.max(2);
+    }
+    (0..count).filter_map(history).collect()
 }
 
 async fn read_partitions(

@@ -67,13 +67,7 @@ impl TierSource<'_> {
         }
         let mut snapshot = Snapshot::new(catalog.cluster, None);
         snapshot.begun = name;
-        snapshot.omitted.extend(catalog.undescribed.iter().filter(|_| depth == 0).map(
-            |directory| {
-                format!(
-                    "{directory}: no manifest describes its objects, which needs feature level 6"
-                )
-            },
-        ));
+        snapshot.omitted.extend(catalog.undescribed.iter().filter(|_| depth == 0).cloned());
         for (name, topic) in catalog.topics(depth).filter(|(name, _)| self.selects(name)) {
             self.add_topic(&mut snapshot, name, topic).await?;
         }
@@ -81,39 +75,11 @@ impl TierSource<'_> {
         Ok(snapshot)
     }
 
-    /// Gives a backup the records of the tiered topics, which it has left to the location.
-    pub(super) async fn complete(&self, backup: &mut Snapshot) -> Result<(), Error> {
-        let catalog = Catalog::read(self.storage, backup.cluster_id).await?;
-        let mut missing = backup.topics.clone();
-        missing.retain(|name, topic| topic.is_in_location && self.selects(name));
-        for (name, topic) in catalog.topics(0).filter(|(name, _)| self.selects(name)) {
-            // A topic of the backup keeps its name, because the offsets of its groups belong to it.
-            let is_wanted = match backup.topics.get(name) {
-                Some(saved) => saved.is_in_location && saved.id == topic.id,
-                None => backup.selection.is_none(),
-            };
-            if is_wanted {
-                missing.remove(name);
-                self.add_topic(backup, name, topic).await?;
-            }
-        }
-        for (name, topic) in missing {
-            backup.omitted.push(format!(
-                "topic {name}: the tier location does not have it; it may have been deleted since"
-            ));
-            let empty = SavedPartition { gaps: Some(Vec::new()), ..SavedPartition::default() };
-            let partitions = vec![empty; topic.partitions.len()];
-            backup.topics.insert(name, SavedTopic { partitions, ..topic });
-        }
-        backup.is_complete &= backup.omitted.is_empty();
-        Ok(())
-    }
-
     pub(super) fn selects(&self, name: &str) -> bool {
         self.topics.is_empty() || self.topics.iter().any(|it| it.as_str() == name)
     }
 
-    async fn add_topic(
+    pub(super) async fn add_topic(
         &self,
         snapshot: &mut Snapshot,
         name: &str,
@@ -121,7 +87,7 @@ impl TierSource<'_> {
     ) -> Result<(), Error> {
         let definition = &topic.newest.topic;
         let mut partitions = Vec::new();
-        for number in 0..definition.partitions {
+        for number in 0..topic.partition_count {
             let mut omissions = Vec::new();
             let manifest = topic.partitions.get(&number).cloned();
             let manifest = manifest.filter(|it| !it.as_ref().is_ok_and(|it| !it.tier.is_active));
@@ -133,12 +99,14 @@ impl TierSource<'_> {
                 }
             };
             partition.is_complete = omissions.is_empty();
-            partition.offsets_end = snapshot.partition(name, number).and_then(|it| it.offsets_end);
+            let saved = snapshot.partition(name, number);
+            let saved = saved.filter(|_| snapshot.topic_id(name) == Some(topic.id));
+            partition.offsets_end = saved.and_then(|it| it.offsets_end);
             omissions.into_iter().for_each(|it| snapshot.omit(format!("{name}-{number}: {it}")));
             partitions.push(partition);
         }
         let declared = TopicDeclaration {
-            partitions: definition.partitions,
+            partitions: topic.partition_count,
             replication_factor: definition.replication_factor,
             config: definition.config.clone(),
         };

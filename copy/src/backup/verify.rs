@@ -107,11 +107,11 @@ pub async fn list(storage: &Storage) -> Result<Vec<BackupListEntry>, Error> {
 /// Describes a state of a tier location by its manifests alone.
 fn state_entry(catalog: &Catalog, depth: usize) -> BackupListEntry {
     let undescribed = catalog.undescribed.iter().filter(|_| depth == 0);
-    let mut omitted: Vec<String> = undescribed.map(|it| format!("the manifests of {it}")).collect();
+    let mut omitted: Vec<String> = undescribed.cloned().collect();
     let mut topics = Vec::new();
     for (name, topic) in catalog.topics(depth) {
         let manifest = |number| topic.partitions.get(&number)?.as_ref().ok();
-        let manifests: Vec<_> = (0..topic.newest.topic.partitions).map(manifest).collect();
+        let manifests: Vec<_> = (0..topic.partition_count).map(manifest).collect();
         omitted.extend(manifests.contains(&None).then(|| format!("a manifest of {name}")));
         let objects = manifests.iter().flatten().flat_map(|it| &it.tier.objects);
         topics.push(TieredTopicEntry {

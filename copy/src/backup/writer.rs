@@ -281,6 +281,7 @@ impl<'a> BackupWriter<'a> {
         let is_settled = compaction == history.compaction_applied || !saved.files.is_empty();
         Ok(SavedPartition {
             gaps: None,
+            fork: None,
             log_start,
             next,
             is_complete: false,

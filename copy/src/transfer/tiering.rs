@@ -10,7 +10,7 @@
 //! Applying the result and choosing again gives the same result, so a running mirror settles.
 
 use super::compare;
-use super::log::Log;
+use super::log::{Cursor, Log};
 use super::remote::RemoteCluster;
 use super::source::SourceTopic;
 use crate::error::{Error, ErrorKind};
@@ -97,17 +97,43 @@ pub(crate) async fn check_no_losses(
                 compare::first_offset(log, first..last.saturating_add(1)).await?.is_some();
             log.release();
             if is_saved {
-                let name = log.name();
-                let message = format!(
-                    "{name} has lost offsets {first} to {last} in its tier, and a restore cannot put \
-                     records back into the middle of a partition"
-                );
-                let hint = format!("restore them beside it with --topic {} --as NEW", source.name);
-                return Err(Error::new(ErrorKind::Conflict, message).hint(hint));
+                let problem = format!("has lost offsets {first} to {last} in its tier");
+                return Err(cannot_fill(source, log, &problem));
             }
         }
     }
     Ok(())
+}
+
+/// Fails if a copy lacks a record below `end` although it has later ones.
+pub(crate) async fn check_no_gaps(
+    source: &SourceTopic,
+    log: &impl Log,
+    copy: &impl Log,
+    end: u64,
+) -> Result<(), Error> {
+    let held = copy.history().await?;
+    let offsets = held.ends.log_start_offset..held.last_stable_offset.min(end);
+    let mut originals = Cursor::new(log, offsets.clone());
+    let mut copies = Cursor::new(copy, offsets);
+    while let Some((offset, _)) = originals.next().await? {
+        if copies.seek(offset).await?.is_none()
+            && copy.history().await?.ends.log_start_offset <= offset
+        {
+            return Err(cannot_fill(source, log, &format!("has a gap at offset {offset}")));
+        }
+    }
+    log.release();
+    Ok(())
+}
+
+fn cannot_fill(source: &SourceTopic, log: &impl Log, problem: &str) -> Error {
+    let message = format!(
+        "{} {problem}, and a restore cannot put records back into the middle of a partition",
+        log.name()
+    );
+    let hint = format!("restore them beside it with --topic {} --as NEW", source.name);
+    Error::new(ErrorKind::Conflict, message).hint(hint)
 }
 
 fn is_tier_setting(name: &str) -> bool {

@@ -27,8 +27,8 @@ pub(crate) fn add_problems(health: &mut HealthReport, nodes: &[TierStatus]) {
         }
         stranded.extend(status.unknown_topics.iter().map(|directory| {
             format!(
-                "the directory {directory} belongs to no topic of this cluster, and is kept; \
-                 `ottla backup list LOCATION` shows what it has"
+                "the directory {directory} belongs to no topic of this cluster, or to no tiered \
+                 partition, and is kept; `ottla backup list LOCATION` shows what it has"
             )
         }));
         let with_history = status.partitions.iter().filter(|it| it.abandoned_histories > 0);

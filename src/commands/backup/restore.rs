@@ -105,7 +105,7 @@ pub(super) async fn run(
 
 fn format_dry_run(RestoreDryRun { snapshot, bytes_max, .. }: &RestoreDryRun) -> String {
     match bytes_max {
-        0 => format!("the target has all records of {snapshot}; nothing was changed"),
+        0 => format!("the restore would write no records from {snapshot}; nothing was changed"),
         _ => format!(
             "the restore would write up to {} from {snapshot}; nothing was changed",
             Size(*bytes_max)

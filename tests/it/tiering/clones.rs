@@ -1,7 +1,7 @@
 //! Copies of a cluster's disks, and brokers that do not share its location.
 
 use super::{ONE_OBJECT_EACH, Tiered, copy_tree, options_at};
-use crate::copies::site::Site;
+use crate::copies::site::{Site, backup_dir};
 use crate::harness::{Cluster, eventually};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -108,6 +108,61 @@ async fn a_restored_snapshot_keeps_what_it_has_lost_for_a_restore() {
     };
     eventually("the abandoned objects are deleted", async || is_gone(5).then_some(())).await;
     assert!(site.offsets_of_t().await.into_iter().eq(0..8));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_snapshot_has_lost_is_not_mixed_with_the_current_history() {
+    let (mut tiered, target) = tokio::join!(Tiered::start(1, "segment"), Site::start(1, &[]));
+    tiered.site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    tiered.site.run_ok("topic create plain -p 1").await;
+    tiered.site.fill_segments(2).await;
+    tiered.wait_for_eviction(2).await;
+    let mut copy = tiered.snapshot().await;
+    let site = &tiered.site;
+    site.run_ok(&format!("topic alter plain {ONE_OBJECT_EACH}")).await;
+    site.run_ok("topic add-partitions t -p 2").await;
+    for (topic, partition) in [("plain", 0), ("t", 1)] {
+        site.produce(topic, partition, "k=lost").await;
+        eventually("the record can be restored", async || {
+            (site.tier_status(topic, partition).await?["restorable_end_offset"] == 1).then_some(())
+        })
+        .await;
+    }
+    site.fill_segments(2).await;
+    tiered.wait_until_restorable(4).await;
+    site.commit("g", "t", 0, 4).await;
+    let (_backups, backups) = backup_dir();
+    site.run_ok(&format!("backup create {backups} --without-tiered-records")).await;
+    tiered.site.cluster.kill(0);
+
+    start(&mut copy).await;
+    copy.wait_for_health("reasons", "ottla recover tier").await;
+    let id = copy.cluster_id().await;
+    copy.run_ok(&format!("recover tier --cluster {id}")).await;
+    tiered.site = copy;
+    let site = &tiered.site;
+    site.fill_segments(3).await;
+    tiered.wait_until_restorable(5).await;
+    for directory in ["manifests/0", "manifests/1"] {
+        site.wait_for_health("warnings", &format!("{directory} belongs to no topic")).await;
+    }
+    let location = tiered.location.display();
+    let list = format!("backup list {location}");
+    eventually("only the tiered topic is current", async || {
+        let listed = site.run_ok(&list).await.result[0]["tiered_topics"].take();
+        (listed.as_array()?.len() == 1 && listed[0]["end_offsets"] == json!([5])).then_some(())
+    })
+    .await;
+    for (topic, partition) in [("plain", 0), ("t", 1)] {
+        let lost = format!("--snapshot {id}.1 --topic {topic} --as lost-{topic}");
+        site.run_ok(&format!("backup restore {location} {lost}")).await;
+        let records = site.partition(&format!("lost-{topic}"), partition).await.records;
+        assert_eq!(records[0]["value"], "lost");
+    }
+
+    // The group has read offsets 2 and 3 of the abandoned history.
+    target.run_ok(&format!("backup restore {backups} --tier-location {location} --topic t")).await;
+    assert_eq!(target.get("/v1/groups/g/offsets").await["offsets"][0]["offset"], 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -155,6 +155,7 @@ async fn a_restore_names_its_gaps_and_ends_before_an_incomplete_transaction() {
     tiered.wait_for(|status| status["unsaved_ms"].as_u64() > Some(100)).await;
     tiered.site.cluster.kill(0);
     let objects = tiered.objects();
+    let intact = [1, 3].map(|index| (&objects[index], fs::read(&objects[index]).unwrap()));
     fs::remove_file(&objects[1]).unwrap();
     let mut damaged = fs::read(&objects[3]).unwrap();
     damaged[7] ^= 1;
@@ -173,6 +174,63 @@ async fn a_restore_names_its_gaps_and_ends_before_an_incomplete_transaction() {
         (vec![json!(1), json!(3)], &json!(5))
     );
     assert_eq!(target.offsets_of_t().await, [0, 2, 4]);
+
+    target.run_ok(&format!("{restore} --allow-incomplete")).await;
+    intact.iter().try_for_each(|(path, bytes)| fs::write(path, bytes)).unwrap();
+    target.run_failing(&restore, 5, "t-0 has a gap at offset 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_manifest_is_written_again() {
+    let tiered = Tiered::start(1, "segment").await;
+    tiered.site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    tiered.site.fill_objects(1).await;
+    tiered.site.wait_until_saved().await;
+    let verify = format!("backup verify {}", tiered.location.display());
+    for manifest in with_extension(&tiered.location, "manifest") {
+        fs::write(manifest, "junk").unwrap();
+    }
+    eventually("the location is intact", async || {
+        (tiered.site.run(&verify).await.code == 0).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topics_that_were_tiered_or_created_again_after_the_backup_come_from_the_location() {
+    let (mut tiered, target) = tokio::join!(Tiered::start(1, "segment"), Site::start(1, &[]));
+    let site = &tiered.site;
+    site.run_ok("topic create t -p 1").await;
+    site.run_ok(&format!("topic create again -p 1 {ONE_OBJECT_EACH}")).await;
+    for topic in ["t", "again"] {
+        site.produce(topic, 0, "k=old").await;
+        site.commit("g", topic, 0, 1).await;
+    }
+    let (_backups, backups) = backup_dir();
+    site.run_ok(&format!("backup create {backups} --without-tiered-records")).await;
+    site.run_ok(&format!("topic alter t {ONE_OBJECT_EACH}")).await;
+    site.call("DELETE /v1/topics/again", Value::Null).await;
+    site.run_ok(&format!("topic create again -p 1 {ONE_OBJECT_EACH}")).await;
+    site.produce("again", 0, "k=new").await;
+    site.fill_objects(2).await;
+    site.wait_until_saved().await;
+    let list = format!("backup list {}", tiered.location.display());
+    eventually("the new topic is uploaded", async || {
+        let listed = site.run_ok(&list).await.result[0]["tiered_topics"].take();
+        (listed[0]["end_offsets"] == json!([1])).then_some(())
+    })
+    .await;
+    tiered.site.cluster.kill(0);
+
+    let location = tiered.location.display();
+    let restored =
+        target.run_ok(&format!("backup restore {backups} --tier-location {location}")).await;
+    assert!(restored.plan_contains("move back to read them: again-0"), "{restored:?}");
+    assert_eq!(target.offsets_of_t().await, [0, 1, 2]);
+    assert_eq!(target.partition("again", 0).await.records[0]["value"], "new");
+    let group = target.get("/v1/groups/g/offsets").await;
+    let offsets = group["offsets"].as_array().unwrap().iter().map(|it| it["offset"].clone());
+    assert_eq!(Vec::from_iter(offsets), [0, 1], "{group}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

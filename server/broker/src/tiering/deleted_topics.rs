@@ -8,7 +8,7 @@ use super::sweep::{LISTED_MAX, Leftovers, sweep_interval};
 use super::{Tiering, check_interval};
 use bytes::Bytes;
 use server_core::metadata::tier_location::LocationChange;
-use server_core::tier::{DELETED_FILE, ObjectError};
+use server_core::tier::{DELETED_FILE, MANIFESTS_DIR, ObjectError};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -23,6 +23,7 @@ impl Tiering {
         // When this node has marked each deleted topic.
         let mut marked = BTreeMap::<Uuid, Instant>::new();
         let mut swept_at = Instant::now();
+        let mut has_listed = false;
         loop {
             self.live.pause(check_interval).await;
             let is_due = swept_at.elapsed() >= sweep_interval(&self.live.current());
@@ -31,6 +32,14 @@ impl Tiering {
             marked.retain(|id, _| deleted.contains(id));
             let mut leftovers = Leftovers::default();
             let mut unknown = Vec::new();
+            if (is_due || !has_listed)
+                && self.has_manifests()
+                && self.is_location_usable()
+                && let Ok(stored) = self.topic_directories().await
+            {
+                has_listed = true;
+                self.deletions.lock().stored_topics = stored;
+            }
             if self.is_keeper() {
                 // If this fails, the next check repeats it, and the sweep reports the cause.
                 let marking = self.mark_deleted(deleted, &mut marked).await;
@@ -102,6 +111,13 @@ impl Tiering {
                 gone.push(*id);
             }
         }
+        let mut partitions = Vec::new();
+        for id in &stored {
+            let manifests = format!("{}/{MANIFESTS_DIR}", self.directory_of(*id));
+            let names = self.remote().directories(&manifests).await?;
+            let last = names.iter().filter_map(|name| name.parse::<u32>().ok()).max();
+            partitions.extend(last.map(|last| (*id, last, format!("{manifests}/{last}"))));
+        }
         // After the listing, the metadata has every topic that it shows, or its deletion.
         if self.replicas.await_current_metadata(super::leader::deadline()).await.is_err() {
             return Ok(Vec::new());
@@ -114,7 +130,14 @@ impl Tiering {
         let deleted = image.tier_location().deleted_topics();
         let unknown =
             stored.into_iter().filter(|id| image.topic_of(*id).is_none() && !deleted.contains(id));
-        Ok(unknown.take(UNKNOWN_MAX).map(|id| self.directory_of(id)).collect())
+        let lost_partitions = partitions.into_iter().filter_map(|(id, last, directory)| {
+            (last >= image.topic_of(id)?.1.partition_count()).then_some(directory)
+        });
+        Ok(unknown
+            .map(|id| self.directory_of(id))
+            .chain(lost_partitions)
+            .take(UNKNOWN_MAX)
+            .collect())
     }
 
     /// Deletes the mark last, because the objects would be a topic again without it.

@@ -16,13 +16,18 @@ pub(super) enum TieringError {
     )]
     Superseded,
     #[error(
-        "its --tier-location lacks what the cluster has written since generation {stored}, so it is \
-         an outdated copy; give all brokers the same location, or accept this one with `ottla recover \
+        "its --tier-location lacks the cluster's newest generation, so it is an outdated copy or has \
+         lost that object; give all brokers the same location, or accept this one with `ottla recover \
          tier`"
     )]
-    Outdated { stored: u64 },
+    Outdated,
     #[error("cannot read {path}: {cause}")]
     Unreadable { path: String, cause: ObjectError },
+    #[error(
+        "the manifest {path} is damaged, and may describe records that the partition has lost; \
+         replace it with an intact copy, or delete it to give them up"
+    )]
+    ForeignManifest { path: String },
     #[error("{0}")]
     Unavailable(ObjectError),
     #[error("uploads continue once the lost offset {offset} is discarded")]

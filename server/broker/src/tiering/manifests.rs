@@ -6,8 +6,8 @@ use super::leader::deadline;
 use server_core::partition::{Freshness, Partition};
 use server_core::registry;
 use server_core::tier::{
-    Manifest, ManifestListing, ManifestName, TierChange, TopicDefinition, abandoned_file,
-    manifest_directory,
+    Manifest, ManifestListing, ManifestName, ObjectError, TierChange, TopicDefinition,
+    abandoned_file, manifest_directory,
 };
 use std::sync::Arc;
 
@@ -68,10 +68,19 @@ impl Tiering {
         let mut listing = self.list_manifests(&directory).await?;
         let mut newest = None;
         if let Some(&name) = listing.names.last() {
-            let Some(manifest) = self.read_manifest(&directory, name).await? else {
-                return Ok(false);
-            };
-            newest = Some((name, Arc::new(manifest)));
+            match self.read_manifest(&directory, name).await {
+                Ok(Some(manifest)) => newest = Some((name, Arc::new(manifest))),
+                Ok(None) => return Ok(false),
+                Err(TieringError::Unreadable { path, cause: ObjectError::Damaged(_) }) => {
+                    if name.revision > partition.tier().snapshot().revision {
+                        return Err(TieringError::ForeignManifest { path });
+                    }
+                    tracing::warn!(path, "replacing a damaged manifest");
+                    self.remote().delete(&path).await.map_err(TieringError::Upload)?;
+                    return Ok(false);
+                }
+                Err(error) => return Err(error),
+            }
         }
         // In this order, the list includes every manifest of its own history.
         let Ok(ends) = partition.log_ends(Freshness::Linearizable, deadline()).await else {
@@ -86,7 +95,10 @@ impl Tiering {
             }
             if let Some(revisions) = abandoned.filter(|it| !listing.abandoned.contains(it)) {
                 let path = format!("{directory}/{}", abandoned_file(&revisions));
-                let written = self.remote().put(&path, vec![stored.encode()]).await;
+                // The time tells a restore which backups have the offsets of that history.
+                let kept =
+                    Manifest { written_ms: self.cluster.now_ms(), ..Manifest::clone(stored) };
+                let written = self.remote().put(&path, vec![kept.encode()]).await;
                 written.map_err(TieringError::Upload)?;
                 listing.abandoned.push(revisions);
                 let text = format!(

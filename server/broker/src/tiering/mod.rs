@@ -162,12 +162,13 @@ impl Tiering {
     fn led_partitions(&self) -> Vec<Partition> {
         let image = self.router.image();
         let mut partitions = self.replicas.open_partitions();
+        let stored = self.deletions.lock().stored_topics.clone();
         partitions.retain(|partition| {
             let Some((_, _, topic, _)) = image.group(partition.raft_group().id()) else {
                 return false;
             };
-            (topic.settings.is_tiered() || partition.tier().snapshot().revision > 0)
-                && partition.is_leader()
+            let was_tiered = partition.tier().snapshot().revision > 0 || stored.contains(&topic.id);
+            (topic.settings.is_tiered() || was_tiered) && partition.is_leader()
         });
         partitions
     }

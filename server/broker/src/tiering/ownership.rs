@@ -180,7 +180,7 @@ impl Tiering {
         let mut verdict = Ok(before.tier_location().owns(generation));
         if !before.tier_location().owns(generation) {
             if number < before.tier_location().number() {
-                verdict = Err(TieringError::Outdated { stored: number });
+                verdict = Err(TieringError::Outdated);
             } else if Box::pin(self.replicas.await_current_metadata(deadline())).await.is_ok() {
                 let after = self.router.image();
                 // A slow read may return a generation that the cluster has left behind since.
@@ -274,6 +274,8 @@ impl Tiering {
         let (wait, has_changed, is_advancing) = {
             let ownership = &mut self.location.lock().ownership;
             ownership.observe(stored, after.tier_location().number());
+            // Damage is no sign of another cluster.
+            ownership.has_changed &= !is_damaged;
             let is_advancing = ownership.committed.is_some_and(|(number, since)| {
                 Some(number) > ownership.baseline && since.elapsed() < period * STARTUP_PERIODS
             });

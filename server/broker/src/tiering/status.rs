@@ -49,7 +49,8 @@ pub struct TierStatus {
     pub undeleted_bytes: u64,
     /// Why its last sweep has failed.
     pub deletion_error: Option<String>,
-    /// The first directories in the location whose topics neither exist nor were deleted.
+    /// The first directories in the location with records that no tiered partition has, and that
+    /// were not deleted.
     pub unknown_topics: Vec<String>,
 }
 
@@ -145,11 +146,16 @@ impl Tiering {
     pub fn local_status(&self) -> TierStatus {
         let image = self.router.image();
         let remote = self.remote();
-        let led = if has_tiered_topic(&image) { self.led_partitions() } else { Vec::new() };
+        let is_used = has_tiered_topic(&image) || !self.deletions.lock().stored_topics.is_empty();
+        let led = if is_used { self.led_partitions() } else { Vec::new() };
+        let untiered = led.iter().filter(|it| self.policy_of(it).is_none());
+        let stranded = untiered.filter_map(|it| self.described(it)).filter(|it| it.abandoned > 0);
+        let mut unknown_topics: Vec<String> = stranded.map(|it| it.directory).collect();
         let partitions = led.iter().filter_map(|it| self.partition_status(&image, it)).collect();
         let error = self.location.lock().error.clone();
         let deletions = self.deletions.lock();
         let (of_partitions, of_topics) = (&deletions.of_partitions, &deletions.of_topics);
+        unknown_topics.extend_from_slice(&deletions.unknown_topics);
         TierStatus {
             node: self.router.id().0,
             error,
@@ -161,7 +167,7 @@ impl Tiering {
             deleted_bytes: deletions.bytes,
             undeleted_bytes: of_partitions.bytes + of_topics.bytes,
             deletion_error: of_partitions.error.clone().or_else(|| of_topics.error.clone()),
-            unknown_topics: deletions.unknown_topics.clone(),
+            unknown_topics,
         }
     }
 

@@ -13,10 +13,11 @@ use raft::GroupId;
 use server_core::config::Config;
 use server_core::partition::Partition;
 use server_core::tier::{Object, ObjectError, ObjectName, Tier};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
+use uuid::Uuid;
 
 /// The interval between sweeps, in checks of retention. That is an hour by default.
 const CHECKS_PER_SWEEP: u32 = 12;
@@ -37,8 +38,12 @@ pub(super) struct Deletions {
     pub(super) bytes: u64,
     pub(super) of_partitions: Leftovers,
     pub(super) of_topics: Leftovers,
-    /// The topics that have a directory, but neither exist nor were recorded as deleted.
+    /// The directories of the topics and partitions that neither exist nor were recorded as
+    /// deleted.
     pub(super) unknown_topics: Vec<String>,
+    /// The topics that had a directory at the last sweep. The metadata may have lost that they were
+    /// tiered.
+    pub(super) stored_topics: BTreeSet<Uuid>,
 }
 
 /// What a sweep has not deleted.
@@ -100,13 +105,17 @@ impl Tiering {
             return Ok(());
         };
         let listing = self.list_manifests(&directory).await?;
+        let is_damaged = matches!(
+            self.read_manifest(&directory, name).await,
+            Err(TieringError::Unreadable { cause: ObjectError::Damaged(_), .. })
+        );
         let group = partition.raft_group().id();
         {
             let mut manifests = self.manifests.lock();
             let Some(described) = manifests.get_mut(&group) else { return Ok(()) };
             described.abandoned = listing.abandoned.len();
-            if listing.names.last() < Some(&name) {
-                // The manifest was removed, so the leader has to write it again.
+            if is_damaged || listing.names.last() < Some(&name) {
+                // The leader has to write the manifest again.
                 manifests.remove(&group);
                 return Ok(());
             }
