@@ -1,4 +1,4 @@
-//! The names of Avro types.
+//! The full names of Avro types.
 
 use crate::error::Error;
 use crate::limits::NAME_BYTES_MAX;
@@ -7,12 +7,12 @@ use serde_json::{Map, Value};
 const PRIMITIVES: [&str; 8] =
     ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 
-pub(super) fn primitive(name: &str) -> Option<&'static str> {
+pub(crate) fn primitive(name: &str) -> Option<&'static str> {
     PRIMITIVES.into_iter().find(|known| *known == name)
 }
 
 /// Returns the full name that `name` stands for inside `namespace`.
-pub(super) fn qualify(name: &str, namespace: &str) -> String {
+pub(crate) fn qualify(name: &str, namespace: &str) -> String {
     if name.contains('.') || namespace.is_empty() {
         name.strip_prefix('.').unwrap_or(name).to_owned()
     } else {
@@ -21,13 +21,13 @@ pub(super) fn qualify(name: &str, namespace: &str) -> String {
 }
 
 /// Splits a full name into its namespace and its simple name.
-pub(super) fn split(name: &str) -> (&str, &str) {
+pub(crate) fn split(name: &str) -> (&str, &str) {
     name.rsplit_once('.').unwrap_or(("", name))
 }
 
 /// Returns the full name of a record, enum or fixed type that is declared inside the namespace
 /// `enclosing`.
-pub(super) fn declared(attributes: &Map<String, Value>, enclosing: &str) -> Result<String, Error> {
+pub(crate) fn declared(attributes: &Map<String, Value>, enclosing: &str) -> Result<String, Error> {
     let text = |key| attributes.get(key).and_then(Value::as_str);
     let name = text("name").filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Error::new("a record, enum or fixed type has no name"))?;

@@ -6,8 +6,10 @@
 
 mod datum;
 mod encode;
+pub(crate) mod full_name;
 mod names;
 mod prune;
+pub(crate) mod resolve;
 mod scalar;
 mod temporal;
 mod types;
@@ -35,9 +37,12 @@ impl AvroSchema {
         // As fields of one record, the schemas are parsed in order. Given a list, the parser would
         // recurse from one schema into the next, and their depths would add up.
         let mut pruner = prune::Pruner::default();
+        let mut resolver = resolve::Resolver::default();
         let mut fields = Vec::new();
         for text in references.iter().map(|reference| reference.text.as_str()).chain([text]) {
-            let schema = pruner.prune(serde_json::from_str(text).map_err(Error::new)?, 1)?;
+            let schema =
+                serde_json::from_str(&resolve::without_comments(text)).map_err(Error::new)?;
+            let schema = pruner.prune(resolver.resolve(schema)?, 1)?;
             fields.push(json!({ "name": format!("schema{}", fields.len()), "type": schema }));
         }
         let wrapper = json!({ "type": "record", "name": WRAPPER, "fields": fields });

@@ -71,6 +71,7 @@ impl Pruner {
                     let fields = fields.into_iter().map(|field| self.prune_field(field, depth));
                     fields.collect::<Result<_, _>>()?
                 }
+                ("type", Value::String(kind)) if kind == "error" => "record".into(),
                 ("type", value @ Value::String(_)) | ("name" | "namespace", value) => {
                     name(value, escape_dotted)?
                 }

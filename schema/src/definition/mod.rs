@@ -15,6 +15,7 @@ mod json;
 mod protobuf;
 mod report;
 
+use crate::avro::resolve::{Resolver, without_comments};
 use crate::compile::{COMPILE_STACK_BYTES, Format, Schema, check_size};
 use crate::error::Error;
 use crate::reference::Reference;
@@ -48,7 +49,7 @@ impl Definition {
         let definition = on_large_stack(|| match format {
             Format::Avro => {
                 let model = Model::Avro(avro::Graph::parse(text, references)?);
-                Ok(Self { text: document::compact(text)?, model })
+                Ok(Self { text: document::compact(&without_comments(text))?, model })
             }
             Format::Protobuf => {
                 let text = protobuf::stored_text(text, references)?;
@@ -102,6 +103,13 @@ impl Definition {
         }
     }
 
+    /// Returns a coarser identity than [`Self::normalized_fingerprint`] for Protobuf, which ignores
+    /// the custom options that Confluent's registry drops from a descriptor. This call blocks.
+    pub fn fingerprint_without_custom_options(&self) -> Option<[u8; 32]> {
+        let Model::Protobuf(file) = &self.model else { return None };
+        on_large_stack(|| file.fingerprint_without_custom_options()).ok()
+    }
+
     /// Returns the reasons why this schema cannot read data that was written with `writer`. This
     /// call blocks.
     ///
@@ -148,6 +156,20 @@ pub fn fingerprint(format: Format, text: &str) -> [u8; 32] {
         Format::Json => document::parse(text).map(document::canonical_text),
     });
     hash(format, canonical.as_deref().unwrap_or(text))
+}
+
+/// Returns an Avro schema with the types of its references inline. Each of the `references` must
+/// come after those that it depends on. This call blocks.
+pub fn inline_avro_references(text: &str, references: &[Reference]) -> Result<String, Error> {
+    let total: usize = references.iter().map(|reference| reference.text.len()).sum();
+    check_size(text.len() + total, references.len())?;
+    on_large_stack(|| {
+        let mut resolver = Resolver::default();
+        for reference in references {
+            resolver.collect(&mut document::parse(&without_comments(&reference.text))?)?;
+        }
+        Ok(resolver.resolve(document::parse(&without_comments(text))?)?.to_string())
+    })
 }
 
 fn hash(format: Format, text: &str) -> [u8; 32] {

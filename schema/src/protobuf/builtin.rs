@@ -1,7 +1,8 @@
 //! The imports that serializers do not register, because every registry is expected to know them.
 
-use prost_reflect::prost_types::FileDescriptorProto;
+use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
 use protox::file::{File, FileResolver, GoogleFileResolver};
+use std::collections::BTreeMap;
 
 /// The field numbers and types of the common types, by import path. The directory is the package.
 const COMMON_TYPES: &[(&str, &str)] = &[
@@ -89,4 +90,43 @@ pub(crate) fn find(path: &str) -> Option<FileDescriptorProto> {
     let package = path.rsplit_once('/')?.0.replace('/', ".");
     let source = format!("syntax = 'proto3'; package {package}; {definitions}");
     Some(File::from_source(path, &source).expect("the built-in files are valid").into())
+}
+
+/// Returns the built-in types that a file uses, by full name, with the import path of each.
+/// Confluent's registry resolves them without an import.
+pub(crate) fn implied_imports(file: &FileDescriptorProto) -> BTreeMap<String, &'static str> {
+    let mut fields: Vec<_> = file.extension.iter().collect();
+    let mut messages: Vec<&DescriptorProto> = file.message_type.iter().collect();
+    while let Some(message) = messages.pop() {
+        fields.extend(message.field.iter().chain(&message.extension));
+        messages.extend(&message.nested_type);
+    }
+    let names = fields.into_iter().flat_map(|field| [field.type_name(), field.extendee()]);
+    let implied = names.map(|name| name.trim_start_matches('.')).filter_map(|name| {
+        let (package, simple) = name.rsplit_once('.').filter(|it| it.0 != file.package())?;
+        Some((name.to_owned(), path_of(package, simple)?))
+    });
+    implied.collect()
+}
+
+fn path_of(package: &str, name: &str) -> Option<&'static str> {
+    match (package, name) {
+        ("google.protobuf", "Any") => Some("google/protobuf/any.proto"),
+        ("google.protobuf", "Duration") => Some("google/protobuf/duration.proto"),
+        ("google.protobuf", "Empty") => Some("google/protobuf/empty.proto"),
+        ("google.protobuf", "FieldMask") => Some("google/protobuf/field_mask.proto"),
+        ("google.protobuf", "Timestamp") => Some("google/protobuf/timestamp.proto"),
+        ("google.protobuf", "Struct" | "Value" | "ListValue" | "NullValue") => {
+            Some("google/protobuf/struct.proto")
+        }
+        ("google.protobuf", _) if name.ends_with("Value") => Some("google/protobuf/wrappers.proto"),
+        ("google.protobuf", _) => Some("google/protobuf/descriptor.proto"),
+        ("google.type" | "confluent.type", _) => {
+            let directory = package.replace('.', "/");
+            let heads = [format!("message {name} "), format!("enum {name} ")];
+            let mut files = COMMON_TYPES.iter().filter(|(path, _)| path.starts_with(&directory));
+            files.find(|(_, text)| heads.iter().any(|head| text.contains(head))).map(|it| it.0)
+        }
+        _ => None,
+    }
 }

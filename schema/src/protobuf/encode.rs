@@ -293,7 +293,7 @@ fn symbol(symbols: &EnumDescriptor, json: &Json<'_>) -> Result<i32, Rejection> {
     if matches!(json, Json::Null) && is_null_value(symbols) {
         return Ok(0);
     }
-    let named = json.text().and_then(|name| symbols.get_value_by_name(name));
+    let named = json.text().and_then(|name| super::prune::symbol_named(symbols, name));
     let number = named.map(|it| it.number()).or_else(|| Some(integer(json).ok()?.0));
     number.ok_or_else(|| {
         Rejection::expected(format_args!("a symbol of {}", symbols.full_name()), json)

@@ -161,7 +161,7 @@ impl Writer {
             Value::Bytes(value) => self.output.base64(value),
             Value::EnumNumber(number) => {
                 match field.kind().as_enum().and_then(|it| it.get_value(*number)) {
-                    Some(symbol) => self.output.value(symbol.name()),
+                    Some(symbol) => self.output.value(super::prune::symbol_name(&symbol)),
                     None => self.output.value(number),
                 }
             }

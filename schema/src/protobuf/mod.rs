@@ -6,6 +6,7 @@ mod encode;
 mod fields;
 mod form;
 mod json;
+mod lenient;
 mod measure;
 pub(crate) mod prune;
 mod well_known;
@@ -134,12 +135,12 @@ impl Linker {
     fn add(&mut self, mut file: FileDescriptorProto) -> Result<(), Error> {
         let re_exported = only_public_import(&file).cloned();
         self.pruner.prune(&mut file)?;
-        for import in &file.dependency {
-            if self.pool.get_file_by_name(import).is_none()
-                && let Some(builtin) = builtin::find(import)
-                && self.pool.get_file_by_name(builtin.name()).is_none()
+        file.dependency.iter().try_for_each(|import| self.add_builtin(import))?;
+        for (name, path) in builtin::implied_imports(&file) {
+            if self.pool.get_message_by_name(&name).is_none()
+                && self.pool.get_enum_by_name(&name).is_none()
             {
-                self.add(builtin)?;
+                self.add_builtin(path)?;
             }
         }
         if let Some(target) = re_exported.and_then(|name| self.resolve(&name)) {
@@ -149,6 +150,16 @@ impl Linker {
         // exponential search for them.
         file.dependency = self.pool.files().map(|file| file.name().to_owned()).collect();
         self.pool.add_file_descriptor_proto(file).map_err(Error::new)
+    }
+
+    fn add_builtin(&mut self, path: &str) -> Result<(), Error> {
+        if self.pool.get_file_by_name(path).is_none()
+            && let Some(builtin) = builtin::find(path)
+            && self.pool.get_file_by_name(builtin.name()).is_none()
+        {
+            self.add(builtin)?;
+        }
+        Ok(())
     }
 
     /// Returns the file that message indexes refer to, for a schema with this file name.
@@ -184,8 +195,10 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Error
     let mut file = match BASE64_STANDARD.decode(text) {
         Ok(bytes) => FileDescriptorProto::decode(bytes.as_slice()).map_err(Error::new)?,
         Err(_not_base64) => {
-            let mut file: FileDescriptorProto =
-                File::from_source(name, text).map_err(Error::new)?.into();
+            let mut file = match File::from_source(name, text) {
+                Ok(file) => file.into(),
+                Err(error) => lenient::parse(name, text).ok_or_else(|| Error::new(error))?,
+            };
             file.message_type.iter_mut().for_each(move_implicit_messages_last);
             file
         }

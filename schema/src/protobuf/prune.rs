@@ -7,16 +7,17 @@
 //! The linker is also stricter than writers are. It rejects fields whose names differ only in case
 //! and underscores, so each field is named after its number, and its declared name becomes its JSON
 //! name. The message parser rejects invalid UTF-8, which proto2 allows, so such strings are read as
-//! bytes. A field's name in the standard JSON mapping follows its number.
+//! bytes. A field's name in the standard JSON mapping follows its number. The values of
+//! sibling enums may share a name, so each is prefixed with the name of its enum.
 
 use crate::error::Error;
 use crate::limits::{DEFINITIONS_MAX, NAME_BYTES_MAX};
-use prost_reflect::FieldDescriptor;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, EnumOptions, FieldDescriptorProto, FieldOptions,
     FileDescriptorProto, MessageOptions, UninterpretedOption,
 };
+use prost_reflect::{EnumDescriptor, EnumValueDescriptor, FieldDescriptor};
 use std::collections::HashMap;
 
 /// Starts the name of a proto2 string field, whose type is changed to bytes.
@@ -30,6 +31,16 @@ pub(super) fn is_text(field: &FieldDescriptor) -> bool {
 /// Returns the name of a field in the standard JSON mapping.
 pub(super) fn standard_name(field: &FieldDescriptor) -> &str {
     field.name().split_once(' ').map_or("", |(_number, name)| name)
+}
+
+/// Returns the declared name of an enum's value.
+pub(super) fn symbol_name(value: &EnumValueDescriptor) -> &str {
+    value.name().split_once(' ').map_or("", |(_owner, name)| name)
+}
+
+/// Returns the value of an enum with a declared name.
+pub(super) fn symbol_named(owner: &EnumDescriptor, name: &str) -> Option<EnumValueDescriptor> {
+    owner.get_value_by_name(&format!("{} {name}", owner.name()))
 }
 
 /// The running total of a schema and its references.
@@ -105,8 +116,10 @@ impl Pruner {
         item.options = Some(EnumOptions { allow_alias: Some(true), ..EnumOptions::default() });
         item.reserved_range.clear();
         item.reserved_name.clear();
+        let owner = item.name().to_owned();
         for value in &mut item.value {
             self.count(scope, value.name())?;
+            value.name = Some(format!("{owner} {}", value.name()));
             value.options = None;
         }
         Ok(())

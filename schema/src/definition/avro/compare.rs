@@ -6,9 +6,11 @@
 //! pair once, by its shortest path.
 
 use super::graph::{Content, Field, Graph, Named, Type, TypeId};
-use super::name;
+use crate::avro::full_name as name;
 use crate::definition::report::{Path, Report};
 use crate::error::Error;
+use crate::limits::DEPTH_MAX;
+use serde_json::Value;
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::mem::discriminant;
 
@@ -145,15 +147,83 @@ impl Comparison<'_, '_> {
             names.clone().try_for_each(|name| self.report.spend_on(name))?;
             match names.find_map(|name| writer.get(name)) {
                 Some(written) => self.enqueue(field.schema, written.schema, path.field(name))?,
-                None if field.has_default => {}
-                None => self.report.add(
-                    &path.field(name),
-                    "READER_FIELD_MISSING_DEFAULT_VALUE",
-                    "the writer lacks this field, and the reader has no default for it",
-                ),
+                None => {
+                    let message = match &field.default {
+                        Some(default) if self.fits(field.schema, default, 1)? => continue,
+                        Some(_) => {
+                            "the writer lacks this field, and the reader's default does not fit its type"
+                        }
+                        None => "the writer lacks this field, and the reader has no default for it",
+                    };
+                    self.report.add(
+                        &path.field(name),
+                        "READER_FIELD_MISSING_DEFAULT_VALUE",
+                        message,
+                    );
+                }
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a reader can use a default as a value of one of its types.
+    fn fits(&mut self, id: TypeId, value: &Value, depth: usize) -> Result<bool, Error> {
+        self.report.spend(1)?;
+        if depth > DEPTH_MAX {
+            return Ok(false);
+        }
+        let reader = self.reader;
+        let parts: Vec<(TypeId, Option<&Value>)> = match (reader.get(id), value) {
+            (Type::Primitive(name), _) => return Ok(fits_primitive(name, value)),
+            (Type::Union(branches), _) => {
+                for branch in branches.values() {
+                    if self.fits(*branch, value, depth + 1)? {
+                        return Ok(true);
+                    }
+                }
+                return Ok(false);
+            }
+            (Type::Array(item), Value::Array(items)) => {
+                items.iter().map(|it| (*item, Some(it))).collect()
+            }
+            (Type::Map(item), Value::Object(items)) => {
+                items.values().map(|it| (*item, Some(it))).collect()
+            }
+            (Type::Named(named), _) => match (&named.content, value) {
+                (Content::Record(fields), Value::Object(given)) => fields
+                    .iter()
+                    .map(|(name, it)| (it.schema, given.get(name).or(it.default.as_ref())))
+                    .collect(),
+                (Content::Enum { symbols, .. }, Value::String(it)) => {
+                    return Ok(symbols.contains(it));
+                }
+                (content, _) => {
+                    return Ok(matches!(content, Content::Fixed(_)) && value.is_string());
+                }
+            },
+            (Type::Array(_) | Type::Map(_), _) => return Ok(false),
+        };
+        self.report.spend(parts.len())?;
+        for (id, value) in parts {
+            if !value.map_or(Ok(false), |value| self.fits(id, value, depth + 1))? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+fn fits_primitive(name: &str, value: &Value) -> bool {
+    match name {
+        "null" => value.is_null(),
+        "boolean" => value.is_boolean(),
+        "int" => value.as_i64().is_some_and(|it| i32::try_from(it).is_ok()),
+        "long" => value.is_i64(),
+        // Java reads a number in quotes, such as "NaN".
+        "float" | "double" => {
+            value.is_number() || value.as_str().is_some_and(|it| it.parse::<f64>().is_ok())
+        }
+        _ => value.is_string(),
     }
 }
 

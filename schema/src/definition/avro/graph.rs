@@ -1,10 +1,11 @@
 //! The types of an Avro schema, with the aliases and defaults that schema resolution needs and
 //! decoding does not.
 //!
-//! The characters of names and the values of field defaults are not checked, because common writers
-//! break those rules.
+//! The characters of names are not checked, and the defaults of fields only where a reader needs
+//! them, because common writers break those rules.
 
-use super::name;
+use crate::avro::full_name as name;
+use crate::avro::resolve::{Resolver, without_comments};
 use crate::definition::document;
 use crate::error::Error;
 use crate::limits::{DEFINITIONS_MAX, DEPTH_MAX};
@@ -52,16 +53,13 @@ pub(super) enum Content {
 pub(super) struct Field {
     pub(super) aliases: Vec<String>,
     pub(super) schema: TypeId,
-    pub(super) has_default: bool,
+    pub(super) default: Option<Value>,
 }
 
 #[derive(Default)]
 struct Parser {
     graph: Graph,
     names: HashMap<String, TypeId>,
-    /// The first type of the current text. A text may repeat the definitions of earlier texts, but
-    /// not its own.
-    first: TypeId,
     definitions: usize,
 }
 
@@ -71,9 +69,10 @@ impl Graph {
         references: &[Reference],
     ) -> Result<Self, Error> {
         let mut parser = Parser::default();
+        let mut resolver = Resolver::default();
         for text in references.iter().map(|reference| reference.text.as_str()).chain([text]) {
-            parser.first = TypeId(parser.graph.types.len());
-            parser.graph.root = parser.parse(&document::parse(text)?, "", 1)?;
+            let schema = resolver.resolve(document::parse(&without_comments(text))?)?;
+            parser.graph.root = parser.parse(&schema, "", 1)?;
         }
         Ok(parser.graph)
     }
@@ -152,8 +151,7 @@ impl Parser {
         if let Some(primitive) = name::primitive(name) {
             return Ok(self.push(Type::Primitive(primitive)));
         }
-        let found =
-            self.names.get(&name::qualify(name, namespace)).or_else(|| self.names.get(name));
+        let found = self.names.get(&name::qualify(name, namespace));
         found.copied().ok_or_else(|| Error::new(format_args!("the type {name} is not defined")))
     }
 
@@ -192,10 +190,7 @@ impl Parser {
         // The name is known before the content, because the fields of a record may refer to it.
         let content = Content::Record(BTreeMap::new());
         let id = self.push(Type::Named(Named { name: name.clone(), aliases, content }));
-        let earlier = self.names.insert(name.clone(), id);
-        if earlier.is_some_and(|it| it >= self.first) || name::primitive(&name).is_some() {
-            return Err(Error::new(format_args!("the type {name} is defined twice")));
-        }
+        self.names.insert(name.clone(), id);
         let content = match kind {
             "enum" => parse_enum(&name, attributes)?,
             "fixed" => {
@@ -226,7 +221,7 @@ impl Parser {
             let field = Field {
                 aliases: strings(field.get("aliases")).ok_or_else(|| invalid("aliases"))?,
                 schema: self.parse(schema, name::split(record).0, depth + 1)?,
-                has_default: field.get("default").is_some(),
+                default: field.get("default").cloned(),
             };
             if fields.insert(name.to_owned(), field).is_some() {
                 return Err(Error::new(format_args!("the field {record}.{name} is defined twice")));

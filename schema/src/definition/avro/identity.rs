@@ -4,7 +4,8 @@
 //! The specification's Parsing Canonical Form is too coarse, because it drops defaults and
 //! documentation.
 
-use super::name;
+use crate::avro::full_name as name;
+use crate::avro::resolve::without_comments;
 use crate::definition::document;
 use crate::error::Error;
 use crate::limits::DEFINITIONS_MAX;
@@ -15,7 +16,7 @@ const RESERVED: [&str; 9] =
     ["name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"];
 
 pub(in crate::definition) fn canonical_text(text: &str) -> Result<String, Error> {
-    let mut schema = document::parse(text)?;
+    let mut schema = document::parse(&without_comments(text))?;
     Speller::default().respell(&mut schema, "")?;
     Ok(document::canonical_text(schema))
 }

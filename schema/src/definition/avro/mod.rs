@@ -3,7 +3,6 @@
 mod compare;
 mod graph;
 mod identity;
-mod name;
 
 pub(super) use compare::compare;
 pub(super) use graph::Graph;

@@ -22,6 +22,8 @@ struct Parser<'a> {
     ids: HashMap<*const Value, NodeId>,
     /// The references that wait until all identifiers are known.
     unresolved: Vec<(NodeId, &'a str, Scope<'a>)>,
+    /// The subschemas that each schema applies, which its definitions are not.
+    applied: HashMap<NodeId, Vec<NodeId>>,
 }
 
 /// The subschema that is being parsed.
@@ -39,19 +41,30 @@ pub(in crate::definition) fn parse(text: &str, references: &[Reference]) -> Resu
         resolver: Resolver::default(),
         ids: HashMap::new(),
         unresolved: Vec::new(),
+        applied: HashMap::new(),
     };
     parser.graph.root = parser.document("", &root)?;
     for (reference, document) in references.iter().zip(&documents) {
         parser.document(&reference.name, document)?;
     }
+    let mut dangling = HashMap::new();
     while let Some((id, reference, scope)) = parser.unresolved.pop() {
-        let (target, scope) = parser.resolver.resolve(reference, &scope).ok_or_else(|| {
-            Error::new(format_args!(
-                "the $ref \"{reference}\" is neither in the schema nor in its references"
-            ))
-        })?;
+        let Some((target, scope)) = parser.resolver.resolve(reference, &scope) else {
+            dangling.insert(id, reference);
+            continue;
+        };
         let target = parser.subschema(target, &scope)?;
         parser.graph.get_mut(id).all_of.push(target);
+        parser.applied.entry(id).or_default().push(target);
+    }
+    let mut reached = vec![parser.graph.root];
+    while let Some(id) = reached.pop() {
+        if let Some(reference) = dangling.get(&id) {
+            return Err(Error::new(format_args!(
+                "the $ref \"{reference}\" is neither in the schema nor in its references"
+            )));
+        }
+        reached.extend(parser.applied.remove(&id).unwrap_or_default());
     }
     Ok(parser.graph)
 }
@@ -68,6 +81,18 @@ impl<'a> Parser<'a> {
         }
         let scope = self.resolver.enter(schema, outer)?;
         self.add(&Source { schema, scope })
+    }
+
+    fn applied_subschema(
+        &mut self,
+        schema: &'a Value,
+        parent: &Source<'a>,
+    ) -> Result<NodeId, Error> {
+        let id = self.subschema(schema, &parent.scope)?;
+        if let Some(parent) = self.ids.get(&ptr::from_ref(parent.schema)) {
+            self.applied.entry(*parent).or_default().push(id);
+        }
+        Ok(id)
     }
 
     fn add(&mut self, source: &Source<'a>) -> Result<NodeId, Error> {
@@ -124,7 +149,7 @@ impl<'a> Parser<'a> {
                     node.dependent_required.insert(name.clone(), required);
                 } else {
                     node.dependent_schemas
-                        .insert(name.clone(), self.subschema(value, &source.scope)?);
+                        .insert(name.clone(), self.applied_subschema(value, source)?);
                 }
             }
         }
@@ -163,18 +188,18 @@ impl<'a> Parser<'a> {
     }
 
     fn one(&mut self, source: &Source<'a>, key: &str) -> Result<Option<NodeId>, Error> {
-        source.schema.get(key).map(|schema| self.subschema(schema, &source.scope)).transpose()
+        source.schema.get(key).map(|schema| self.applied_subschema(schema, source)).transpose()
     }
 
     fn list(&mut self, source: &Source<'a>, key: &str) -> Result<Option<Vec<NodeId>>, Error> {
         let list = source.get(key, "a list of schemas", Value::as_array)?;
-        list.map(|list| list.iter().map(|it| self.subschema(it, &source.scope)).collect())
+        list.map(|list| list.iter().map(|it| self.applied_subschema(it, source)).collect())
             .transpose()
     }
 
     fn map(&mut self, source: &Source<'a>, key: &str) -> Result<BTreeMap<String, NodeId>, Error> {
         let members = source.get(key, "an object", Value::as_object)?.into_iter().flatten();
-        members.map(|(name, it)| Ok((name.clone(), self.subschema(it, &source.scope)?))).collect()
+        members.map(|(name, it)| Ok((name.clone(), self.applied_subschema(it, source)?))).collect()
     }
 }
 

@@ -87,9 +87,9 @@ impl<'a> Comparison<'a, '_> {
         }
         for (number, field) in &writer.fields {
             self.report.spend_on(field.type_name())?;
-            if is_required(field) && !reader.fields.get(number).is_some_and(is_required) {
+            if is_required(field) && !reader.fields.contains_key(number) {
                 let message =
-                    format_args!("the writer requires field {number}, but the reader does not");
+                    format_args!("the writer requires field {number}, but the reader lacks it");
                 self.report.add(&path.field(field.name()), "REQUIRED_FIELD_REMOVED", message);
             }
         }

@@ -69,6 +69,8 @@ struct Linker<'a> {
     symbols: Symbols,
     /// The exported messages of each file that has been imported.
     files: HashMap<String, Vec<String>>,
+    /// The first import that is neither a reference nor built in. It may define only options.
+    missing_import: Option<String>,
     definitions: usize,
 }
 
@@ -109,9 +111,13 @@ impl Linker<'_> {
         let mut file = match self.references.iter().find(|reference| reference.name == path) {
             Some(reference) => parse(path, &reference.text)?,
             None if path == META_PATH => parse(path, META_SOURCE)?,
-            None => builtin::find(path).ok_or_else(|| {
-                Error::new(format_args!("the import \"{path}\" is not one of its references"))
-            })?,
+            None => {
+                let Some(file) = builtin::find(path) else {
+                    self.missing_import.get_or_insert_with(|| path.to_owned());
+                    return Ok(());
+                };
+                file
+            }
         };
         // The early entry ends a cycle of imports.
         self.files.insert(path.to_owned(), Vec::new());
@@ -133,6 +139,12 @@ impl Linker<'_> {
             )));
         }
         file.dependency.iter().try_for_each(|path| self.import(path))?;
+        for (name, path) in builtin::implied_imports(file) {
+            if !self.symbols.kinds.contains_key(&format!(".{name}")) {
+                self.import(path)?;
+                file.dependency.push(path.to_owned());
+            }
+        }
         let mut scope = String::new();
         for part in file.package().split_terminator('.') {
             scope = self.declare(&scope, part, Kind::Package)?;
@@ -165,7 +177,7 @@ impl Linker<'_> {
         } else if scope.len() + name.len() > NAME_BYTES_MAX {
             Err(Error::name_too_long())
         } else if name.is_empty()
-            || !name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
+            || !name.bytes().all(|it| it.is_ascii_alphanumeric() || matches!(it, b'_' | b'-'))
         {
             Err(Error::new(format_args!("\"{name}\" is not a valid name")))
         } else {
@@ -278,7 +290,12 @@ impl Linker<'_> {
         kinds: &[Kind],
     ) -> Result<Kind, Error> {
         let written = name.as_deref().unwrap_or_default();
-        let undefined = || Error::new(format_args!("the type {written} is not defined"));
+        let undefined = || match &self.missing_import {
+            None => Error::new(format_args!("the type {written} is not defined")),
+            Some(path) => Error::new(format_args!(
+                "the type {written} is not defined, and the import \"{path}\" is not one of its references"
+            )),
+        };
         let (full, kind) = self.symbols.resolve(written, scope, kinds).ok_or_else(undefined)?;
         *name = Some(full);
         Ok(kind)

@@ -29,6 +29,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use link::Symbols;
 use options::Unknown;
+use prost_reflect::prost_types::FileDescriptorProto;
 use protox::file::File;
 
 pub(super) use compare::compare;
@@ -50,21 +51,33 @@ impl LinkedFile {
         let mut file = parse(FILE_NAME, source)?;
         file.source_code_info = None;
         let symbols = Symbols::link(&mut file, references)?;
-        // All spellings of an option have the same binary form.
-        let encoded = options::encode(&file, &symbols, Unknown::Keep)?;
-        let mut normalized = options::decode(&encoded, &symbols)?;
-        order::normalize(&mut normalized);
         Ok(Self {
             package: file.package().to_owned(),
             descriptor: options::encode(&file, &symbols, Unknown::Drop)?,
-            normalized_fingerprint: super::hash(Format::Protobuf, &print::print(&normalized)?),
+            normalized_fingerprint: normalized_fingerprint(&file, &symbols, Unknown::Keep)?,
             symbols,
         })
+    }
+
+    pub(super) fn fingerprint_without_custom_options(&self) -> Result<[u8; 32], Error> {
+        let file = options::decode(&self.descriptor, &self.symbols)?;
+        normalized_fingerprint(&file, &self.symbols, Unknown::DropWithCustom)
     }
 
     pub(super) fn serialized(&self) -> String {
         BASE64_STANDARD.encode(&self.descriptor)
     }
+}
+
+fn normalized_fingerprint(
+    file: &FileDescriptorProto,
+    symbols: &Symbols,
+    unknown: Unknown,
+) -> Result<[u8; 32], Error> {
+    // All spellings of an option have the same binary form.
+    let mut normalized = options::decode(&options::encode(file, symbols, unknown)?, symbols)?;
+    order::normalize(&mut normalized);
+    Ok(super::hash(Format::Protobuf, &print::print(&normalized)?))
 }
 
 /// Formats a schema that is given as source text or as a descriptor in base64.

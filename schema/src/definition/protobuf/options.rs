@@ -38,6 +38,8 @@ static STANDARD: LazyLock<Symbols> = LazyLock::new(|| {
 pub(super) enum Unknown {
     Keep,
     Drop,
+    /// Custom options are dropped too, except those of Confluent's converters.
+    DropWithCustom,
 }
 
 /// An encoded part of a descriptor.
@@ -150,8 +152,13 @@ impl<'a> Converter<'a> {
                 value.write(number, &mut output);
                 continue;
             };
-            let option = as_message(&UninterpretedOption::decode(bytes).map_err(Error::new)?)?;
-            match self.encode_message(options.type_name, &option, options.scope) {
+            let option = UninterpretedOption::decode(bytes).map_err(Error::new)?;
+            let is_custom =
+                |it: &NamePart| it.is_extension && !it.name_part.starts_with("confluent.");
+            if unknown == Unknown::DropWithCustom && option.name.first().is_some_and(is_custom) {
+                continue;
+            }
+            match self.encode_message(options.type_name, &as_message(&option)?, options.scope) {
                 Some(encoded) => output.extend(encoded),
                 None if unknown == Unknown::Keep => value.write(number, &mut output),
                 None => {}

@@ -34,6 +34,11 @@ fn normalize_message(message: &mut DescriptorProto) {
     sort_enums(&mut message.enum_type);
     message.reserved_name.sort();
     message.reserved_range.sort_by_key(|range| range.start);
+    message.reserved_range.dedup_by(|next, range| {
+        let is_adjacent = next.start == range.end;
+        range.end = if is_adjacent { next.end } else { range.end };
+        is_adjacent
+    });
     message.extension_range.sort_by_key(|range| range.start);
     message.nested_type.iter_mut().for_each(normalize_message);
 }
@@ -48,5 +53,11 @@ fn sort_enums(enums: &mut [EnumDescriptorProto]) {
     for item in enums {
         item.reserved_name.sort();
         item.reserved_range.sort_by_key(|range| range.start);
+        // The ranges of an enum include their end.
+        item.reserved_range.dedup_by(|next, range| {
+            let is_adjacent = next.start().checked_sub(1) == range.end;
+            range.end = if is_adjacent { next.end } else { range.end };
+            is_adjacent
+        });
     }
 }

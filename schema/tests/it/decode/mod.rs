@@ -1,6 +1,7 @@
 //! Tests of decoding, with valid and with hostile schemas and records.
 
 mod avro;
+mod lenient;
 mod protobuf;
 
 use schema::limits::{DEPTH_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX};

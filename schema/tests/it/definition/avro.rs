@@ -42,6 +42,12 @@ fn fields_match_by_name_or_alias() {
 | {'name':'a','type':'int'} |
 {'name':'a','type':['null','int']} | | READER_FIELD_MISSING_DEFAULT_VALUE Order.a
 {'name':'a','type':['null','int'],'default':null} | |
+{'name':'a','type':['null','int'],'default':1} | |
+{'name':'a','type':'string','default':null} | | READER_FIELD_MISSING_DEFAULT_VALUE Order.a
+{'name':'a','type':'int','default':3000000000} | | READER_FIELD_MISSING_DEFAULT_VALUE Order.a
+{'name':'a','type':{'type':'array','items':'int'},'default':['1']} | | READER_FIELD_MISSING_DEFAULT_VALUE Order.a
+{'name':'a','type':{'type':'enum','name':'E','symbols':['A']},'default':'B'} | | READER_FIELD_MISSING_DEFAULT_VALUE Order.a
+{'name':'a','type':'Order','default':{}} | | READER_FIELD_MISSING_DEFAULT_VALUE Order.a
 {'name':'b','type':'int','aliases':['a']} | {'name':'a','type':'int'} |
 {'name':'a','type':'int'} | {'name':'b','type':'int','aliases':['a']} | READER_FIELD_MISSING_DEFAULT_VALUE Order.a
 {'name':'next','type':['null','Order']},{'name':'a','type':'int'}

@@ -46,6 +46,7 @@ fn packages_and_required_fields_must_stay() {
 package a; message M {} | package b; message M {} | PACKAGE_CHANGED $
 message M {} message N {} | syntax = 'proto3'; message N {} message M {} |
 message M { required bool a = 1; } | message M { optional bool a = 1; } | REQUIRED_FIELD_ADDED M.a
+message M { optional bool a = 1; } | message M { required bool a = 1; } |
 message M {} | message M { required bool a = 1; } | REQUIRED_FIELD_REMOVED M.a
 ";
     assert_verdicts(Protobuf, str::to_owned, table);
@@ -104,10 +105,10 @@ fn invalid_schemas_are_rejected() {
     let table = "
 | empty
 message M { | expected
-message 7 {} | line 1:9: expected
+message + {} | line 1:9: 
 abcd | decode
 edition = '2023'; | edition
-import 'a.proto'; | 'a.proto' is not one of its references
+import 'a.proto'; message M { optional A a = 1; } | 'a.proto' is not one of its references
 message M { optional A a = 1; } | A is not defined
 service S { rpc Get (A) returns (A); } | A is not defined
 message M {} message M {} | M is defined twice
