@@ -62,3 +62,5 @@ pub const LARGE_COORDINATORS_LEVEL: u32 = 6;
 pub const BOUNDED_MOVES_LEVEL: u32 = 6;
 /// The generations, manifests and list pages in the tier's location, and recorded deletions.
 pub const TIER_MANIFESTS_LEVEL: u32 = 6;
+/// The GUIDs that Confluent's registry computes, for the schemas that it has stored.
+pub const COMPUTED_GUIDS_LEVEL: u32 = 6;

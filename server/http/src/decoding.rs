@@ -1,7 +1,8 @@
 //! The `decode` parameter of native reads, and the node's resources for `decode=schema`.
 
 use super::codec::media::MediaType;
-use schema::{Frame, Lookup, Registry};
+use protocol::TopicName;
+use schema::{Frame, Lookup, Registry, SchemaId};
 use serde::Deserialize;
 use server_broker::{Broker, SchemaTopicOwner};
 use server_core::error::{Error, ErrorKind};
@@ -124,6 +125,21 @@ impl SchemaSource {
             Ok(()) => schema::Error::new(format_args!("the registry has no schema {}", frame.id)),
             Err(error) => schema::Error::new(error),
         }))
+    }
+
+    /// Fails if the id of a `key` or `value` belongs to one of Confluent's contexts.
+    pub(super) fn check_context(
+        &self,
+        topic: &TopicName,
+        field: &str,
+        id: SchemaId,
+    ) -> Result<(), schema::Error> {
+        match self {
+            Self::BuiltIn { catalog, .. } if catalog.has_contexts() => catalog
+                .check_context(&format!("{topic}-{field}"), id)
+                .map_err(|error| schema::Error::new(Error::from(error).message)),
+            Self::BuiltIn { .. } | Self::External(_) => Ok(()),
+        }
     }
 
     /// Asks the registry for a schema. Returns the result unless [`Self::get`] is sure to have it

@@ -187,7 +187,7 @@ async fn serve_requests(
         request.extensions_mut().insert(request_limit.clone());
         request.extensions_mut().insert(caller.clone());
         request.extensions_mut().insert(connection_info.clone());
-        strip_trailing_slash(request.uri_mut());
+        normalize_path(request.uri_mut());
         request.extensions_mut().insert(tracker.clone());
         tracker.on_request(request.version());
         let tracker = tracker.clone();
@@ -264,16 +264,21 @@ async fn negotiate_tls(
     }
 }
 
-/// Removes a trailing slash from a REST Proxy path, because some REST Proxy clients add one.
-fn strip_trailing_slash(uri: &mut Uri) {
+/// Removes what clients of the REST Proxy and the registry add to a path: a trailing slash, and the
+/// default context before a subject. This precedes routing, so ACLs see the plain subject.
+fn normalize_path(uri: &mut Uri) {
     let path = uri.path();
-    let is_rest_proxy = ["/topics/", "/consumers/", "/brokers/", "/v3/"]
-        .iter()
-        .any(|prefix| path.starts_with(prefix));
-    let Some(stripped) = path.strip_suffix('/').filter(|_| is_rest_proxy) else { return };
+    let is_rest_proxy =
+        ["/topics/", "/consumers/", "/brokers/", "/v3/"].iter().any(|it| path.starts_with(it));
+    let normalized = if is_rest_proxy {
+        path.strip_suffix('/').map(str::to_owned)
+    } else {
+        crate::registry::normalize_path(path)
+    };
+    let Some(normalized) = normalized else { return };
     let path = match uri.query() {
-        Some(query) => format!("{stripped}?{query}"),
-        None => stripped.to_owned(),
+        Some(query) => format!("{normalized}?{query}"),
+        None => normalized,
     };
     let mut parts = uri.clone().into_parts();
     if let Ok(path) = path.parse() {
@@ -289,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rest_proxy_path_may_have_a_trailing_slash() {
+    fn paths_of_the_rest_proxy_and_the_registry_are_normalized() {
         for (uri, expected) in [
             ("/topics/", "/topics"),
             ("/consumers/g/", "/consumers/g"),
@@ -300,13 +305,17 @@ mod tests {
             ("/v3/clusters/", "/v3/clusters"),
             ("http://a:1/topics/t/", "http://a:1/topics/t"),
             ("/topics/t//", "/topics/t/"),
+            ("/subjects/x/versions/", "/subjects/x/versions"),
+            ("/subjects/%3A.%3ax/versions?deleted=true", "/subjects/x/versions?deleted=true"),
+            ("/config/:.:", "/config"),
+            ("/config/:.team:x", "/config/:.team:x"),
             ("/", "/"),
             ("/docs/", "/docs/"),
             ("/v1/topics/", "/v1/topics/"),
             ("/topics", "/topics"),
         ] {
             let mut uri: Uri = uri.parse().unwrap();
-            strip_trailing_slash(&mut uri);
+            normalize_path(&mut uri);
             assert_eq!(uri.to_string(), expected);
         }
     }

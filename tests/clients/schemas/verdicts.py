@@ -1,10 +1,10 @@
-"""Compares Ottla's compatibility verdicts with Karapace's, on generated pairs of schemas.
+"""Compares Ottla's compatibility verdicts with another registry's, on generated pairs of schemas.
 
-    verdicts.py OTTLA_URL KARAPACE_URL SEED COUNT
+    verdicts.py OTTLA_URL OTHER_URL SEED COUNT [Karapace|Confluent]
 
 Each of the COUNT pairs per format is a random schema and a copy with one change, in either order. The first is registered
 under a new subject, and the second is checked against it at the level BACKWARD. A difference fails the run unless
-KNOWN explains it.
+the list for that registry explains it.
 """
 
 import collections
@@ -20,7 +20,7 @@ import uuid
 Pair = collections.namedtuple("Pair", "format change writer reader")
 
 # What Karapace does differently: the format, whether Ottla finds the pair compatible, and the changes that show it.
-KNOWN = {
+KARAPACE = {
     # Avro's specification resolves such an alias in the namespace of its type.
     "ignores a relative alias": ("AVRO", True, {"add relative alias"}),
     # The side that requires the field cannot parse a record without it.
@@ -39,6 +39,11 @@ KNOWN = {
     "allows a property to become required": ("JSON", False, {"require properties"}),
     "allows a partially open object to close": ("JSON", False, {"close partial"}),
 }
+CONFLUENT = {
+    # A list of enums is packed, and a reader of one value does not see it.
+    "allows a list of enums for one": ("PROTOBUF", False, {"make repeated", "undo make repeated"}),
+}
+KNOWN = {"Karapace": KARAPACE, "Confluent": CONFLUENT}
 
 
 class Generator:
@@ -275,27 +280,28 @@ def is_compatible(registry, pair):
     return call("POST", url, {"schemaType": pair.format, "schema": pair.reader})["is_compatible"]
 
 
-def classify(pair, ottla, karapace):
+def classify(pair, ottla, other, name):
     """Names the outcome for a pair, or returns None for a difference without an explanation."""
-    if ottla == karapace:
+    if ottla == other:
         return "both accept" if ottla else "both reject"
-    for reason, (language, verdict, changes) in KNOWN.items():
+    for reason, (language, verdict, changes) in KNOWN[name].items():
         if (language, verdict) == (pair.format, ottla) and pair.change in changes:
-            return f"Karapace {reason}"
+            return f"{name} {reason}"
     return None
 
 
 def main():
-    if len(sys.argv) != 5:
+    if len(sys.argv) not in (5, 6):
         sys.exit(__doc__)
     registries = [url.rstrip("/") for url in sys.argv[1:3]]
+    name = sys.argv[5] if len(sys.argv) == 6 else "Karapace"
     counts = collections.Counter()
     for pair in pairs(int(sys.argv[3]), int(sys.argv[4])):
-        ottla, karapace = (is_compatible(registry, pair) for registry in registries)
-        outcome = classify(pair, ottla, karapace)
+        ottla, other = (is_compatible(registry, pair) for registry in registries)
+        outcome = classify(pair, ottla, other, name)
         counts[pair.format, outcome or "UNEXPLAINED"] += 1
         if outcome is None:
-            print(f"{pair.change}: Ottla {ottla}, Karapace {karapace}\nwriter: {pair.writer}\nreader: {pair.reader}\n")
+            print(f"{pair.change}: Ottla {ottla}, {name} {other}\nwriter: {pair.writer}\nreader: {pair.reader}\n")
     for (language, outcome), count in sorted(counts.items()):
         print(f"{language:8} {count:6} {outcome}")
     sys.exit(any(outcome == "UNEXPLAINED" for _, outcome in counts))

@@ -58,7 +58,7 @@ async fn subjects_are_registered_read_and_deleted() {
         ),
         (
             "POST /subjects/x/versions",
-            json!({"schema": ORDER, "ruleSet": {"domainRules": [{}]}}),
+            json!({"schema": ORDER, "ruleSet": {"domainRules": [{"expr": "x".repeat(70_000)}]}}),
             42201,
         ),
         ("GET /subjects/s/versions/0", Value::Null, 42202),

@@ -2,6 +2,7 @@
 
 mod api;
 mod cluster;
+mod confluent;
 mod copies;
 mod encoding;
 mod permissions;

@@ -1,13 +1,12 @@
 //! Decides which records a request appends. These are pure functions of the catalog.
 
-use super::catalog::{Catalog, Deleted, Version, VersionSelector};
-use super::compatibility::Candidate;
-use super::content::{Content, StoredSchema};
+use super::catalog::{Catalog, Deleted, VersionSelector};
+use super::content::Content;
+use super::default_context_subject;
 use super::error::{RegistryError, RegistryErrorCode as Code};
-use super::limits::{CATALOG_BYTES_MAX, SUBJECT_BYTES_MAX, VERSIONS_MAX};
+use super::limits::{CATALOG_BYTES_MAX, SUBJECT_BYTES_MAX};
 use super::policy::{Config, Level, Mode};
-use super::record::{CONTEXT_PREFIX, Record};
-use schema::SchemaId;
+use super::record::Record;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,7 +55,8 @@ pub struct Registration {
     pub id: Option<i32>,
     /// The GUID of an imported schema.
     pub guid: Option<Uuid>,
-    /// The number of the version. Except in an import, it must be the next one.
+    /// The number of the version. Except in an import, it must be the next one. With -1, only the
+    /// latest version can satisfy the request.
     pub version: Option<i32>,
 }
 
@@ -107,138 +107,14 @@ impl Change {
     }
 }
 
-impl Registration {
-    fn decide(&self, catalog: &Catalog) -> Result<Decision, RegistryError> {
-        let subject = self.subject.as_str();
-        check_subject(subject)?;
-        let candidate = Candidate::parse(catalog, self.content.clone())?;
-        // Serializers register their schema at every start, so this must succeed in every mode.
-        if let Some(Version { number, schema, .. }) = self.existing(catalog, &candidate) {
-            return Ok(Decision { records: Vec::new(), outcome: registered(schema, *number) });
-        }
-        check_writable(catalog, Some(subject))?;
-        let is_import = catalog.mode(Some(subject)) == Mode::Import;
-        let schema = match self.id {
-            Some(id) if is_import => self.imported_schema(catalog, candidate, id)?,
-            None if !is_import => self.checked_schema(catalog, candidate)?,
-            Some(_) => {
-                let message = format!(
-                    "Subject '{subject}' is not in IMPORT mode, so the registry chooses the id"
-                );
-                return Err(Code::NotPermitted.with(message));
-            }
-            None => {
-                let message =
-                    format!("Subject '{subject}' is in IMPORT mode, so a new schema needs an id");
-                return Err(Code::NotPermitted.with(message));
-            }
-        };
-        let number = self.version_number(catalog, is_import)?;
-        let outcome = registered(&schema, number);
-        let record =
-            Record::Version { subject: subject.to_owned(), number, schema, is_deleted: false };
-        Ok(Decision { records: vec![record], outcome })
-    }
-
-    /// Returns the live version that already satisfies the request.
-    fn existing<'a>(&self, catalog: &'a Catalog, candidate: &Candidate<'a>) -> Option<&'a Version> {
-        if self.id.is_none() && self.version.is_none() {
-            return candidate.find_registered(&self.subject, self.normalize);
-        }
-        catalog.versions(&self.subject, Deleted::Exclude).find(|version| {
-            version.schema.identity == candidate.identity
-                && self.id.is_none_or(|id| id == version.schema.id)
-                && self.version.is_none_or(|number| number == version.number)
-        })
-    }
-
-    /// Checks that the schema may follow the subject's versions, and returns it with its id.
-    fn checked_schema(
-        &self,
-        catalog: &Catalog,
-        candidate: Candidate<'_>,
-    ) -> Result<Arc<StoredSchema>, RegistryError> {
-        for reference in &candidate.content.references {
-            if catalog.referenced(reference)?.is_deleted {
-                let reason = format!("the reference {:?} names a deleted version", reference.name);
-                return Err(RegistryError::invalid_schema(reason));
-            }
-        }
-        let reasons = candidate.check_as_new(&self.subject)?;
-        if !reasons.is_empty() {
-            return Err(Code::Incompatible.with(format!(
-                "Schema being registered is incompatible with an earlier schema for subject {:?} at level {}: {}",
-                self.subject,
-                candidate.level(&self.subject).name(),
-                reasons.join("; ")
-            )));
-        }
-        if let Some(schema) = catalog.equal_schema(candidate.identity) {
-            return Ok(Arc::clone(schema));
-        }
-        let id = catalog.last_id().checked_add(1);
-        let id = id.ok_or_else(|| Code::NotPermitted.with("The highest schema id is in use"))?;
-        Ok(Arc::new(StoredSchema::new(id, None, candidate.content)))
-    }
-
-    fn imported_schema(
-        &self,
-        catalog: &Catalog,
-        candidate: Candidate<'_>,
-        id: i32,
-    ) -> Result<Arc<StoredSchema>, RegistryError> {
-        let current = catalog.schema(SchemaId::Number(id));
-        // The versions that a removed schema referenced may have been replaced since.
-        let is_comparable = current.is_some() || candidate.content.references.is_empty();
-        if catalog.identity_of(id).is_some_and(|it| it != candidate.identity || !is_comparable) {
-            return Err(Code::NotPermitted.with(format!(
-                "Id {id} was assigned before; an id is not reused, even after a permanent deletion"
-            )));
-        }
-        if let Some(schema) = current {
-            return Ok(Arc::clone(schema));
-        }
-        let holder = self.guid.and_then(|guid| catalog.schema(SchemaId::Guid(guid)));
-        if holder.is_some_and(|schema| schema.identity != candidate.identity) {
-            return Err(Code::NotPermitted.with("The GUID belongs to another schema"));
-        }
-        Ok(Arc::new(StoredSchema::new(id, self.guid, candidate.content)))
-    }
-
-    fn version_number(&self, catalog: &Catalog, is_import: bool) -> Result<i32, RegistryError> {
-        let subject = &self.subject;
-        let numbers = || catalog.versions(subject, Deleted::Include).map(|version| version.number);
-        let refuse =
-            |reason: String| Code::NotPermitted.with(format!("Subject '{subject}' {reason}"));
-        if numbers().count() >= VERSIONS_MAX {
-            return Err(refuse(format!(
-                "has the limit of {VERSIONS_MAX} versions; delete some permanently"
-            )));
-        }
-        let next = numbers().next_back().unwrap_or(0).checked_add(1);
-        match self.version {
-            None => next.ok_or_else(|| refuse("has the highest version number".to_owned())),
-            Some(number) if numbers().any(|it| it == number) => {
-                Err(refuse(format!("already has a version {number}")))
-            }
-            Some(number) if is_import || Some(number) == next => Ok(number),
-            Some(number) => Err(refuse(format!("can get version {number} only in IMPORT mode"))),
-        }
-    }
-}
-
-fn registered(schema: &StoredSchema, version: i32) -> ChangeOutcome {
-    ChangeOutcome::Registered { id: schema.id, guid: schema.guid, version }
-}
-
 fn delete_version(
     catalog: &Catalog,
     subject: &str,
     selector: VersionSelector,
     is_permanent: bool,
 ) -> Result<Decision, RegistryError> {
-    let is_latest_live = selector == VersionSelector::Latest && !is_permanent;
-    let deleted = if is_latest_live { Deleted::Exclude } else { Deleted::Include };
+    let deleted =
+        if selector == VersionSelector::Latest { Deleted::Exclude } else { Deleted::Include };
     let version = catalog.version(subject, selector, deleted)?;
     let number = version.number;
     let name = format!("Version {number} of subject '{subject}'");
@@ -399,7 +275,10 @@ fn reset_mode(catalog: &Catalog, subject: Option<&str>) -> Result<Decision, Regi
     Ok(Decision { records, outcome: ChangeOutcome::Mode(catalog.mode(subject)) })
 }
 
-fn check_writable(catalog: &Catalog, subject: Option<&str>) -> Result<(), RegistryError> {
+pub(super) fn check_writable(
+    catalog: &Catalog,
+    subject: Option<&str>,
+) -> Result<(), RegistryError> {
     if !matches!(catalog.mode(subject), Mode::ReadOnly | Mode::ReadOnlyOverride) {
         return Ok(());
     }
@@ -407,14 +286,14 @@ fn check_writable(catalog: &Catalog, subject: Option<&str>) -> Result<(), Regist
     Err(Code::NotPermitted.with(format!("{name} is in READONLY mode")))
 }
 
-fn check_subject(subject: &str) -> Result<(), RegistryError> {
+pub(super) fn check_subject(subject: &str) -> Result<(), RegistryError> {
     let reason = if subject.is_empty() || subject.len() > SUBJECT_BYTES_MAX {
         format!("it must have 1 to {SUBJECT_BYTES_MAX} bytes")
     } else if subject.contains(char::is_control) {
         "it has a control character".to_owned()
     } else if matches!(subject, "." | "..") {
         "clients cannot put it in a URL".to_owned()
-    } else if subject.starts_with(CONTEXT_PREFIX) {
+    } else if default_context_subject(subject)? != subject {
         "schema contexts are not supported".to_owned()
     } else {
         return Ok(());

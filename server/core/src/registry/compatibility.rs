@@ -2,22 +2,24 @@
 //! they block.
 
 use super::catalog::{Catalog, Deleted, Version, VersionSelector};
-use super::content::{Content, Identity};
+use super::content::{Content, SchemaType};
 use super::error::RegistryError;
 use super::limits::{COMPARED_BYTES_MAX, METADATA_BYTES_MAX, REASONS_MAX, SUBJECT_BYTES_MAX};
+use super::matching::Tolerance;
 use super::policy::Level;
 use crate::error::Error;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use schema::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use schema::{Budget, Definition};
-use std::collections::BTreeSet;
 
 /// A valid schema from a request.
 pub struct Candidate<'a> {
-    catalog: &'a Catalog,
-    /// The schema as it would be stored.
+    pub(super) catalog: &'a Catalog,
+    /// The schema as it would be stored, before it inherits metadata and rules.
     pub(super) content: Content,
-    pub(super) identity: Identity,
-    definition: Definition,
+    pub(super) definition: Definition,
+    /// Whether the request has a Protobuf descriptor instead of source text.
+    pub(super) is_descriptor: bool,
 }
 
 impl<'a> Candidate<'a> {
@@ -35,36 +37,20 @@ impl<'a> Candidate<'a> {
             reference.version = referenced.number;
         }
         let definition = parse(catalog, &content, &mut 0)?;
+        let is_descriptor = content.schema_type == SchemaType::Protobuf
+            && BASE64_STANDARD.decode(&content.text).is_ok();
         definition.text().clone_into(&mut content.text);
-        Ok(Self { catalog, identity: content.identity(), content, definition })
+        Ok(Self { catalog, content, definition, is_descriptor })
     }
 
     /// Returns the last version of a subject that has this schema. With `normalize`, a version also
     /// matches if it describes the same data in another way.
     pub fn find(&self, subject: &str, deleted: Deleted, normalize: bool) -> Option<&'a Version> {
-        let versions = || self.catalog.versions(subject, deleted).rev();
-        let equal = versions().find(|version| version.schema.identity == self.identity);
-        if equal.is_some() || !normalize {
-            return equal;
-        }
-        let fingerprint = self.definition.normalized_fingerprint();
+        let versions: Vec<&Version> = self.catalog.versions(subject, deleted).collect();
+        let tolerance = if normalize { Tolerance::Normalized } else { Tolerance::Spelling };
+        let groups = self.catalog.by_extras(subject, &self.content, &versions, tolerance);
         let mut parsed_bytes = 0;
-        versions().find(|version| {
-            let stored = &version.schema.content;
-            parsed_bytes <= COMPARED_BYTES_MAX
-                && self.may_normalize_to(stored)
-                && parse(self.catalog, stored, &mut parsed_bytes)
-                    .is_ok_and(|definition| definition.normalized_fingerprint() == fingerprint)
-        })
-    }
-
-    /// Compares everything but the texts. Serializers send no metadata, and must still find a
-    /// version that has some.
-    fn may_normalize_to(&self, stored: &Content) -> bool {
-        let own = &self.content;
-        own.schema_type == stored.schema_type
-            && BTreeSet::from_iter(&own.references) == BTreeSet::from_iter(&stored.references)
-            && (own.metadata.is_none() || own.metadata == stored.metadata)
+        groups.iter().find_map(|group| self.closest(group, tolerance, &mut parsed_bytes))
     }
 
     /// Returns the reasons why a registration under `subject` would be refused as incompatible.
@@ -73,16 +59,11 @@ impl<'a> Candidate<'a> {
         subject: &str,
         normalize: bool,
     ) -> Result<Vec<String>, RegistryError> {
-        if self.find_registered(subject, normalize).is_some() {
+        let normalize = normalize || self.catalog.config(Some(subject)).normalize == Some(true);
+        if self.find(subject, Deleted::Exclude, normalize).is_some() {
             return Ok(Vec::new());
         }
         self.check_as_new(subject)
-    }
-
-    /// Returns the version that a registration would return instead of adding one.
-    pub(super) fn find_registered(&self, subject: &str, normalize: bool) -> Option<&'a Version> {
-        let normalize = normalize || self.catalog.config(Some(subject)).normalize == Some(true);
-        self.find(subject, Deleted::Exclude, normalize)
     }
 
     /// Returns the reasons why the schema cannot be the next version of a subject.
@@ -177,7 +158,7 @@ impl Catalog {
 }
 
 /// Parses a schema, and adds its size with that of its dependencies to `parsed_bytes`.
-fn parse(
+pub(super) fn parse(
     catalog: &Catalog,
     content: &Content,
     parsed_bytes: &mut usize,
@@ -196,6 +177,7 @@ fn check_limits(content: &Content) -> Result<(), RegistryError> {
         (content.references.len(), REFERENCES_MAX, "references"),
         (names.max().unwrap_or(0), SUBJECT_BYTES_MAX, "bytes in the name of a reference"),
         (content.metadata.as_ref().map_or(0, String::len), METADATA_BYTES_MAX, "bytes of metadata"),
+        (content.rule_set.as_ref().map_or(0, String::len), METADATA_BYTES_MAX, "bytes of rules"),
     ];
     for (count, limit, unit) in limits {
         if count > limit {

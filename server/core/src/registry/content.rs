@@ -4,6 +4,7 @@ use super::error::RegistryError;
 use schema::Format;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
@@ -38,9 +39,9 @@ pub struct Content {
     pub schema_type: SchemaType,
     pub text: String,
     pub references: Vec<SchemaReference>,
-    /// The JSON of the `metadata` field, which the registry does not interpret.
+    /// The JSON of the `metadata` field.
     pub metadata: Option<String>,
-    /// The JSON of a `ruleSet` that another registry has stored.
+    /// The JSON of the `ruleSet` field.
     pub rule_set: Option<String>,
 }
 
@@ -52,6 +53,14 @@ pub struct StoredSchema {
     pub guid: Uuid,
     pub content: Content,
     pub(super) identity: Identity,
+    /// The identity of its text alone.
+    pub(super) fingerprint: Identity,
+    /// The GUID that Confluent's registry computes. Records may carry it besides `guid`.
+    pub(super) computed_guid: Uuid,
+    /// Whether its record has no GUID.
+    pub(super) lacks_guid: bool,
+    /// Whether another registry has stored it first.
+    pub(super) is_foreign: bool,
 }
 
 impl SchemaType {
@@ -77,11 +86,19 @@ impl SchemaType {
 }
 
 impl Content {
+    pub(super) fn fingerprint(&self) -> Identity {
+        schema::fingerprint(self.schema_type.format(), &self.text)
+    }
+
     pub(super) fn identity(&self) -> Identity {
-        let Self { schema_type, text, references, metadata, rule_set } = self;
+        self.identity_with(self.fingerprint())
+    }
+
+    fn identity_with(&self, fingerprint: Identity) -> Identity {
+        let Self { schema_type, references, metadata, rule_set, .. } = self;
         let others = serde_json::to_vec(&(schema_type, references, metadata, rule_set));
         Sha256::new()
-            .chain_update(schema::fingerprint(schema_type.format(), text))
+            .chain_update(fingerprint)
             .chain_update(others.expect("strings and numbers serialize"))
             .finalize()
             .into()
@@ -97,12 +114,34 @@ impl Content {
 }
 
 impl StoredSchema {
-    /// Creates a schema. Without a GUID, it gets one that every node and release derives alike.
-    pub(super) fn new(id: i32, guid: Option<Uuid>, content: Content) -> Self {
-        let guid = guid.unwrap_or_else(|| {
-            let hash = Sha256::new().chain_update(id.to_be_bytes()).chain_update(&content.text);
-            Uuid::from_bytes(*hash.finalize().first_chunk().expect("a digest has 32 bytes"))
-        });
-        Self { id, guid, identity: content.identity(), content }
+    /// Creates a schema. Without a GUID, it has the computed one.
+    pub(super) fn new(id: i32, guid: Option<Uuid>, computed_guid: Uuid, content: Content) -> Self {
+        let fingerprint = content.fingerprint();
+        Self {
+            id,
+            guid: guid.unwrap_or(computed_guid),
+            identity: content.identity_with(fingerprint),
+            fingerprint,
+            computed_guid,
+            lacks_guid: guid.is_none(),
+            is_foreign: guid.is_none(),
+            content,
+        }
     }
+
+    /// Returns the GUID that nodes of feature level 5 hand out and resolve.
+    pub fn level5_guid(&self) -> Uuid {
+        if self.lacks_guid { derived_guid(self.id, &self.content) } else { self.guid }
+    }
+
+    /// Returns every GUID that a record may carry for the schema.
+    pub(super) fn guids(&self) -> BTreeSet<Uuid> {
+        BTreeSet::from([self.guid, self.computed_guid, self.level5_guid()])
+    }
+}
+
+/// Returns a GUID that no other id has.
+pub(super) fn derived_guid(id: i32, content: &Content) -> Uuid {
+    let hash = Sha256::new().chain_update(id.to_be_bytes()).chain_update(&content.text);
+    Uuid::from_bytes(*hash.finalize().first_chunk().expect("a digest has 32 bytes"))
 }

@@ -4,7 +4,7 @@
 pub const SUBJECT_BYTES_MAX: usize = schema::limits::NAME_BYTES_MAX;
 /// The maximum number of versions of one subject, including soft-deleted ones.
 pub const VERSIONS_MAX: usize = 10_000;
-/// The maximum size of a schema's `metadata`.
+/// The maximum size of a schema's `metadata`, and of its `ruleSet`.
 pub const METADATA_BYTES_MAX: usize = 64 << 10;
 /// The size of the catalog at which it accepts only changes that do not enlarge it.
 pub const CATALOG_BYTES_MAX: usize = 256 << 20;

@@ -2,10 +2,15 @@
 //!
 //! ```text
 //!   change         decides which records a request appends
+//!   registration   decides the version and the id of a new schema
 //!   compatibility  compares a schema with the versions of a subject
+//!   matching       finds the version that has a schema
+//!   review         what a topic of another registry loses here
 //!   catalog        the subjects and schemas, as of one offset of the topic
 //!   record         the records of the topic, in the format of Confluent's registry and Karapace
 //!   content        a schema and its identity
+//!   extras         its metadata and data rules
+//!   guid           the GUID that Confluent's registry computes for it
 //!   policy         compatibility levels and modes
 //!   error limits
 //! ```
@@ -27,9 +32,14 @@ mod change;
 mod compatibility;
 mod content;
 mod error;
+mod extras;
+mod guid;
 pub mod limits;
+mod matching;
 mod policy;
 mod record;
+mod registration;
+mod review;
 #[cfg(test)]
 mod tests;
 
@@ -40,6 +50,7 @@ pub use content::{Content, SchemaReference, SchemaType, StoredSchema};
 pub use error::{RegistryError, RegistryErrorCode};
 pub use policy::{Config, Level, Mode};
 pub use record::Record;
+pub use review::Review;
 
 use protocol::TopicName;
 
@@ -55,4 +66,15 @@ pub fn topic_name() -> TopicName {
 pub fn topic_of(subject: &str) -> &str {
     let topic = subject.strip_suffix("-key").or_else(|| subject.strip_suffix("-value"));
     topic.filter(|topic| !topic.is_empty()).unwrap_or(subject)
+}
+
+/// Returns a subject without the prefix of the default context. Fails for a subject of one of
+/// Confluent's other contexts, each of which has its own ids.
+pub fn default_context_subject(subject: &str) -> Result<&str, RegistryError> {
+    let subject = subject.strip_prefix(":.:").unwrap_or(subject);
+    if subject.starts_with(":.") {
+        let message = "Invalid subject: schema contexts are not supported";
+        return Err(RegistryErrorCode::InvalidSubject.with(message));
+    }
+    Ok(subject)
 }

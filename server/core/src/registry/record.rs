@@ -7,20 +7,21 @@
 //! | `CONFIG` | subject, or null | the compatibility level | resets it |
 //! | `MODE` | subject, or null | the mode | resets it |
 //!
+//! A schema without a `guid`, or with an `md5`, comes from another registry. Both fields keep that
+//! form when its version is written again.
+//!
 //! Keys have the field order of Confluent's registry, because compaction compares their bytes once
 //! another registry owns the topic. Karapace writes an empty value where Confluent writes none.
 
 use super::content::{Content, SchemaReference, SchemaType, StoredSchema};
 use super::policy::{Config, Level, Mode};
+use super::{default_context_subject, guid};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::sync::Arc;
 use uuid::Uuid;
-
-/// The start of a subject that belongs to one of Confluent's contexts, each of which has its own
-/// ids.
-pub(super) const CONTEXT_PREFIX: &str = ":.";
 
 /// A change of the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,7 +61,11 @@ struct SchemaValue {
     subject: String,
     version: i32,
     id: i32,
+    #[serde(skip_serializing_if = "Option::is_none")]
     guid: Option<Uuid>,
+    /// The GUID in base64, if it is not the hash of the other fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    md5: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     schema_type: Option<SchemaType>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,17 +104,21 @@ impl Record {
     pub(super) fn parse(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, String> {
         let Key { keytype, subject, version, .. } =
             serde_json::from_slice(key).map_err(|error| format!("its key: {error}"))?;
-        if subject.as_ref().is_some_and(|subject| subject.starts_with(CONTEXT_PREFIX)) {
-            return Err("schema contexts are not supported".to_owned());
-        }
+        let subject =
+            subject.as_deref().map(plain_subject).transpose()?.filter(|it| !it.is_empty());
         Ok(match keytype {
             KeyType::Schema => match (parse_value::<SchemaValue>(value)?, subject.zip(version)) {
                 (Some(value), _) => Some(value.into_record()?),
                 (None, Some((subject, number))) => Some(Self::RemoveVersion { subject, number }),
                 (None, None) => return Err("its key has no subject or version".to_owned()),
             },
-            KeyType::DeleteSubject => parse_value::<DeleteSubjectValue>(value)?
-                .map(|it| Self::DeleteSubject { subject: it.subject, up_to: it.version }),
+            KeyType::DeleteSubject => match parse_value::<DeleteSubjectValue>(value)? {
+                Some(it) => Some(Self::DeleteSubject {
+                    subject: plain_subject(&it.subject)?,
+                    up_to: it.version,
+                }),
+                None => None,
+            },
             KeyType::Config => {
                 let config = parse_value::<ConfigValue>(value)?
                     .map(|it| Config { level: it.compatibility_level, normalize: it.normalize });
@@ -146,7 +155,8 @@ impl Record {
                     subject: subject.clone(),
                     version: *number,
                     id: schema.id,
-                    guid: Some(schema.guid),
+                    guid: (!schema.lacks_guid).then_some(schema.guid),
+                    md5: schema.is_foreign.then(|| BASE64_STANDARD.encode(schema.computed_guid)),
                     schema_type: schema_type.unless_default(),
                     references: Some(references.clone()).filter(|it| !it.is_empty()),
                     metadata: metadata.as_ref().and_then(|json| json.parse().ok()),
@@ -172,20 +182,40 @@ impl SchemaValue {
         if self.id < 0 || self.version < 1 {
             return Err(format!("id {} or version {} is out of range", self.id, self.version));
         }
-        let content = Content {
+        let mut content = Content {
             schema_type: self.schema_type.unwrap_or_default(),
             text: self.schema,
             references: self.references.unwrap_or_default(),
             metadata: self.metadata.as_ref().map(Value::to_string),
             rule_set: self.rule_set.as_ref().map(Value::to_string),
         };
+        let md5 =
+            self.md5.and_then(|md5| Uuid::from_slice(&BASE64_STANDARD.decode(md5).ok()?).ok());
+        let computed_guid = md5.unwrap_or_else(|| guid::compute(&content));
+        for SchemaReference { subject, .. } in &mut content.references {
+            // A reference into a context fails when it is followed.
+            *subject = plain_subject(subject).unwrap_or_else(|_context| subject.clone());
+        }
+        let mut schema = StoredSchema::new(self.id, self.guid, computed_guid, content);
+        schema.is_foreign |= md5.is_some();
         Ok(Record::Version {
-            subject: self.subject,
+            subject: plain_subject(&self.subject)?,
             number: self.version,
-            schema: Arc::new(StoredSchema::new(self.id, self.guid, content)),
+            schema: Arc::new(schema),
             is_deleted: self.deleted.unwrap_or(false),
         })
     }
+}
+
+fn plain_subject(subject: &str) -> Result<String, String> {
+    let plain = default_context_subject(subject).map(str::to_owned);
+    plain.map_err(|_context| "schema contexts are not supported".to_owned())
+}
+
+/// Returns the subject of a version in a context, without the name of the context, and its id.
+pub(super) fn context_use(value: &[u8]) -> Option<(String, i32)> {
+    let SchemaValue { subject, id, .. } = serde_json::from_slice(value).ok()?;
+    Some((subject.strip_prefix(":.")?.split_once(':')?.1.to_owned(), id))
 }
 
 /// Returns the schema id in a value that is not understood otherwise.

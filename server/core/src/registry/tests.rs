@@ -204,7 +204,8 @@ fn a_full_subject_or_catalog_accepts_deletions_and_then_new_versions() {
     for (text, count) in [("\"int\"", VERSIONS_MAX), (&megabyte, CATALOG_BYTES_MAX >> 20)] {
         let catalog = &mut Catalog::default();
         set_level(catalog, Level::None);
-        let schema = Arc::new(StoredSchema::new(1, None, request("s", text).content));
+        let schema =
+            Arc::new(StoredSchema::new(1, None, uuid::Uuid::nil(), request("s", text).content));
         for number in (1..).take(count) {
             let schema = Arc::clone(&schema);
             catalog.apply(Record::Version {

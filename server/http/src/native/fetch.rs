@@ -253,7 +253,7 @@ pub(super) async fn fetch(
     };
     let records = PartitionRecords { topic: &topic, partition, fetched: &fetched };
     let bounds = query.page_bounds(&state);
-    let decoded = page_decoder.decode([&fetched], bounds, u64::MAX, &budget).await?;
+    let decoded = page_decoder.decode([(&topic, &fetched)], bounds, u64::MAX, &budget).await?;
     let (end, mut response) =
         render(media, records, last_stable_offset, decoded.page(0), bounds, &budget)?;
     state.metrics.record_fetch(end.records, response_bytes(&fetched));

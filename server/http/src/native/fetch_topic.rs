@@ -164,7 +164,7 @@ pub(super) async fn fetch(
         () = state.stopping.cancelled() => return Err(HttpState::shutting_down_error()),
     };
     let bounds = per_partition.page_bounds(&state);
-    let pages = reads.iter().flat_map(|read| &read.result).map(|read| &read.fetched);
+    let pages = reads.iter().flat_map(|read| &read.result).map(|read| (&topic, &read.fetched));
     let decoding = page_decoder.decode(pages, bounds, records_max_each, &budget);
     let decoded = decoding.await?;
     let buf = ResponseBuffer::new(&budget);

@@ -22,8 +22,8 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::stream::{self, FuturesUnordered, StreamExt};
-use protocol::PartitionId;
 use protocol::api::Isolation;
+use protocol::{PartitionId, TopicName};
 use server_broker::{Fetch, FetchFrom, Freshness, ReadSource};
 use server_core::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use server_core::error::{Error, ErrorKind};
@@ -97,6 +97,7 @@ struct FollowedPartition {
 /// Everything needed to render one chunk. It does not borrow the stream, because other streams may
 /// share the chunk.
 struct ChunkRenderer {
+    topic: TopicName,
     partition: u32,
     /// The parts of an event id before and after the record's offset.
     id_prefix: String,
@@ -409,7 +410,17 @@ impl FollowStream {
         let framing = self.framing;
         let page_decoder = self.page_decoder.clone();
         let budget = self.budget.clone();
-        ChunkRenderer { partition, id_prefix, id_suffix, bounds, framing, page_decoder, budget }
+        let topic = followed.fetch.topic.clone();
+        ChunkRenderer {
+            topic,
+            partition,
+            id_prefix,
+            id_suffix,
+            bounds,
+            framing,
+            page_decoder,
+            budget,
+        }
     }
 
     /// Advances a partition past `chunk`. Returns `bytes`, or a heartbeat if the chunk has no
@@ -440,8 +451,9 @@ impl FollowStream {
 
 impl ChunkRenderer {
     async fn render(self, fetched: PartitionRead) -> Result<Chunk, Error> {
-        let Self { partition, id_prefix, id_suffix, bounds, framing, page_decoder, budget } = self;
-        let decoded = page_decoder.decode([&*fetched], bounds, u64::MAX, &budget).await?;
+        let Self { topic, partition, id_prefix, id_suffix, bounds, framing, page_decoder, budget } =
+            self;
+        let decoded = page_decoder.decode([(&topic, &*fetched)], bounds, u64::MAX, &budget).await?;
         let mut buf = ResponseBuffer::new(&budget);
         let end =
             decoded.page(0).fill(&mut buf, &fetched, bounds, |buf, record, decodings, _| {

@@ -18,8 +18,8 @@ use axum::extract::State;
 use axum::response::Response;
 use bytes::{BufMut, Bytes};
 use futures::stream;
-use protocol::PartitionId;
 use protocol::api::Isolation;
+use protocol::{PartitionId, TopicName};
 use serde::{Deserialize, Serialize};
 use server_broker::{
     DecodedText, Fetched, PageMatcher, RecordFilter, SearchConditions, SearchStep, TopicSearch,
@@ -109,6 +109,7 @@ struct SearchStream {
     search: TopicSearch,
     held_back: HeldBack,
     retry: StreamRetry,
+    topic: TopicName,
     page_decoder: PageDecoder,
     budget: Budget,
     _permit: ConcurrencyPermit,
@@ -166,6 +167,7 @@ pub(super) async fn search(
     let page_decoder = PageDecoder::new(decode, &state);
     let held_back = HeldBack::with_causes(&state, &principal, search.held_back()).await;
     let response = SearchStream {
+        topic,
         state,
         search,
         held_back,
@@ -192,7 +194,9 @@ impl SearchStream {
         let step = self.search.step(
             self.state.broker.replicas(),
             &self.state.stopping,
-            |fetched| self.page_decoder.decode([fetched], bounds, u64::MAX, &self.budget),
+            |fetched| {
+                self.page_decoder.decode([(&self.topic, fetched)], bounds, u64::MAX, &self.budget)
+            },
             |fetched, decoded, matcher| {
                 write_matches(
                     &mut page,

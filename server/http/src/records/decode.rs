@@ -13,6 +13,7 @@ use crate::state::HttpState;
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, Ready, ready};
+use protocol::TopicName;
 use protocol::batch::RecordRef;
 use schema::{Frame, KEY_HEADER, Lookup, Schema, SchemaId, VALUE_HEADER};
 use server_broker::{DecodedText, Fetched};
@@ -46,8 +47,9 @@ pub(crate) struct DecodedPage<'a> {
     page: Option<&'a SchemaPage>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct SchemaPage {
+    topic: TopicName,
     /// The key and the value by offset, for the records that have either in the wire format.
     fields: BTreeMap<i64, [Option<DecodedField>; 2]>,
     /// The offset from which records have not been decoded.
@@ -152,7 +154,7 @@ impl PageDecoder {
     /// `page_records_max` to each page. The decoded text is charged to `budget`.
     pub(crate) fn decode<'a>(
         &self,
-        pages: impl IntoIterator<Item = &'a Fetched>,
+        pages: impl IntoIterator<Item = (&'a TopicName, &'a Fetched)>,
         bounds: PageBounds,
         page_records_max: u64,
         budget: &Budget,
@@ -162,18 +164,21 @@ impl PageDecoder {
         let Some(decoder) = self.schemas.as_ref().filter(|it| it.has_source()) else {
             return plain();
         };
-        let fetched: Vec<Fetched> = pages.into_iter().cloned().collect();
+        let (topics, fetched): (Vec<TopicName>, Vec<Fetched>) =
+            pages.into_iter().map(|(topic, page)| (topic.clone(), page.clone())).unzip();
         if fetched.iter().all(|page| page.batches.is_empty()) {
             return plain();
         }
-        let start = |page: &Fetched| SchemaPage {
+        let start = |(topic, page): (TopicName, &Fetched)| SchemaPage {
+            topic,
+            fields: BTreeMap::new(),
             end: i64::try_from(page.from).unwrap_or(i64::MAX),
-            ..SchemaPage::default()
+            records: 0,
         };
         let job = Job {
             source: decoder.source(),
             is_rest_proxy: self.mode == Some(Decode::RestProxy),
-            pages: fetched.iter().map(start).collect(),
+            pages: topics.into_iter().zip(&fetched).map(start).collect(),
             fetched,
             bounds,
             page_records_max,
@@ -238,8 +243,8 @@ impl Job {
     }
 
     fn decode_record(&mut self, record: &RecordRef<'_>, page: &mut SchemaPage) -> Result<(), Stop> {
-        let key = self.decode_field(record, record.key_bytes(), KEY_HEADER)?;
-        let value = self.decode_field(record, record.value_bytes(), VALUE_HEADER)?;
+        let key = self.decode_field(&page.topic, record, record.key_bytes(), KEY_HEADER)?;
+        let value = self.decode_field(&page.topic, record, record.value_bytes(), VALUE_HEADER)?;
         if key.is_some() || value.is_some() {
             let sizes =
                 key.iter().chain(&value).map(|field| FIELD_OVERHEAD_BYTES + field.text_bytes());
@@ -256,14 +261,19 @@ impl Job {
     /// Decodes a key or value. Returns `None` if it is null or not in the wire format.
     fn decode_field(
         &self,
+        topic: &TopicName,
         record: &RecordRef<'_>,
         bytes: Option<Bytes>,
         header: &str,
     ) -> Result<Option<DecodedField>, Stop> {
         let Some(bytes) = bytes else { return Ok(None) };
+        let field = if header == KEY_HEADER { "key" } else { "value" };
         let header = last_header(record, header);
         let Some(frame) = Frame::parse(&bytes, header) else { return Ok(None) };
-        let known = self.schemas.get(&frame.id).cloned().or_else(|| self.source.get(&frame));
+        let known = match self.source.check_context(topic, field, frame.id) {
+            Ok(()) => self.schemas.get(&frame.id).cloned().or_else(|| self.source.get(&frame)),
+            Err(error) => Some(Err(error)),
+        };
         let lookup =
             known.ok_or_else(|| Stop::Missing(bytes.clone(), header.map(<[u8]>::to_vec)))?;
         let message = lookup.as_ref().ok().and_then(|schema| schema.message_name(&frame));

@@ -137,7 +137,7 @@ pub(crate) async fn poll_page(
 ) -> Result<Delivered<GroupPage>, Error> {
     let page_decoder = PageDecoder::new(decode, state);
     let prepare = |polled: &Polled| {
-        let pages = polled.partitions.iter().map(|partition| &partition.found);
+        let pages = polled.partitions.iter().map(|it| (&it.at.topic, &it.found));
         page_decoder.decode(pages, limits.bounds, u64::MAX, &limits.budget)
     };
     let render = |polled: &Polled, decoded: Decoded| {

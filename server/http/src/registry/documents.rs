@@ -1,14 +1,16 @@
 //! The JSON bodies of the registry's requests and responses.
 
 use super::request::{RegistryRequest, Reply};
+use schema::SchemaId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use server_core::registry::{
     Catalog, ChangeOutcome, Config, Content, Level, Mode, RegistryError, SchemaReference,
-    SchemaType, StoredSchema, Version,
+    SchemaType, StoredSchema, Version, default_context_subject,
 };
 use server_core::security::Operation;
 use std::borrow::Cow;
+use std::sync::Arc;
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
@@ -37,15 +39,17 @@ pub(super) struct NewSchema {
     schema_type: Option<String>,
     /// The schemas that it depends on.
     references: Option<Vec<SchemaReference>>,
-    /// Tags and properties, which are stored with the schema and are part of its identity.
+    /// Tags and properties, which are stored with the schema and are part of its identity. By
+    /// default, a new version has those of the previous one.
     metadata: Option<Value>,
-    /// Must be empty, because data rules are not supported.
+    /// The data rules that serializers apply. They are stored and inherited like `metadata`.
     rule_set: Option<Value>,
     /// In `IMPORT` mode, the id that the schema gets.
     pub(super) id: Option<i32>,
     /// In `IMPORT` mode, the GUID that the schema gets.
     pub(super) guid: Option<String>,
-    /// In `IMPORT` mode, the number that the version gets.
+    /// The number that the version gets, or -1 to add a version unless the latest one has the
+    /// schema.
     pub(super) version: Option<i32>,
 }
 
@@ -75,11 +79,14 @@ pub(super) struct RegisteredSchema<'a> {
     /// The metadata that it was registered with.
     #[serde(skip_serializing_if = "Option::is_none")]
     metadata: Option<Value>,
-    /// The data rules that another registry has stored.
+    /// The data rules that it was registered with.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule_set: Option<Value>,
     /// The text of the schema.
     pub(super) schema: Cow<'a, str>,
+    /// Present if the version is soft-deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<bool>,
     /// With `fetchMaxId=true`, the highest id of the registry.
     #[serde(skip_serializing_if = "Option::is_none")]
     max_id: Option<i32>,
@@ -135,20 +142,24 @@ impl NewSchema {
         let text = text.ok_or_else(|| {
             RegistryError::invalid_schema("the field `schema` is missing or empty")
         })?;
-        if self.rule_set.as_ref().is_some_and(has_content) {
-            return Err(RegistryError::invalid_schema("data rules (ruleSet) are not supported"));
+        let mut references = self.references.unwrap_or_default();
+        for SchemaReference { subject, .. } in &mut references {
+            *subject = default_context_subject(subject)?.to_owned();
+            request.principal.check_subject(Operation::Describe, subject)?;
         }
-        let references = self.references.unwrap_or_default();
-        for reference in &references {
-            request.principal.check_subject(Operation::Describe, &reference.subject)?;
-        }
+        // An empty object keeps a new version from inheriting.
+        let json = |value: Value| match value {
+            _ if has_content(&value) => Some(value.to_string()),
+            Value::Object(_) => Some("{}".to_owned()),
+            _ => None,
+        };
         let schema_type = self.schema_type.as_deref().filter(|name| !name.is_empty());
         Ok(Content {
             schema_type: schema_type.map(SchemaType::parse).transpose()?.unwrap_or_default(),
             text,
             references,
-            metadata: self.metadata.filter(has_content).as_ref().map(Value::to_string),
-            rule_set: None,
+            metadata: self.metadata.and_then(json),
+            rule_set: self.rule_set.and_then(json),
         })
     }
 }
@@ -182,6 +193,7 @@ impl<'a> RegisteredSchema<'a> {
             metadata: metadata.as_ref().and_then(|json| json.parse().ok()),
             rule_set: rule_set.as_ref().and_then(|json| json.parse().ok()),
             schema: text.into(),
+            deleted: None,
             max_id: request.flag("fetchMaxId").then(|| catalog.last_id()),
         }
     }
@@ -197,7 +209,8 @@ impl<'a> RegisteredSchema<'a> {
             id: Some(version.schema.id),
             // Without a GUID, Confluent's Java serializers make one up, and their records cannot be
             // decoded.
-            guid: Some(version.schema.guid),
+            guid: Some(request.guid_of(&version.schema)),
+            deleted: version.is_deleted.then_some(true),
             ..Self::of_schema(request, catalog, &version.schema)
         }
     }
@@ -217,21 +230,32 @@ pub(super) enum Detail {
     Version,
 }
 
-/// Responds with a version. With `format=serialized`, a Protobuf schema is sent as a file
-/// descriptor.
+/// Responds with a version, in the `format` that the request asks for.
 pub(super) async fn respond_version(
     request: RegistryRequest,
     catalog: &Catalog,
     version: &Version,
     detail: Detail,
 ) -> Reply {
-    let is_protobuf = version.schema.content.schema_type == SchemaType::Protobuf;
-    let mut descriptor = None;
-    if is_protobuf && request.parameter("format") == Some("serialized") {
+    let content = &version.schema.content;
+    let is_protobuf = content.schema_type == SchemaType::Protobuf;
+    let is_formatted = match (content.schema_type, request.parameter("format")) {
+        (SchemaType::Protobuf, Some("serialized")) => true,
+        (SchemaType::Avro, Some("resolved")) => !content.references.is_empty(),
+        _ => false,
+    };
+    let mut formatted = None;
+    if is_formatted {
         let catalog = catalog.clone();
-        let version = version.clone();
-        let serialize = move || Ok(catalog.definition(&version.schema.content)?.serialized());
-        descriptor = request.state.broker.schemas().evaluate(request.deadline, serialize).await?;
+        let schema = Arc::clone(&version.schema);
+        let format = move || {
+            if is_protobuf {
+                Ok(catalog.definition(&schema.content)?.serialized())
+            } else {
+                catalog.inlined(&schema.content).map(Some)
+            }
+        };
+        formatted = request.state.broker.schemas().evaluate(request.deadline, format).await?;
     }
     let mut body = match detail {
         Detail::Version => RegisteredSchema::of_version(&request, catalog, version),
@@ -239,8 +263,8 @@ pub(super) async fn respond_version(
             RegisteredSchema::of_schema(&request, catalog, &version.schema)
         }
     };
-    if let Some(descriptor) = descriptor {
-        body.schema = descriptor.into();
+    if let Some(formatted) = formatted {
+        body.schema = formatted.into();
     }
     match detail {
         Detail::Text => request.respond_text(&body.schema, !is_protobuf),
@@ -252,6 +276,9 @@ pub(super) async fn respond_version(
 pub(super) fn respond_outcome(request: &RegistryRequest, outcome: ChangeOutcome) -> Reply {
     match outcome {
         ChangeOutcome::Registered { id, guid, version } => {
+            let catalog = request.state.broker.schemas().cached();
+            let stored = catalog.schema(SchemaId::Number(id)).filter(|it| it.guid == guid);
+            let guid = stored.map_or(guid, |schema| request.guid_of(schema));
             request.respond(&RegisteredId { id, version, guid })
         }
         ChangeOutcome::VersionDeleted(number) => request.respond(&number),

@@ -23,6 +23,20 @@ use super::boxed::routes;
 use super::state::HttpState;
 use utoipa_axum::router::OpenApiRouter;
 
+/// The routes whose next segment is a subject.
+const SUBJECT_ROUTES: [&str; 4] = ["/subjects/", "/config/", "/mode/", "/compatibility/subjects/"];
+
+/// Returns a path of the registry without the default context and a trailing slash, if it has them.
+pub(super) fn normalize_path(path: &str) -> Option<String> {
+    let mut routes = SUBJECT_ROUTES.iter().chain(&["/schemas/", "/contexts/"]);
+    let (route, rest) = routes.find_map(|route| Some((route, path.strip_prefix(route)?)))?;
+    let without_colon =
+        |text| [":", "%3A", "%3a"].iter().find_map(|colon| str::strip_prefix(text, colon));
+    let subject = without_colon(rest).and_then(|it| it.strip_prefix('.')).and_then(without_colon);
+    let plain = format!("{route}{}", subject.unwrap_or(rest));
+    Some(plain.strip_suffix('/').unwrap_or(&plain).to_owned()).filter(|plain| plain != path)
+}
+
 /// Returns all routes of the schema registry.
 pub(super) fn routes() -> OpenApiRouter<HttpState> {
     OpenApiRouter::new()

@@ -9,15 +9,18 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
+use protocol::levels::COMPUTED_GUIDS_LEVEL;
 use serde::Serialize;
 use server_core::client_limits::{Budget, ResponseBuffer};
 use server_core::error::{Error, ErrorKind};
 use server_core::registry::{
-    Catalog, Change, ChangeOutcome, Deleted, RegistryError, RegistryErrorCode, VersionSelector,
+    Catalog, Change, ChangeOutcome, Deleted, RegistryError, RegistryErrorCode, StoredSchema,
+    VersionSelector, default_context_subject,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 /// The time after which a request fails with a retriable error.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,9 +45,23 @@ pub(super) struct RegistryRequest {
 }
 
 impl FromRequestParts<HttpState> for RegistryRequest {
-    type Rejection = Error;
+    type Rejection = Response;
 
-    async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {
+    async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Response> {
+        let request = Self::extract(parts, state).await.map_err(IntoResponse::into_response)?;
+        let named = [request.parameter("subject"), request.parameter("subjectPrefix")];
+        let checked = named
+            .into_iter()
+            .chain([request.subject().ok()])
+            .flatten()
+            .try_for_each(|subject| default_context_subject(subject).map(drop));
+        checked.map_err(|refusal| Failure(refusal).into_response())?;
+        Ok(request)
+    }
+}
+
+impl RegistryRequest {
+    async fn extract(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {
         let accepts = |name| media::accepts_explicitly(&parts.headers, name);
         let content_type =
             if accepts(JSON) && !accepts(REGISTRY_JSON) { JSON } else { REGISTRY_JSON };
@@ -58,9 +75,19 @@ impl FromRequestParts<HttpState> for RegistryRequest {
             budget: state.response_budget(&parts.extensions),
         })
     }
-}
 
-impl RegistryRequest {
+    /// Returns the GUID to hand out. Nodes below this level do not resolve those that Confluent's
+    /// registry has computed.
+    pub(super) fn guid_of(&self, schema: &StoredSchema) -> Uuid {
+        let image = self.state.broker.cluster().metadata();
+        if image.has_level(COMPUTED_GUIDS_LEVEL) { schema.guid } else { schema.level5_guid() }
+    }
+
+    /// Returns the subject in a query parameter, without the default context.
+    pub(super) fn subject_parameter(&self, name: &str) -> Option<&str> {
+        default_context_subject(self.parameter(name)?).ok()
+    }
+
     pub(super) fn subject(&self) -> Result<&str, Error> {
         self.path.get("subject")
     }
@@ -89,7 +116,7 @@ impl RegistryRequest {
 
     /// Returns whether a list includes a subject.
     pub(super) fn lists(&self, subject: &str) -> bool {
-        let prefix = self.parameter("subjectPrefix").unwrap_or_default();
+        let prefix = self.subject_parameter("subjectPrefix").unwrap_or_default();
         // Confluent's tools select all schema contexts in this way.
         subject.starts_with(prefix.trim_start_matches(":*:"))
             && self.principal.sees_subject(subject)

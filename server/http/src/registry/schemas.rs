@@ -68,7 +68,7 @@ pub(super) async fn contexts(request: RegistryRequest) -> Reply {
     get, path = "/schemas/ids/{id}", tag = "schemas",
     params(
         ("id" = i32, Path, description = "The id of the schema"),
-        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64"),
+        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64, and `resolved` returns Avro with its references inline"),
     ),
     responses((status = 200, description = "The schema", body = RegisteredSchema<'static>))
 )]
@@ -82,7 +82,7 @@ pub(super) async fn by_id(request: RegistryRequest) -> Reply {
     get, path = "/schemas/guids/{guid}", tag = "schemas",
     params(
         ("guid" = String, Path, description = "The GUID of the schema"),
-        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64"),
+        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64, and `resolved` returns Avro with its references inline"),
     ),
     responses((status = 200, description = "The schema", body = RegisteredSchema<'static>))
 )]
@@ -96,7 +96,7 @@ pub(super) async fn by_guid(request: RegistryRequest) -> Reply {
     get, path = "/schemas/ids/{id}/schema", tag = "schemas",
     params(
         ("id" = i32, Path, description = "The id of the schema"),
-        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64"),
+        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64, and `resolved` returns Avro with its references inline"),
     ),
     responses((status = 200, description = "The schema", content((Value = "application/json"), (String = "text/plain"))))
 )]
@@ -111,7 +111,9 @@ async fn read_schema(request: RegistryRequest, id: SchemaId, detail: Detail) -> 
         catalog = request.catalog().await?;
     }
     // If another registry has used an id for two schemas, the subject tells them apart.
-    let subject = request.parameter("subject").filter(|it| request.principal.sees_subject(it));
+    let subject = request.subject_parameter("subject");
+    subject.map_or(Ok(()), |subject| catalog.check_context(subject, id))?;
+    let subject = subject.filter(|it| request.principal.sees_subject(it));
     let version = match subject.and_then(|subject| catalog.version_with(subject, id)) {
         Some(version) => version,
         None => request.principal.readable_version(&catalog, id)?,

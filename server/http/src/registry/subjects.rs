@@ -6,7 +6,7 @@ use super::documents::{
 use super::request::{RegistryRequest, Reply};
 use crate::extract::document::JsonBody;
 use server_core::registry::{
-    Candidate, Change, Deleted, Registration, RegistryError, RegistryErrorCode,
+    Change, Deleted, Registration, RegistryError, RegistryErrorCode, VersionSelector,
 };
 use server_core::security::Operation;
 use std::collections::BTreeSet;
@@ -75,7 +75,7 @@ pub(super) async fn register(
     request: RegistryRequest,
     JsonBody(body): JsonBody<NewSchema>,
 ) -> Reply {
-    // Clients send 0 or -1 for a number that they do not set.
+    // Clients send 0 or -1 for an id that they do not set.
     let id = body.id.filter(|id| *id > 0);
     if id.is_some() {
         // All subjects share the ids, and an import of the highest one would leave none for the
@@ -88,7 +88,7 @@ pub(super) async fn register(
         normalize: request.flag("normalize"),
         id,
         guid: guid.map_err(|_invalid| RegistryError::invalid_schema("guid is not a UUID"))?,
-        version: body.version.filter(|number| *number > 0),
+        version: body.version.filter(|number| *number > 0 || (*number == -1 && id.is_none())),
         content: body.into_content(&request)?,
     };
     respond_outcome(&request, request.change(Change::Register(registration)).await?)
@@ -100,7 +100,7 @@ pub(super) async fn register(
     params(
         ("subject" = String, Path, description = "The subject"),
         ("deleted" = Option<bool>, Query, description = "Whether soft-deleted versions are included"),
-        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64"),
+        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64, and `resolved` returns Avro with its references inline"),
     ),
     request_body = NewSchema,
     responses((status = 200, description = "The version", body = RegisteredSchema<'static>))
@@ -115,7 +115,7 @@ pub(super) async fn find(request: RegistryRequest, JsonBody(body): JsonBody<NewS
     let content = body.into_content(&request)?;
     let searched = catalog.clone();
     let search = move || {
-        let found = Candidate::parse(&searched, content)?.find(&subject, deleted, true);
+        let found = searched.look_up(&subject, content, deleted)?;
         found.cloned().ok_or_else(|| RegistryErrorCode::SchemaNotFound.with("Schema not found"))
     };
     let version = request.state.broker.schemas().evaluate(request.deadline, search).await?;
@@ -129,7 +129,7 @@ pub(super) async fn find(request: RegistryRequest, JsonBody(body): JsonBody<NewS
         ("subject" = String, Path, description = "The subject"),
         ("version" = String, Path, description = "A number, or `latest`", example = "latest"),
         ("deleted" = Option<bool>, Query, description = "Whether soft-deleted versions are included"),
-        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64"),
+        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64, and `resolved` returns Avro with its references inline"),
     ),
     responses((status = 200, description = "The version", body = RegisteredSchema<'static>))
 )]
@@ -144,7 +144,7 @@ pub(super) async fn version(request: RegistryRequest) -> Reply {
         ("subject" = String, Path, description = "The subject"),
         ("version" = String, Path, description = "A number, or `latest`", example = "latest"),
         ("deleted" = Option<bool>, Query, description = "Whether soft-deleted versions are included"),
-        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64"),
+        ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64, and `resolved` returns Avro with its references inline"),
     ),
     responses((status = 200, description = "The schema", content((Value = "application/json"), (String = "text/plain"))))
 )]
@@ -155,7 +155,9 @@ pub(super) async fn text(request: RegistryRequest) -> Reply {
 async fn read_version(request: RegistryRequest, detail: Detail) -> Reply {
     let selector = request.version()?;
     let catalog = request.catalog().await?;
-    let version = catalog.version(request.subject()?, selector, request.deleted())?;
+    let deleted =
+        if selector == VersionSelector::Latest { Deleted::Exclude } else { request.deleted() };
+    let version = catalog.version(request.subject()?, selector, deleted)?;
     respond_version(request, &catalog, version, detail).await
 }
 

@@ -20,19 +20,26 @@ impl Catalog {
             }
         }
         ensure!(self.uses.size() == version_count, "a use has no version");
+        let mut guid_count = 0;
         for (id, schema) in &self.schemas {
+            let guids = schema.guids();
+            guid_count += guids.len();
             ensure!(self.versions_of(*id).next().is_some(), "no version uses id {id}");
             ensure!(!self.retired.contains_key(id), "id {id} is in use and retired");
             let is_indexed = self.identities.contains(&(schema.identity, *id))
-                && self.guids.contains(&(schema.guid, *id));
+                && guids.iter().all(|guid| self.guids.contains(&(*guid, *id)));
             ensure!(is_indexed, "id {id} is not indexed");
         }
         let sizes = [self.identities.size(), self.guids.size()];
-        ensure!(sizes == [self.schemas.size(); 2], "an index has an id that is not in use");
+        ensure!(
+            sizes == [self.schemas.size(), guid_count],
+            "an index has an id that is not in use"
+        );
         let highest = self.schemas.keys().chain(self.retired.keys()).max();
         ensure!(highest.is_none_or(|id| *id <= self.last_id), "an id is above the last one");
         let settings = self.configs.keys().chain(self.modes.keys());
         bytes += settings.map(|subject| setting_bytes(subject.as_deref())).sum::<usize>();
+        bytes += self.context_uses.iter().map(|it| setting_bytes(Some(&it.0))).sum::<usize>();
         ensure!(bytes == self.bytes, "{} bytes are counted instead of {bytes}", self.bytes);
         Ok(())
     }

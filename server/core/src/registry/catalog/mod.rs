@@ -9,7 +9,7 @@
 //! - `uses` lists exactly the versions, and `schemas` exactly the ids that some version uses.
 //! - `identities` and `guids` index exactly `schemas`.
 //! - No id is both in use and retired, and none is above `last_id`.
-//! - `bytes` is the sum of the sizes of the versions, settings and retired ids.
+//! - `bytes` is the sum of the sizes of the versions, settings, retired ids and uses in contexts.
 
 mod invariants;
 mod queries;
@@ -18,7 +18,7 @@ pub use queries::{Deleted, VersionSelector};
 
 use super::content::{Identity, StoredSchema};
 use super::policy::{Config, Mode};
-use super::record::{Record, id_in};
+use super::record::{Record, context_use, id_in};
 use crate::invariants::{enforce, is_small};
 use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 use std::sync::Arc;
@@ -42,6 +42,8 @@ pub struct Catalog {
     guids: Set<(Uuid, i32)>,
     /// The ids whose versions were all deleted permanently. Records may still carry them.
     retired: Map<i32, Identity>,
+    /// The subject and id of each version that another registry has stored in a context.
+    context_uses: Set<(String, i32)>,
     /// By subject; `None` stands for the whole registry.
     configs: Map<Option<String>, Config>,
     modes: Map<Option<String>, Mode>,
@@ -77,6 +79,12 @@ impl Catalog {
                 // Records may carry the id of a schema that this release cannot load.
                 self.last_id = self.last_id.max(value.and_then(id_in).unwrap_or(0));
                 self.skipped_records += 1;
+                if let Some(used) = value.and_then(context_use)
+                    && !self.context_uses.contains(&used)
+                {
+                    self.bytes += setting_bytes(Some(&used.0));
+                    self.context_uses.insert_mut(used);
+                }
                 return Err(reason);
             }
         }
@@ -140,7 +148,9 @@ impl Catalog {
             // the first.
             Some(known) => {
                 let content = version.schema.content.clone();
-                version.schema = Arc::new(StoredSchema::new(id, Some(known.guid), content));
+                let guid = Some(known.level5_guid());
+                let schema = StoredSchema::new(id, guid, known.computed_guid, content);
+                version.schema = Arc::new(StoredSchema { is_foreign: true, ..schema });
             }
             None => self.add_schema(Arc::clone(&version.schema)),
         }
@@ -158,7 +168,9 @@ impl Catalog {
             self.bytes -= ENTRY_OVERHEAD_BYTES;
         }
         self.identities.insert_mut((schema.identity, id));
-        self.guids.insert_mut((schema.guid, id));
+        for guid in schema.guids() {
+            self.guids.insert_mut((guid, id));
+        }
         self.schemas.insert_mut(id, schema);
     }
 
@@ -181,7 +193,9 @@ impl Catalog {
         let Some(schema) = self.schemas.get(&id).cloned() else { return };
         self.schemas.remove_mut(&id);
         self.identities.remove_mut(&(schema.identity, id));
-        self.guids.remove_mut(&(schema.guid, id));
+        for guid in schema.guids() {
+            self.guids.remove_mut(&(guid, id));
+        }
         self.retired.insert_mut(id, schema.identity);
         self.bytes += ENTRY_OVERHEAD_BYTES;
     }

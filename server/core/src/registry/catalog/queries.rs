@@ -89,11 +89,32 @@ impl Catalog {
 
     /// Returns the schema with an id or a GUID.
     pub fn schema(&self, id: SchemaId) -> Option<&Arc<StoredSchema>> {
-        let number = match id {
-            SchemaId::Number(number) => number,
-            SchemaId::Guid(guid) => self.guids.range((guid, 0)..=(guid, i32::MAX)).next()?.1,
+        let guid = match id {
+            SchemaId::Number(number) => return self.schemas.get(&number),
+            SchemaId::Guid(guid) => guid,
         };
-        self.schemas.get(&number)
+        // Equal texts in two formats have the same computed GUID.
+        let holders = self.guids.range((guid, 0)..=(guid, i32::MAX));
+        holders.filter_map(|(_, id)| self.schemas.get(id)).min_by_key(|it| it.guid != guid)
+    }
+
+    /// Returns whether another registry has stored schemas in contexts.
+    pub fn has_contexts(&self) -> bool {
+        !self.context_uses.is_empty()
+    }
+
+    /// Fails if a subject has an id only in a context, where it stands for another schema than
+    /// here.
+    pub fn check_context(&self, subject: &str, id: SchemaId) -> Result<(), RegistryError> {
+        let SchemaId::Number(number) = id else { return Ok(()) };
+        if self.context_uses.contains(&(subject.to_owned(), number))
+            && self.version_with(subject, id).is_none()
+        {
+            return Err(RegistryErrorCode::InvalidSubject.with(format!(
+                "Subject '{subject}' has schema {number} in a context, and schema contexts are not supported"
+            )));
+        }
+        Ok(())
     }
 
     /// Returns the versions that use an id, including the soft-deleted ones, in ascending order.

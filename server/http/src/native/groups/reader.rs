@@ -164,7 +164,7 @@ impl GroupStream {
             decompressed_bytes_max: self.state.limits.inflated_bytes_max,
         };
         let prepare = |polled: &Polled| {
-            let pages = polled.partitions.iter().map(|partition| &partition.found);
+            let pages = polled.partitions.iter().map(|it| (&it.at.topic, &it.found));
             self.decoder.decode(pages, bounds, u64::MAX, &self.budget)
         };
         let render = |polled: &Polled, decoded: Decoded| self.render_page(polled, &decoded);

@@ -76,7 +76,7 @@ impl QueuePage {
             decompressed_bytes_max: self.decompressed_bytes_max,
         };
         let decoding = PageDecoder::new(mode, state).decode(
-            &pages,
+            acquired.iter().map(|it| &it.partition.topic).zip(&pages),
             bounds,
             u64::MAX,
             self.buf.reservation().budget(),
