@@ -2,6 +2,7 @@
 
 use super::cluster::KafkaCluster;
 use super::codes::check;
+use super::principals::{MappedAcls, user_name};
 use crate::error::{Error, ErrorKind};
 use crate::transfer::cluster_state::{
     ClusterStateKind, ClusterWideState, format_quota_entity, quotas_by_entity,
@@ -11,7 +12,6 @@ use protocol::kafka::{
     ErrorCode, describe_acls, describe_client_quotas, describe_user_scram_credentials,
 };
 use server_core::security::{Operation, Permission, ResourceKind, Rule};
-use std::collections::BTreeSet;
 
 /// The value of a filter that matches everything.
 const ANY: i8 = 1;
@@ -31,8 +31,11 @@ impl KafkaCluster {
         let mut failures = Vec::new();
         for kind in kinds {
             match kind {
-                ClusterStateKind::Acls => match self.acls(&mut warnings).await {
-                    Ok(acls) => state.acls = acls,
+                ClusterStateKind::Acls => match self.acls().await {
+                    Ok(acls) => {
+                        state.acls = acls.rules;
+                        warnings.extend(acls.lines);
+                    }
                     Err(failure) => failures.push(failure),
                 },
                 ClusterStateKind::Quotas => match self.quotas(&mut warnings).await {
@@ -53,7 +56,7 @@ impl KafkaCluster {
         failures.into_iter().reduce(Error::and).map_or(Ok((state, warnings)), Err)
     }
 
-    async fn acls(&self, warnings: &mut Vec<String>) -> Result<BTreeSet<AccessRule>, Error> {
+    pub(crate) async fn acls(&self) -> Result<MappedAcls, Error> {
         let request = describe_acls::Request {
             resource_type_filter: ANY,
             pattern_type_filter: ANY,
@@ -62,15 +65,16 @@ impl KafkaCluster {
             ..Default::default()
         };
         let response = self.retry(|| self.call_any(1..=3, &request)).await?;
-        let mut acls = BTreeSet::new();
         if ErrorCode(response.error_code) == ErrorCode::SECURITY_DISABLED {
-            return Ok(acls);
+            return Ok(MappedAcls::default());
         }
         check(response.error_code, "Describe", "the cluster")?;
+        let mut acls = Vec::new();
+        let mut warnings = Vec::new();
         for resource in &response.resources {
             for acl in &resource.acls {
                 if let Some(rule) = convert_acl(resource, acl) {
-                    acls.insert(rule);
+                    acls.push(rule);
                 } else {
                     warnings.push(format!(
                         "! skipped an ACL of {:?} on {:?}: Ottla has no operation {} on resource type {}",
@@ -79,7 +83,9 @@ impl KafkaCluster {
                 }
             }
         }
-        Ok(acls)
+        let mut mapped = MappedAcls::of(acls, &self.certificate_names);
+        mapped.lines.extend(warnings);
+        Ok(mapped)
     }
 
     async fn quotas(&self, warnings: &mut Vec<String>) -> Result<Vec<QuotaEntry>, Error> {
@@ -87,7 +93,12 @@ impl KafkaCluster {
         let response = self.retry(|| self.call_any(0..=1, &request)).await?;
         check(response.error_code, "DescribeConfigs", "the cluster")?;
         let entries = response.entries.unwrap_or_default();
-        Ok(entries.into_iter().filter_map(|entry| convert_quota(entry, warnings)).collect())
+        let quotas = entries.into_iter().filter_map(|entry| convert_quota(entry, warnings));
+        let rename = |mut quota: QuotaEntry| {
+            quota.user = quota.user.map(|user| user_name(&user, &self.certificate_names));
+            quota
+        };
+        Ok(quotas.map(rename).collect())
     }
 
     /// Returns the names of the users that have SCRAM passwords.

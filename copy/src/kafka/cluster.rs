@@ -3,10 +3,12 @@
 use super::layout::{Layout, derive_id};
 use super::settings::Translated;
 use crate::error::{Error, ErrorKind};
+use crate::transfer::source::TopicPattern;
 use client::Backoff;
 use kafka_client::{Config, Pool};
 use parking_lot::Mutex;
 use protocol::kafka::{Request, metadata};
+use server_core::security::NameMapping;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -31,6 +33,10 @@ pub struct KafkaCluster {
     pub(super) settings: Mutex<BTreeMap<Uuid, TopicSettings>>,
     /// How long transient errors are retried.
     retry_timeout: Duration,
+    /// The groups that no listing shows.
+    pub(crate) excluded_groups: Option<TopicPattern>,
+    /// How the target names the users of certificates.
+    pub(crate) certificate_names: NameMapping,
 }
 
 /// The cached settings of a topic.
@@ -57,6 +63,8 @@ impl KafkaCluster {
             layout: Mutex::new(Arc::new(layout)),
             metadata_broker: address.into(),
             settings: Mutex::default(),
+            excluded_groups: None,
+            certificate_names: NameMapping::default(),
             retry_timeout: timeout,
         })
     }

@@ -68,7 +68,10 @@ impl KafkaCluster {
             let groups = response.groups.into_iter().map(|listed| Group::new(listed, broker));
             Ok::<Vec<Group>, Error>(groups.collect())
         });
-        let groups = lists.buffered(CONCURRENT_REQUESTS_MAX).try_concat().await?;
+        let mut groups = lists.buffered(CONCURRENT_REQUESTS_MAX).try_concat().await?;
+        groups.retain(|group| {
+            !self.excluded_groups.as_ref().is_some_and(|it| it.matches(&group.name))
+        });
         let by_name: BTreeMap<_, _> = groups.into_iter().map(|it| (it.name.clone(), it)).collect();
         Ok(by_name.into_values().collect())
     }

@@ -13,6 +13,8 @@ use std::collections::BTreeSet;
 /// The protocol type of the group in which the nodes of Confluent's registry and of Karapace elect
 /// their writer.
 const REGISTRY_PROTOCOL: &str = "sr";
+/// The protocol type of the workers of a Kafka Connect cluster.
+const CONNECT_PROTOCOL: &str = "connect";
 
 /// A group with members.
 #[derive(Debug, Default)]
@@ -24,6 +26,8 @@ pub(crate) struct ActiveGroup {
     pub(crate) topics: BTreeSet<String>,
     /// Whether a member does not show its topics, for example during a rebalance.
     pub(crate) has_unknown_topics: bool,
+    /// Whether the members are workers of Kafka Connect, which show none of their topics.
+    pub(crate) is_connect: bool,
 }
 
 impl KafkaCluster {
@@ -66,6 +70,7 @@ impl KafkaCluster {
         let code_of = |it: &Response| it.groups.first().map_or(0, |group| group.error_code);
         let response = self.call_coordinator(group, 0..=5, &request, code_of).await?;
         for described in response.unwrap_or_default().groups {
+            active.is_connect = described.protocol_type == CONNECT_PROTOCOL;
             for member in described.members {
                 let topics = match described.protocol_type.as_str() {
                     "consumer" => {

@@ -15,6 +15,7 @@
 //!   share_groups  share groups, as queues
 //!   producers     the producers of a partition
 //!   access        ACLs, quotas and users
+//!   principals    the names of certificate users
 //!   sizes         the disk space of topics
 //! ```
 
@@ -28,6 +29,7 @@ mod inventory;
 mod layout;
 mod log;
 mod members;
+mod principals;
 mod producers;
 mod settings;
 mod share_groups;

@@ -37,6 +37,10 @@ pub(super) fn of_topic(topic: &str, partitions: usize, entries: &[ResourceResult
     let mut values = BTreeMap::new();
     let mut warnings = Vec::new();
     let mut warn = |text: String| warnings.push(format!("! topic {topic}: {text}"));
+    let has_size_limit = entries.iter().any(|entry| {
+        entry.name == "retention.bytes"
+            && entry.value.as_ref().is_some_and(|it| !it.starts_with('-'))
+    });
     for entry in split_timestamp_difference(entries) {
         let ResourceResult { name, value: Some(value), config_source, .. } = entry else {
             continue;
@@ -51,7 +55,12 @@ pub(super) fn of_topic(topic: &str, partitions: usize, entries: &[ResourceResult
             }
             continue;
         };
-        if config_source == KAFKA_DEFAULT && STORAGE_TUNING.contains(&setting.name) {
+        // A size limit deletes whole segments, so smaller ones would keep fewer records.
+        let affects_retention = has_size_limit && setting.name == "segment.bytes";
+        if config_source == KAFKA_DEFAULT
+            && STORAGE_TUNING.contains(&setting.name)
+            && !affects_retention
+        {
             continue;
         }
         let value = setting.canonical(&value).unwrap_or_else(|error| {
@@ -179,6 +188,18 @@ mod tests {
             ["message.timestamp.after.max.ms=9223372036854775807", "retention.ms=-1"]
         );
         assert!(translated.warnings.is_empty(), "{translated:?}");
+    }
+
+    #[test]
+    fn a_size_limit_keeps_the_size_of_the_segments() {
+        let source = entries(&[
+            ("retention.bytes", "20971520", SET_ON_TOPIC),
+            ("segment.bytes", "1073741824", KAFKA_DEFAULT),
+        ]);
+        assert_eq!(
+            values(&of_topic("t", 1, &source)),
+            ["retention.bytes=20971520", "segment.bytes=1073741824"]
+        );
     }
 
     #[test]

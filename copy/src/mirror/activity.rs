@@ -78,8 +78,8 @@ impl Snapshot {
         }
         let message = format!("the source is still in use\n{}", lines.join("\n"));
         Err(Error::new(ErrorKind::Conflict, message).hint(
-            "stop these clients, or leave their topics out with --topics; after a crash, members and \
-             transactions remain until they time out",
+            "stop these clients, or leave them out with --exclude-topics and --exclude-groups; after a \
+             crash, members and transactions remain until they time out",
         ))
     }
 
@@ -97,6 +97,7 @@ impl Snapshot {
                 if !producers.is_empty() {
                     line = format!("{line} ({})", producers.join(", "));
                 }
+                line = kafka.hanging_transaction(name, topic.id, partition).await.unwrap_or(line);
             }
             lines.push(line);
         }
@@ -138,6 +139,14 @@ impl Snapshot {
         }
         let active = kafka.active_groups().await?;
         for group in &active {
+            // Workers do not show their internal topics, whose usual names have this word.
+            let is_internal =
+                |topic: &String| topic.contains("connect") || topic.contains(&group.name);
+            if group.is_connect && self.stable.keys().any(is_internal) {
+                let workers = first_names(&group.members);
+                findings.insert(&group.name, format!("has Kafka Connect workers: {workers}"));
+                continue;
+            }
             let uses_topics = group.topics.iter().any(|topic| self.stable.contains_key(topic));
             if uses_topics
                 || (group.has_unknown_topics && with_offsets.contains(group.name.as_str()))
@@ -162,5 +171,5 @@ pub(super) fn end_offsets(topic: &InventoryTopic) -> Vec<u64> {
 /// Returns the error for a copy that cannot be checked, because its source is gone.
 pub(super) fn missing_topic_failure(topic: &str) -> Error {
     Error::new(ErrorKind::Conflict, format!("the source has no topic {topic}"))
-        .hint("exclude it with --topics, or pass --force to promote it as it is")
+        .hint("exclude it with --exclude-topics, or pass --force to promote it as it is")
 }

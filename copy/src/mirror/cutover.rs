@@ -5,24 +5,28 @@
 
 use super::activity::{Snapshot, end_offsets};
 use super::engine::{Mode, Options};
+use super::losses::Account;
 use super::once::combine_failures;
 use super::queues::plan_share_groups;
 use super::run::run;
 use super::source::Source;
 use super::status::status;
-use super::sync::{CopiedEnds, desired_commits};
+use super::sync::{CopiedEnds, check_rejected, desired_commits};
 use crate::error::{Error, ErrorKind};
 use crate::kafka::KafkaCluster;
 use crate::report::Reporter;
 use crate::text::{first_names, pluralize};
-use crate::transfer::offsets;
+use crate::transfer::offsets::{self, CommittedPosition, GroupPartitionKey};
 use crate::transfer::plan::Planner;
 use crate::transfer::queue_plan::QueueCopyMode;
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::transfer::session::SessionOptions;
 use crate::transfer::source::TopicPattern;
+use client::Call;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{CopyKind, ImportMode, InventoryTopic};
+use protocol::path::segment;
+use reqwest::Method;
 use server_core::registry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -34,12 +38,16 @@ pub(super) const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// The interval between two checks of the copies.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The cutover policy for a group whose offsets in the target are later than those in Kafka.
+/// The maximum number of partitions whose offsets one request deletes.
+const DELETED_OFFSETS_MAX: usize = 20;
+
+/// The cutover policy for a group whose offsets in the target are later than those in Kafka, or no
+/// longer exist there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LaterOffsets {
     /// The cutover fails, because only the user knows which side is right.
     Refuse,
-    /// The group was reset in Kafka, so it gets Kafka's offsets.
+    /// The group was reset or deleted in Kafka, so it gets Kafka's offsets.
     Rewind,
     /// The group has consumed in the target, so it keeps its offsets.
     Keep,
@@ -74,12 +82,16 @@ impl Cutover<'_> {
         // A group that cannot be read may have offsets in these topics.
         combine_failures(std::mem::take(&mut idle.groups.denied))?;
         self.warn_about_selection().await?;
+        self.warn_about_connect().await?;
         self.check_share_groups(&idle)?;
 
         let copies = Box::pin(self.await_copies(&idle.topics, stop)).await;
         // A writer that has woken up explains a failure of the copies better than that failure
         // does.
         if let Ok(copies) = &copies {
+            let mut account = Account::new(self.source, self.target);
+            Box::pin(account.assess(&|name| self.names.contains(name), false)).await?;
+            account.settle(self.reporter)?;
             self.commit_offsets(&idle, copies).await?;
             Box::pin(self.copy_share_groups(&idle)).await?;
         }
@@ -108,6 +120,16 @@ impl Cutover<'_> {
             self.reporter.warn(&format!(
                 "{} is promoted before other topics, whose records with a schema id are then copied only with --without-schemas",
                 registry::TOPIC
+            ));
+        }
+        Ok(())
+    }
+
+    async fn warn_about_connect(&self) -> Result<(), Error> {
+        for group in self.kafka.active_groups().await?.iter().filter(|group| group.is_connect) {
+            self.reporter.warn(&format!(
+                "the Kafka Connect cluster {:?} is running, and its connectors may use these topics",
+                group.name
             ));
         }
         Ok(())
@@ -237,21 +259,24 @@ impl Cutover<'_> {
     /// Gives the groups exactly the offsets that they have in the source.
     async fn commit_offsets(&self, source: &Snapshot, copies: &CopiedEnds) -> Result<(), Error> {
         let current = offsets::read(self.target).await?.rows;
-        let mut commits = desired_commits(source.groups.offsets.clone(), copies);
-        commits.retain(|key, desired| current.get(key) != Some(desired));
+        // Equal offsets are committed too, so that they expire no sooner than in the source.
+        let commits = desired_commits(source.groups.offsets.clone(), copies);
+        let deleted = self.deleted_offsets(&current, &commits, source, copies).await?;
         let later = commits.iter().filter(|(key, (offset, _))| {
             current.get(*key).is_some_and(|(current, _)| current > offset)
         });
-        let later: BTreeSet<String> = later.map(|((group, ..), _)| format!("{group:?}")).collect();
+        let later = later.map(|((group, ..), _)| group).chain(deleted.keys());
+        let later: BTreeSet<String> = later.map(|group| format!("{group:?}")).collect();
         let mode = match self.later_offsets {
             LaterOffsets::Refuse if !later.is_empty() => {
                 let groups = Vec::from_iter(later).join(", ");
                 let message = format!(
-                    "these groups have later offsets in the target than in the source: {groups}"
+                    "these groups have offsets in the target that are later than in the source, or that \
+                     the source lacks: {groups}"
                 );
                 return Err(Error::new(ErrorKind::Conflict, message).hint(
-                    "pass --later-offsets rewind if they were reset in the source, or --later-offsets keep if \
-                     they have consumed in the target",
+                    "pass --later-offsets rewind if they were reset or deleted in the source, or --later-offsets \
+                     keep if they have consumed in the target",
                 ));
             }
             _ if self.dry_run => ImportMode::Validate,
@@ -265,7 +290,41 @@ impl Cutover<'_> {
                 "group {name:?} has members in the target, and keeps their offsets"
             ));
         }
-        offsets::check_rejected(&rejected)
+        check_rejected(&rejected)?;
+        for (group, partitions) in deleted.iter().filter(|_| mode == ImportMode::Replace) {
+            for chunk in partitions.chunks(DELETED_OFFSETS_MAX) {
+                let path =
+                    format!("/v1/groups/{}/offsets?partitions={}", segment(group), chunk.join(","));
+                let call = Call::new(Method::DELETE, path).repeatable();
+                self.target.retry(|| self.target.client().call(&call)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the partitions, by group, in which only the target has an offset. A group with
+    /// members in the target has committed its own.
+    async fn deleted_offsets(
+        &self,
+        current: &BTreeMap<GroupPartitionKey, CommittedPosition>,
+        desired: &BTreeMap<GroupPartitionKey, CommittedPosition>,
+        source: &Snapshot,
+        copies: &CopiedEnds,
+    ) -> Result<BTreeMap<String, Vec<String>>, Error> {
+        let names = source.topics.iter().filter_map(|it| Some((copies.get(&it.id)?.0, &it.name)));
+        let names: BTreeMap<_, _> = names.collect();
+        let mut deleted = BTreeMap::<String, Vec<String>>::new();
+        for (group, id, number) in current.keys().filter(|key| !desired.contains_key(key)) {
+            if let Some(topic) = names.get(id).filter(|_| self.source.has_group(group)) {
+                deleted.entry(group.clone()).or_default().push(format!("{topic}:{number}"));
+            }
+        }
+        if !deleted.is_empty() {
+            for active in self.target.client().groups().await?.iter().filter(|it| it.members > 0) {
+                deleted.remove(active.group.as_str());
+            }
+        }
+        Ok(deleted)
     }
 
     async fn copy_share_groups(&self, source: &Snapshot) -> Result<(), Error> {

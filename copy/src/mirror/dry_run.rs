@@ -2,17 +2,19 @@
 //! obstacles.
 
 use super::engine::{Mirror, TargetView};
+use super::losses::Account;
 use super::queues::{CopiedTopics, plan_queues};
 use super::readiness::{self, DiskSpace};
-use super::sync::{CopiedEnds, pending_commits, plan_cluster_state};
+use super::sync::{CopiedEnds, check_rejected, pending_commits, plan_cluster_state};
 use crate::error::{Error, ErrorKind};
 use crate::text::pluralize;
-use crate::transfer::cluster_state::ClusterWideState;
+use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState};
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::plan::TopicPlan;
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, is_deleted};
 use crate::transfer::source::with_topic_name;
 use futures::{StreamExt, stream};
+use protocol::PARTITIONS_MAX;
 use protocol::api::{ImportMode, InventoryTopic};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -54,6 +56,7 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<MirrorDryRun, Error> 
             Err(failure) => failures.push(failure),
         }
     }
+    failures.extend(check_capacity(mirror, &plans).await.err());
     failures.extend(plan_offsets(mirror, committed, &plans).await?);
 
     let copied: CopiedTopics = plans
@@ -70,6 +73,11 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<MirrorDryRun, Error> 
         mirror.reporter.plan(&readiness.lines)?;
         failures.extend(readiness.blockers);
         disk = readiness.disk;
+        let mut account = Account::new(mirror.source, mirror.session.target());
+        let copies_acls = mirror.options.include.contains(&ClusterStateKind::Acls);
+        failures
+            .extend(Box::pin(account.assess(mirror.options.is_selected, copies_acls)).await.err());
+        failures.extend(account.settle(mirror.reporter).err());
     }
     match failures.into_iter().reduce(Error::and) {
         Some(failure) => Err(failure),
@@ -86,6 +94,29 @@ async fn plan_topic(
     let plan = mirror.plan(source, &logs, target, &mirror.options.session.adopt).await?;
     mirror.session.validate(&plan).await.map_err(|it| with_topic_name(&topic.name, it))?;
     Ok(plan)
+}
+
+/// Checks that the target has room for all new partitions, by validating one topic with as many
+/// replicas.
+async fn check_capacity(mirror: &Mirror<'_>, plans: &[TopicPlan]) -> Result<(), Error> {
+    let new: Vec<&TopicPlan> = plans.iter().filter(|plan| plan.existing.is_none()).collect();
+    let widest = new.iter().max_by_key(|plan| plan.shape.replication_factor);
+    let Some(widest) = widest.filter(|_| new.len() > 1) else { return Ok(()) };
+    let replicas: u32 =
+        new.iter().map(|it| it.shape.partitions * it.shape.replication_factor).sum();
+    let partitions = (replicas / widest.shape.replication_factor.max(1)).min(PARTITIONS_MAX);
+    match mirror.session.validate_partitions(widest, partitions).await {
+        Err(failure) if failure.message.contains("replicas") => Err(Error::new(
+            ErrorKind::Conflict,
+            format!(
+                "the {} new topics do not fit together; as one with {replicas} replicas: {}",
+                new.len(),
+                failure.message
+            ),
+        )),
+        // Each topic has passed the other checks with its own shape.
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Reports how many groups would change, and returns a failure for each that the target would
@@ -109,7 +140,7 @@ async fn plan_offsets(
             .plan(&[format!("~ the offsets of {}", pluralize(groups.len(), "group"))])?;
     }
     let rejected = offsets::commit(target, &commits, ImportMode::Validate).await?;
-    Ok(rejected.chunks(1).filter_map(|group| offsets::check_rejected(group).err()).collect())
+    Ok(rejected.chunks(1).filter_map(|group| check_rejected(group).err()).collect())
 }
 
 fn source_ends(plan: &TopicPlan) -> Vec<u64> {

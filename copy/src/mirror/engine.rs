@@ -105,7 +105,7 @@ pub(super) struct Mirror<'a> {
     pub(super) reporter: &'a dyn Reporter,
     pub(super) schemas: SchemaBarrier,
     progress: Mutex<Progress>,
-    /// The caveats that were reported: at most one per partition and one per cluster.
+    /// The caveats that were reported: at most one per partition, group and cluster.
     caveats: Mutex<BTreeSet<String>>,
     poll_permits: Semaphore,
     plan_permits: Semaphore,
@@ -142,7 +142,7 @@ impl<'a> Mirror<'a> {
         self.progress.lock()
     }
 
-    fn warn_once(&self, caveat: &str) {
+    pub(super) fn warn_once(&self, caveat: &str) {
         if self.caveats.lock().insert(caveat.to_owned()) {
             self.reporter.warn(caveat);
         }
@@ -233,7 +233,10 @@ impl<'a> Mirror<'a> {
             if existing.is_none() && !settings.is_empty() {
                 plan.lines.push(format!("+ topic {}: {}", plan.source.name, settings.join(" ")));
             }
-            plan.lines.extend(kafka.setting_warnings(plan.source.id));
+            // A dry run reports these with the losses.
+            if self.options.mode != Mode::DryRun {
+                plan.lines.extend(kafka.setting_warnings(plan.source.id));
+            }
         }
         Ok(plan)
     }

@@ -8,6 +8,7 @@
 //!   once      a single pass
 //!   dry_run   its plan
 //!   readiness the further checks of a Kafka source
+//!   losses    what does not carry over from such a source
 //!   follow    the tasks of a running mirror
 //!   schemas   when records with a schema id are safe to copy
 //!   offsets   when group offsets are safe to copy
@@ -29,6 +30,7 @@ mod display;
 mod dry_run;
 mod engine;
 mod follow;
+mod losses;
 mod offsets;
 mod once;
 mod progress;
@@ -47,6 +49,7 @@ mod verify;
 pub use cutover::LaterOffsets;
 pub use dry_run::MirrorDryRun;
 pub use engine::{Mode, Options};
+pub use losses::LossKind;
 pub use progress::Totals;
 pub use promote::{FORCE_HINT, Promotion, PromotionOptions, PromotionSummary};
 pub use run::{Outcome, run};

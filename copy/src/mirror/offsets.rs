@@ -66,9 +66,10 @@ impl OffsetFollower {
         };
         let lacking = await_output(mirror, &reading.topics).await?;
         if lacking.is_empty() {
-            sync_offsets(mirror, reading.offsets.clone(), target).await?;
-            mirror.progress().offsets_synced = reading.read_at;
-            self.waiting = None;
+            // A group that the target rejects must not keep the others at this reading.
+            let Some(Reading { offsets, read_at, .. }) = self.waiting.take() else { return Ok(()) };
+            sync_offsets(mirror, offsets, target).await?;
+            mirror.progress().offsets_synced = read_at;
             return Ok(());
         }
         if !reading.is_reported && reading.read_at.elapsed() >= WARN_AFTER {

@@ -3,6 +3,7 @@
 use super::activity::missing_topic_failure;
 use super::cutover::{Cutover, LaterOffsets, POLL_INTERVAL, QUIET_PERIOD};
 use super::engine::{Mode, Options};
+use super::losses::Account;
 use super::run::{Outcome, run};
 use super::source::{Cluster, Source};
 use super::status::status;
@@ -90,7 +91,10 @@ impl<'a> Promotion<'a> {
     /// running or their source is Kafka.
     pub fn needs_source(&self) -> bool {
         let is_running = |view: &MirrorView| matches!(view.state.as_str(), "mirroring" | "failing");
-        self.needs_check && (self.is_from_kafka() || !self.views.iter().any(is_running))
+        let was_from_kafka =
+            self.views.iter().any(|it| it.source_cluster_id.is_some_and(is_kafka_cluster));
+        (was_from_kafka && !self.options.force)
+            || (self.needs_check && !self.views.iter().any(is_running))
     }
 
     fn is_from_kafka(&self) -> bool {
@@ -126,6 +130,15 @@ impl<'a> Promotion<'a> {
         kafka: &KafkaCluster,
         stop: impl Future<Output = Error>,
     ) -> Result<(), Error> {
+        let from_source =
+            self.views.iter().filter(|it| it.source_cluster_id == Some(kafka.cluster_id()));
+        let promoted = from_source.filter(|view| view.state == "promoted");
+        let mut account = Account::new(source, self.target);
+        account.check_promoted(&promoted.map(|view| view.topic.as_str()).collect()).await?;
+        account.settle(self.reporter)?;
+        if self.views.iter().all(|view| view.state == "promoted") {
+            return Ok(());
+        }
         let mut names = BTreeSet::new();
         for view in self.views.iter().filter(|view| view.state != "promoted") {
             let topic = &view.topic;
@@ -139,7 +152,7 @@ impl<'a> Promotion<'a> {
                 _ => "it is not a copy from this source",
             };
             return Err(Error::new(ErrorKind::Conflict, format!("topic {topic}: {reason}"))
-                .hint("exclude it with --topics, or pass --force to promote it as it is"));
+                .hint("exclude it with --exclude-topics, or pass --force to promote it as it is"));
         }
         let cutover = Cutover {
             source,
@@ -204,6 +217,16 @@ impl<'a> Promotion<'a> {
         if options.force {
             for view in views.iter().filter(|view| !has_failed_over(view)) {
                 reporter.warn(&describe_loss(view));
+            }
+            let pending = views.iter().filter(|view| !has_failed_over(view));
+            let ages = pending.map(|view| view.offsets_lag_seconds.unwrap_or(f64::INFINITY));
+            match ages.reduce(f64::max) {
+                None => {}
+                Some(age) if age.is_finite() => reporter.warn(&format!(
+                    "groups may read records again: their offsets were last copied {age:.1} s ago"
+                )),
+                Some(_) => reporter
+                    .warn("groups may read records again: the age of their offsets is unknown"),
             }
             warn_about_transactions(target, &views, reporter).await;
         }

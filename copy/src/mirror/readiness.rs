@@ -1,9 +1,12 @@
 //! The checks that a dry run adds for a Kafka source: permissions, message formats, what stays
 //! behind, and disk space.
 
+use super::activity::end_offsets;
 use super::engine::Mirror;
 use crate::error::{Error, ErrorKind};
-use crate::kafka::{self, GroupKind, KafkaCluster, PendingCommits, is_denied, tombstones_kept};
+use crate::kafka::{
+    self, Bound, GroupKind, KafkaCluster, PendingCommits, is_denied, tombstones_kept,
+};
 use crate::text::{Size, pluralize};
 use crate::transfer::cluster_state::ClusterStateKind;
 use crate::transfer::log::Log;
@@ -46,6 +49,7 @@ pub(super) async fn check(
 ) -> Result<Readiness, Error> {
     let mut readiness = Readiness::default();
     readiness.check_topics(mirror, topics).await;
+    readiness.check_transactions(mirror, kafka, topics).await;
     readiness.check_registry(mirror, kafka);
     readiness.check_groups(kafka).await?;
     readiness.check_access(mirror, kafka).await;
@@ -90,6 +94,28 @@ impl Readiness {
                 ));
             }
         }
+    }
+
+    async fn check_transactions(
+        &mut self,
+        mirror: &Mirror<'_>,
+        kafka: &KafkaCluster,
+        topics: &[InventoryTopic],
+    ) {
+        let stable = kafka.bounds(Bound::LastStable, mirror.options.is_selected).await;
+        let open = topics.iter().flat_map(|topic| {
+            let stable = stable.get(&topic.name);
+            let ends = (0..).zip(end_offsets(topic));
+            ends.filter(move |(number, end)| {
+                stable.and_then(|it| it.get(number)).is_some_and(|it| it < end)
+            })
+            .map(move |(number, _)| (topic, number))
+        });
+        let checks = stream::iter(open.collect::<Vec<_>>())
+            .map(|(topic, number)| kafka.hanging_transaction(&topic.name, topic.id, number));
+        let hanging: Vec<_> = checks.buffered(CONCURRENT_REQUESTS_MAX).collect().await;
+        self.blockers
+            .extend(hanging.into_iter().flatten().map(|it| Error::new(ErrorKind::Conflict, it)));
     }
 
     fn check_registry(&mut self, mirror: &Mirror<'_>, kafka: &KafkaCluster) {

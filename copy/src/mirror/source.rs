@@ -1,6 +1,7 @@
 //! The cluster that a mirror reads: another Ottla cluster over HTTP, or any cluster over the Kafka
 //! protocol.
 
+use super::losses::LossKind;
 use super::throttle::Throttle;
 use crate::error::{Error, ErrorKind};
 use crate::kafka::{KafkaCluster, KafkaLog, PendingCommits};
@@ -9,11 +10,12 @@ use crate::transfer::log::{ClusterLog, History, Log, Page, RemoteLog};
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::remote::{RemoteCluster, is_deleted};
 use crate::transfer::schemas;
-use crate::transfer::source::SourceTopic;
+use crate::transfer::source::{SourceTopic, TopicPattern};
 use client::{PartitionId, TopicName};
 use protocol::api::InventoryTopic;
 use protocol::levels::REGISTRY_LEVEL;
 use server_core::registry;
+use server_core::security::NameMapping;
 use std::num::NonZeroU64;
 use uuid::Uuid;
 
@@ -22,6 +24,9 @@ use uuid::Uuid;
 pub struct Source {
     pub(super) cluster: Cluster,
     throttle: Option<Throttle>,
+    excluded_groups: Option<TopicPattern>,
+    /// The kinds of loss that the user has accepted.
+    pub(super) accepted: Vec<LossKind>,
 }
 
 #[derive(Debug)]
@@ -43,7 +48,7 @@ pub(super) struct SourceView {
 impl Source {
     /// Reads another Ottla cluster.
     pub fn from_ottla(cluster: RemoteCluster) -> Self {
-        Self { cluster: Cluster::Ottla(Box::new(cluster)), throttle: None }
+        Self::new(Cluster::Ottla(Box::new(cluster)))
     }
 
     /// Reads a Kafka cluster. Fails if `target` cannot yet store all that such a cluster may have.
@@ -54,7 +59,36 @@ impl Source {
             return Err(Error::new(ErrorKind::Conflict, message)
                 .hint("finish the target's upgrade with `ottla cluster finalize`"));
         }
-        Ok(Self { cluster: Cluster::Kafka(Box::new(cluster)), throttle: None })
+        Ok(Self::new(Cluster::Kafka(Box::new(cluster))))
+    }
+
+    const fn new(cluster: Cluster) -> Self {
+        Self { cluster, throttle: None, excluded_groups: None, accepted: Vec::new() }
+    }
+
+    /// Leaves out the consumer groups and Kafka's share groups whose names match.
+    pub fn excluding_groups(mut self, pattern: Option<TopicPattern>) -> Self {
+        if let Cluster::Kafka(kafka) = &mut self.cluster {
+            kafka.excluded_groups.clone_from(&pattern);
+        }
+        Self { excluded_groups: pattern, ..self }
+    }
+
+    /// Renames the certificate users in Kafka's ACLs and quotas as the target names them.
+    pub fn with_certificate_names(mut self, mapping: NameMapping) -> Self {
+        if let Cluster::Kafka(kafka) = &mut self.cluster {
+            kafka.certificate_names = mapping;
+        }
+        self
+    }
+
+    /// Turns these kinds of loss from failures into warnings.
+    pub fn accepting(self, accepted: Vec<LossKind>) -> Self {
+        Self { accepted, ..self }
+    }
+
+    pub(super) fn has_group(&self, name: &str) -> bool {
+        !self.excluded_groups.as_ref().is_some_and(|pattern| pattern.matches(name))
     }
 
     /// Limits the rate at which records are read, in bytes per second.
@@ -153,7 +187,11 @@ impl Source {
     /// Reads the offsets of all consumer groups.
     pub(super) async fn offsets(&self) -> Result<Offsets, Error> {
         match &self.cluster {
-            Cluster::Ottla(cluster) => offsets::read(cluster).await,
+            Cluster::Ottla(cluster) => {
+                let mut offsets = offsets::read(cluster).await?;
+                offsets.rows.retain(|(group, ..), _| self.has_group(group));
+                Ok(offsets)
+            }
             Cluster::Kafka(cluster) => Ok(cluster.offsets(PendingCommits::Ignore).await?.offsets),
         }
     }

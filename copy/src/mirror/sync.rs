@@ -1,11 +1,15 @@
 //! Mirrors consumer group offsets and, with `--include`, users, ACLs, quotas and broker settings.
 
-use super::engine::{Mirror, TargetView};
+use super::engine::{Mirror, Mode, TargetView};
+use super::losses::{Account, LossKind};
 use crate::error::Error;
-use crate::transfer::cluster_state::{ClusterWideState, ClusterWideStatePlan};
+use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState, ClusterWideStatePlan};
 use crate::transfer::offsets::{self, CommittedPosition, GroupPartitionKey, Offsets};
+use protocol::api::RefusedGroup;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
+
+const EXCLUSION_HINT: &str = "to go on without a group, pass --exclude-groups";
 
 /// Maps the id of each source topic to the id and the end offsets of its copy.
 pub(super) type CopiedEnds = BTreeMap<Uuid, (Uuid, Vec<u64>)>;
@@ -57,7 +61,19 @@ pub(super) async fn sync_offsets(
     let groups: BTreeSet<&str> = rejected.iter().map(|rejected| rejected.group.as_str()).collect();
     commits.retain(|(group, ..), _| !groups.contains(group.as_str()));
     target.rows.extend(commits);
-    offsets::check_rejected(&rejected)
+    // The cutover from Kafka checks every group itself. Any other promotion relies on the status.
+    if mirror.options.mode == Mode::Continuous && mirror.source.kafka().is_some() {
+        for failure in rejected.chunks(1).filter_map(|group| check_rejected(group).err()) {
+            mirror.warn_once(&format!("{}; {EXCLUSION_HINT}", failure.message));
+        }
+        return Ok(());
+    }
+    check_rejected(&rejected)
+}
+
+/// Fails if the target has rejected a group for another reason than its members.
+pub(super) fn check_rejected(rejected: &[RefusedGroup]) -> Result<(), Error> {
+    offsets::check_rejected(rejected).map_err(|failure| failure.hint(EXCLUSION_HINT))
 }
 
 /// Plans the cluster-wide state selected by `--include`. Returns the plan and the source's current
@@ -72,9 +88,20 @@ pub(super) async fn plan_cluster_state(
 ) -> Result<(ClusterWideStatePlan, ClusterWideState), Error> {
     let kinds = mirror.options.include;
     let (desired, warnings) = mirror.source.state(kinds).await?;
+    // A dry run reports these with the other losses.
+    if let Some(kafka) = mirror.source.kafka()
+        && kinds.contains(&ClusterStateKind::Acls)
+        && mirror.options.mode != Mode::DryRun
+    {
+        let mut account = Account::new(mirror.source, mirror.session.target());
+        kafka.acls().await?.widenings.into_iter().for_each(|it| account.add(LossKind::Acls, it));
+        account.check()?;
+    }
     let current = ClusterWideState::read(mirror.session.target(), kinds).await?;
     let removable = if mirror.options.prune { &current } else { previous };
     let mut plan = ClusterWideStatePlan::new(&target.cluster, &current, removable, &desired)?;
-    plan.lines.extend(warnings);
+    // A running mirror prints a plan whenever it has more than warnings.
+    let has_changes = plan.lines.iter().any(|line| !line.starts_with('!'));
+    plan.lines.extend(warnings.into_iter().filter(|line| has_changes || line.starts_with('!')));
     Ok((plan, desired))
 }

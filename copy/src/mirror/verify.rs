@@ -1,10 +1,11 @@
 //! Compares the topics of a source with their copies, record by record.
 
+use super::losses::{Account, Loss};
 use super::source::{Source, SourceLog};
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::text::pluralize;
-use crate::transfer::difference::{Comparison, LogPair};
+use crate::transfer::difference::{Comparison, Excused, LogPair};
 use crate::transfer::log::{ClusterLog, Log, RemoteLog};
 use crate::transfer::plan::is_promoted;
 use crate::transfer::remote::RemoteCluster;
@@ -33,6 +34,18 @@ pub struct Verification {
     records: u64,
     /// The first difference of each topic or partition that has one.
     pub differences: Vec<Difference>,
+    /// The partitions with records that only one cluster has, although they count as equal.
+    excused: Vec<ExcusedRecords>,
+    /// What else does not carry over from a Kafka source.
+    losses: Vec<Loss>,
+}
+
+#[derive(Debug, Serialize)]
+struct ExcusedRecords {
+    topic: String,
+    partition: u32,
+    #[serde(flatten)]
+    counts: Excused,
 }
 
 /// A difference between a topic and its copy.
@@ -52,7 +65,8 @@ pub async fn verify(
     pattern: Option<&TopicPattern>,
     reporter: &dyn Reporter,
 ) -> Result<Verification, Error> {
-    let view = source.poll(&|name| pattern.is_none_or(|pattern| pattern.matches(name))).await?;
+    let is_selected = |name: &str| pattern.is_none_or(|pattern| pattern.matches(name));
+    let view = source.poll(&is_selected).await?;
     if view.topics.is_empty() {
         return Err(Error::new(ErrorKind::NotFound, "the source has no matching topic"));
     }
@@ -99,6 +113,10 @@ pub async fn verify(
         let (topic, partition) = log.topic_partition();
         result.partitions += 1;
         result.records += comparison.equal_records;
+        if comparison.difference.is_none() && comparison.excused != Excused::default() {
+            let (topic, counts) = (topic.to_string(), comparison.excused);
+            result.excused.push(ExcusedRecords { topic, partition: partition.0, counts });
+        }
         result.differences.extend(comparison.difference.map(|(offset, reason)| Difference {
             topic: topic.to_string(),
             partition: Some(partition.0),
@@ -108,6 +126,13 @@ pub async fn verify(
         display.set_message(format!("compared {} of {total} partitions", result.partitions));
     }
     result.differences.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    result.excused.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    let mut account = Account::new(source, target);
+    Box::pin(account.assess(&is_selected, false)).await?;
+    for warning in account.lines.iter().filter_map(|line| line.strip_prefix("! ")) {
+        reporter.warn(warning);
+    }
+    result.losses = account.losses;
     Ok(result)
 }
 
@@ -163,6 +188,11 @@ impl Verifier<'_> {
 }
 
 impl Verification {
+    /// Returns whether nothing differs, and every loss is accepted.
+    pub fn has_passed(&self) -> bool {
+        self.differences.is_empty() && self.losses.iter().all(|loss| loss.is_accepted)
+    }
+
     /// Formats the result, with a line for each difference.
     pub fn summary(&self) -> String {
         let describe =
@@ -175,12 +205,33 @@ impl Verification {
                 None => format!("{topic}: {reason}"),
             };
         let mut lines: Vec<String> = self.differences.iter().map(describe).collect();
+        for ExcusedRecords { topic, partition, counts } in &self.excused {
+            let reasons = [
+                (counts.expired_in_copy, "removed by the retention of the copy"),
+                (counts.expired_in_source, "removed by the retention of the source"),
+                (counts.compacted, "removed by compaction in one cluster"),
+            ];
+            lines.extend(reasons.iter().filter(|(count, _)| *count > 0).map(|(count, reason)| {
+                format!(
+                    "{topic}-{partition}: {} not compared: {reason}",
+                    pluralize(*count, "record")
+                )
+            }));
+        }
+        lines.extend(self.losses.iter().map(|Loss { kind, description, is_accepted }| {
+            if *is_accepted {
+                format!("accepted: {description}")
+            } else {
+                format!("{description} (--accept-loss {})", kind.name())
+            }
+        }));
+        let refused = self.losses.iter().filter(|loss| !loss.is_accepted).count();
         lines.push(format!(
             "{}, {}: {} equal, {}",
             pluralize(self.topics, "topic"),
             pluralize(self.partitions, "partition"),
             pluralize(self.records, "record"),
-            pluralize(self.differences.len(), "difference")
+            pluralize(self.differences.len() + refused, "difference")
         ));
         lines.join("\n")
     }

@@ -26,7 +26,7 @@ static SEARCH_PERMITS: Semaphore = Semaphore::const_new(1);
 
 /// The result of comparing the last records that two logs have in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LogTailComparison {
+pub(crate) enum LogTailComparison {
     /// The logs have different records at this offset.
     Differs(u64),
     /// The source has the last record of the copy.
@@ -38,7 +38,7 @@ pub(super) enum LogTailComparison {
 }
 
 /// Compares the last records in `overlap` that both logs have.
-pub(super) async fn last_records(
+pub(crate) async fn last_records(
     source: &impl Log,
     copy: &impl Log,
     overlap: Range<u64>,

@@ -9,6 +9,7 @@ use super::log::{Cursor, Log};
 use crate::error::Error;
 use jiff::Timestamp;
 use protocol::batch::Record;
+use serde::Serialize;
 use server_core::metadata::Settings;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,18 @@ type Found = (u64, &'static str);
 pub(crate) struct Comparison {
     pub(crate) equal_records: u64,
     pub(crate) difference: Option<Found>,
+    pub(crate) excused: Excused,
+}
+
+/// The records that only one log has, for a reason that is not a difference.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(crate) struct Excused {
+    /// The retention of the copy has removed them.
+    pub(crate) expired_in_copy: u64,
+    /// That of the source has removed them during the comparison.
+    pub(crate) expired_in_source: u64,
+    /// Compaction has removed them from one log, and their keys have the same last value in both.
+    pub(crate) compacted: u64,
 }
 
 /// A log and its copy.
@@ -103,18 +116,22 @@ impl<S: Log, C: Log> LogPair<'_, S, C> {
                     continue;
                 }
                 (Some(record), None) if offset < copy.log_start() && self.has_expired(&record) => {
+                    pass.comparison.excused.expired_in_copy += 1;
                     continue;
                 }
                 (None, Some(_))
                     if offset < source.log_start() && !self.source_settings.is_compacted_only() =>
                 {
+                    pass.comparison.excused.expired_in_source += 1;
                     continue;
                 }
                 (Some(record), None) => (record, MISSING),
                 (None, Some(record)) => (record, EXTRA),
                 (None, None) => unreachable!("one of the cursors is at this offset"),
             };
-            match key_hash(&lone).filter(|_| is_compacted) {
+            let key = key_hash(&lone).filter(|_| is_compacted);
+            pass.comparison.excused.compacted += u64::from(key.is_some());
+            match key {
                 Some(key) if key % share.modulus == share.remainder => {
                     pass.suspects.insert(key);
                 }

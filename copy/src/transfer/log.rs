@@ -303,7 +303,7 @@ impl Page {
 }
 
 /// Iterates over the records in a range of a log.
-pub(super) struct Cursor<'a, L> {
+pub(crate) struct Cursor<'a, L> {
     log: &'a L,
     /// The offsets that are not read yet.
     unread: Range<u64>,
@@ -315,7 +315,7 @@ pub(super) struct Cursor<'a, L> {
 }
 
 impl<'a, L: Log> Cursor<'a, L> {
-    pub(super) fn new(log: &'a L, range: Range<u64>) -> Self {
+    pub(crate) fn new(log: &'a L, range: Range<u64>) -> Self {
         let batches = VecDeque::new();
         let records = VecDeque::new();
         let unread = range.clone();
@@ -324,7 +324,7 @@ impl<'a, L: Log> Cursor<'a, L> {
     }
 
     /// Returns the next record.
-    pub(super) async fn next(&mut self) -> Result<Option<RecordWithOffset>, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<RecordWithOffset>, Error> {
         self.load().await?;
         Ok(self.records.pop_front())
     }

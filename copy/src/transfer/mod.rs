@@ -27,7 +27,7 @@
 
 pub(crate) mod batch;
 pub mod cluster_state;
-mod compare;
+pub(crate) mod compare;
 pub(crate) mod cut;
 pub(crate) mod difference;
 mod identity;

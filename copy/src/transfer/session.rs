@@ -135,6 +135,22 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
+    /// Checks that the target would create the topic of a plan with more partitions.
+    pub(crate) async fn validate_partitions(
+        &self,
+        plan: &TopicPlan,
+        partitions: u32,
+    ) -> Result<(), Error> {
+        let topic = serde_json::json!({
+            "partitions": partitions,
+            "replication_factor": plan.shape.replication_factor,
+            "validate_only": true,
+        });
+        let call = Call::new(Method::PUT, format!("/v1/topics/{}", plan.source.name)).json(&topic);
+        self.target.client().call(&call.repeatable()).await?;
+        Ok(())
+    }
+
     /// Claims a topic, creating it if necessary, and applies the planned settings and partition
     /// count. Returns the topic id.
     pub(crate) async fn apply(&self, plan: &TopicPlan) -> Result<Uuid, Error> {

@@ -64,17 +64,27 @@ pub fn parse_topic_name(name: &str) -> Result<TopicName, Error> {
     TopicName::new(name).map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))
 }
 
-/// A regular expression that must match a whole topic name.
+/// A regular expression that must match a whole topic or group name.
 #[derive(Debug, Clone)]
 pub struct TopicPattern {
     text: String,
     regex: Regex,
+    excluded: Option<Regex>,
 }
 
 impl TopicPattern {
     /// Parses the value of `--topics`.
     pub fn parse(text: &str) -> Result<Self, regex_lite::Error> {
-        Ok(Self { text: text.to_owned(), regex: Regex::new(&format!("^(?:{text})$"))? })
+        let regex = Regex::new(&format!("^(?s:{text})$"))?;
+        Ok(Self { text: text.to_owned(), regex, excluded: None })
+    }
+
+    /// Combines `--topics` and `--exclude-topics`. `None` selects all topics.
+    pub fn select(included: Option<&Self>, excluded: Option<&Self>) -> Option<Self> {
+        let Some(excluded) = excluded else { return included.cloned() };
+        let included = included.cloned().or_else(|| Self::parse(".*").ok())?;
+        let text = format!("{} except {}", included.text, excluded.text);
+        Some(Self { text, excluded: Some(excluded.regex.clone()), ..included })
     }
 
     /// Returns the pattern as the user wrote it.
@@ -84,6 +94,6 @@ impl TopicPattern {
 
     /// Returns whether the pattern matches all of `name`.
     pub fn matches(&self, name: &str) -> bool {
-        self.regex.is_match(name)
+        self.regex.is_match(name) && !self.excluded.as_ref().is_some_and(|it| it.is_match(name))
     }
 }

@@ -2,6 +2,7 @@
 
 mod outcome;
 mod promote;
+mod scope;
 mod source;
 mod status;
 mod verify;
@@ -16,6 +17,7 @@ use clap::{Args, Subcommand};
 use client::Client;
 use copy::mirror::{self, Mode, Options};
 use copy::{ErrorKind, RemoteCluster, TopicPattern};
+use scope::ScopeArgs;
 use source::{connect_source, parse_rate};
 use std::num::NonZeroU64;
 use std::path::PathBuf;
@@ -56,6 +58,8 @@ pub(crate) struct MirrorArgs {
     #[arg(long)]
     follow_trims: bool,
     #[command(flatten)]
+    scope: ScopeArgs,
+    #[command(flatten)]
     session: SessionArgs,
 }
 
@@ -81,6 +85,7 @@ pub(crate) async fn run(
         || args.follow_trims
         || !args.include.is_empty()
         || args.throttle.is_some()
+        || !args.scope.is_empty()
         || args.from_config.is_some();
     match (&args.command, &args.from) {
         (None, Some(from)) => run_mirror(&args, from, client, output).await,
@@ -106,7 +111,7 @@ async fn run_mirror(
     let mut target = RemoteCluster::connect(client).await?;
     let reporter = OutputReporter::new(output);
     let source = connect_source(from, args.from_config.as_deref(), &target, &reporter).await?;
-    let mut source = source.throttled(args.throttle);
+    let mut source = args.scope.apply(source).throttled(args.throttle);
     let mode = match (args.dry_run, args.once) {
         (true, _) => Mode::DryRun,
         (false, true) => Mode::Once,
@@ -120,8 +125,9 @@ async fn run_mirror(
         on_terminate = ErrorKind::Stopped;
     }
     let include: Vec<_> = args.include.iter().copied().map(Into::into).collect();
+    let topics = args.scope.topics(args.topics.as_ref());
     let options = Options {
-        is_selected: &|name| args.topics.as_ref().is_none_or(|pattern| pattern.matches(name)),
+        is_selected: &|name| topics.as_ref().is_none_or(|pattern| pattern.matches(name)),
         pattern: args.topics.as_ref().map(TopicPattern::as_str),
         is_whole_cluster: args.topics.is_none(),
         mode,

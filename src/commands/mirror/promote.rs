@@ -1,6 +1,7 @@
 //! `ottla mirror promote`: fails over to the copies.
 
 use super::outcome;
+use super::scope::ScopeArgs;
 use super::source::{connect_source, is_kafka};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -27,7 +28,8 @@ pub(super) struct PromoteArgs {
     /// The client.properties with the TLS and SASL settings of a Kafka source
     #[arg(long, value_name = "FILE", requires = "from")]
     from_config: Option<PathBuf>,
-    /// What to do with groups whose offsets are later in this cluster than in Kafka
+    /// What to do with groups whose offsets are later in this cluster than in Kafka, or were
+    /// deleted there
     #[arg(long, value_name = "ACTION", requires = "from")]
     later_offsets: Option<LaterOffsetsAction>,
     /// Promote even if share groups of Kafka have a backlog, so that some finished jobs run again
@@ -39,12 +41,14 @@ pub(super) struct PromoteArgs {
     /// Run the checks without copying or promoting anything
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    scope: ScopeArgs,
 }
 
 /// The values of `--later-offsets`.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum LaterOffsetsAction {
-    /// Use Kafka's offsets, because the groups were reset there
+    /// Use Kafka's offsets, because the groups were reset or deleted there
     Rewind,
     /// Keep the later offsets, because the groups have consumed in this cluster
     Keep,
@@ -66,7 +70,7 @@ pub(super) async fn run(
     };
     let target = RemoteCluster::connect(client).await?;
     let options = PromotionOptions {
-        topics: args.topics.clone(),
+        topics: args.scope.topics(args.topics.as_ref()),
         force: args.force,
         may_repeat_jobs: args.repeat_jobs,
         later_offsets,
@@ -82,7 +86,9 @@ pub(super) async fn run(
             if failure.exit == Exit::Unavailable { failure.hint(FORCE_HINT) } else { failure }
         })?;
         let print = |outcome| reporter.write(|output| outcome::print(&outcome, output));
-        promotion.catch_up(&source, stop_copy(ErrorKind::Interrupted), print).await?;
+        promotion
+            .catch_up(&args.scope.apply(source), stop_copy(ErrorKind::Interrupted), print)
+            .await?;
     }
     let summary = promotion.finish().await?;
     output.done(&summary, |promoted| {

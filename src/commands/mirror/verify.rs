@@ -1,5 +1,6 @@
 //! `ottla mirror verify`: compares the topics of a source with their copies.
 
+use super::scope::ScopeArgs;
 use super::source::{connect_source, parse_rate};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -27,6 +28,8 @@ pub(super) struct VerifyArgs {
     /// The maximum bytes per second to read from the source, such as 50MiB
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     throttle: Option<NonZeroU64>,
+    #[command(flatten)]
+    scope: ScopeArgs,
 }
 
 /// Compares the topics, and prints the differences. Only a difference has the exit code 1.
@@ -48,11 +51,12 @@ async fn compare(args: &VerifyArgs, client: &Client, output: &mut Output) -> Res
     let reporter = OutputReporter::new(output);
     let source =
         connect_source(&args.from, args.from_config.as_deref(), &target, &reporter).await?;
-    let source = source.throttled(args.throttle);
-    let verification = mirror::verify(&source, &target, args.topics.as_ref(), &reporter).await?;
+    let source = args.scope.apply(source).throttled(args.throttle);
+    let topics = args.scope.topics(args.topics.as_ref());
+    let verification = mirror::verify(&source, &target, topics.as_ref(), &reporter).await?;
     let printed = output.result(&verification, Verification::summary);
     // A closed pipe must not turn a difference into a success.
-    if !verification.differences.is_empty() {
+    if !verification.has_passed() {
         return Ok(Exit::Failed);
     }
     printed?;

@@ -208,3 +208,78 @@ async fn a_dry_run_names_the_missing_permissions_and_no_password() {
     let refused = target.run_failing(&mirror, 1, "PLAIN").await;
     assert!(!format!("{refused:?}").contains("a-wrong-secret"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_group_is_treated_like_a_reset_one_and_excluded_ones_stay_behind() {
+    let (source, target) = Site::pair().await;
+    for topic in ["t", "canary"] {
+        source.run_ok(&format!("topic create {topic} -p 1")).await;
+        source.produce(topic, 0, "a=1 b=2 c=3").await;
+    }
+    for group in ["deleted", "kept", "probe"] {
+        source.commit(group, "t", 0, 2).await;
+    }
+    let command = |it: &str| {
+        source.migration_command(&format!("{it} --exclude-topics can.* --exclude-groups probe"))
+    };
+    target.run_ok(&command("--once")).await;
+    source.call("DELETE /v1/groups/deleted", Value::Null).await;
+    target.run_failing(&command("promote"), 5, "that the source lacks").await;
+    target.run_ok(&command("promote --later-offsets rewind")).await;
+    target.run_ok(&command("verify")).await;
+    assert_eq!(target.topic("canary").await, None);
+    for (group, count) in [("deleted", 0), ("kept", 1), ("probe", 0)] {
+        let (_, found) = target.send(&format!("GET /v1/groups/{group}/offsets"), Value::Null).await;
+        assert_eq!(found["offsets"].as_array().map_or(0, Vec::len), count, "{group}");
+    }
+
+    // A client that returns to the source makes the copy stale, even if both have grown.
+    target.run_ok(&command("promote")).await;
+    source.produce("t", 0, "d=4").await;
+    target.run_failing(&command("promote"), 5, "--adopt t").await;
+    target.produce("t", 0, "own=1 own=2").await;
+    target.run_failing(&command("promote"), 5, "--adopt t").await;
+    target.run_ok(&command("promote --accept-loss records")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_dry_run_the_promotion_and_the_verification_fail_on_the_same_losses() {
+    let (source, target) = Site::pair().await;
+    source.run_ok("topic create _schemas -p 1 -c cleanup.policy=compact").await;
+    let in_context =
+        json!({"subject": ":.team:t-value", "version": 1, "id": 1, "schema": "\"int\""});
+    source.store_foreign("SCHEMA", in_context).await;
+    source.store_foreign("CONFIG", json!({"subject": "old", "alias": "new"})).await;
+    source.run_ok("topic create t -p 1 -c retention.bytes=100000000").await;
+    source.produce("t", 0, "a=1 b=2 c=3").await;
+    source.commit("slow", "t", 0, 1).await;
+    source.commit("ahead", "t", 0, 900).await;
+    target.run_ok(&source.migration_command("--once")).await;
+    target.trim("t", 2).await;
+
+    for (command, code) in [("--dry-run", 5), ("verify", 1), ("promote", 5)] {
+        let failed = target.run(&source.migration_command(command)).await;
+        assert_eq!(failed.code, code, "{failed:?}");
+        for loss in [":.team:t-value", "alias", "offset 900", "deleted offsets 1 to 1"] {
+            assert!(format!("{failed:?}").contains(loss), "{command} lacks {loss}: {failed:?}");
+        }
+        let partly = format!("{command} --accept-loss schemas,offsets");
+        assert_eq!(target.run(&source.migration_command(&partly)).await.code, code);
+        let accepted = target.run_ok(&source.migration_command(&format!("{partly},records"))).await;
+        assert!(format!("{accepted:?}").contains("level becomes BACKWARD"), "{accepted:?}");
+        if command == "verify" {
+            assert_eq!(accepted.result["excused"][0]["expired_in_copy"], 2);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_refuses_topics_that_only_fit_one_at_a_time() {
+    let (source, target) =
+        tokio::join!(Site::start(1, &[]), Site::start(1, &["--replicas-max=12"]));
+    for topic in ["a", "b", "c"] {
+        source.run_ok(&format!("topic create {topic} -p 5")).await;
+    }
+    target.run_failing(&source.migration_command("--dry-run"), 5, "do not fit together").await;
+    target.run_ok(&source.migration_command("--dry-run --topics a")).await;
+}
