@@ -127,6 +127,7 @@ bugs! {
     CutSplitsTransaction = "cut-splits-transaction" "backups, restores and mirrors end in the middle of a transaction";
     OffsetsAheadOfOutput = "offsets-ahead-of-output" "a copy has group offsets without the output that was committed with them";
     DeliveredEarly      = "delivered-early"       "a queue ignores the delivery time of a record";
+    CancelledDelivered  = "cancelled-delivered"   "a queue confirms the cancellation of a job and keeps it in its schedule";
     RewindPastCommit    = "rewind-past-commit"    "a lost poll response is redelivered although the member has committed its records";
     ReplacedUnfenced    = "replaced-unfenced"     "a process whose member id another process has taken over can still commit";
     MemberUnchecked     = "member-unchecked"      "the member of a Kafka commit is checked before a wait and not when it is applied";

@@ -64,3 +64,5 @@ pub const BOUNDED_MOVES_LEVEL: u32 = 6;
 pub const TIER_MANIFESTS_LEVEL: u32 = 6;
 /// The GUIDs that Confluent's registry computes, for the schemas that it has stored.
 pub const COMPUTED_GUIDS_LEVEL: u32 = 6;
+/// Cancelled and hastened jobs, the order of a key's scheduled jobs, and the calls that list them.
+pub const JOB_CONTROL_LEVEL: u32 = 6;

@@ -34,7 +34,7 @@ pub(crate) struct DryRun {
 /// The `--yes` flag.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct YesFlag {
-    /// Skip the confirmation prompt for reducing replicas, which appears only on a terminal
+    /// Skip the confirmation prompts, which appear only on a terminal
     #[arg(long, short)]
     pub(crate) yes: bool,
 }

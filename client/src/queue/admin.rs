@@ -79,6 +79,9 @@ pub struct WithTiming<T> {
     /// How long its records have waited.
     #[serde(flatten)]
     pub timing: QueueTiming,
+    /// The earliest delivery time of its scheduled jobs, in milliseconds since the Unix epoch.
+    #[serde(default)]
+    pub next_due_at: Option<i64>,
 }
 
 /// The body of a request that creates or changes a queue.

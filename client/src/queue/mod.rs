@@ -29,11 +29,13 @@
 
 mod admin;
 mod receive;
+mod scheduled;
 mod settle;
 mod worker;
 
 pub use admin::{QueueOffset, QueueSpec, QueueStart, Redrive, WithTiming};
 pub use receive::{Job, Receive, Received};
+pub use scheduled::Jobs;
 pub use worker::{Decision, Worker, WorkerTotals};
 
 use crate::{Call, Client};

@@ -103,7 +103,7 @@ names! {
     StableOffsetBack "stable-offset-back" "a last stable offset moved backwards",
     StuckStableOffset "stuck-stable-offset" "a transaction still blocks a partition long after its timeout",
     LostJob "lost-job" "a record of a queue was neither acknowledged, dead-lettered nor expired",
-    FinishedRedelivered "finished-redelivered" "a record was delivered after its confirmed acknowledgement or rejection",
+    FinishedRedelivered "finished-redelivered" "a record was delivered after its confirmed acknowledgement or rejection, or despite its cancellation",
     WrongDeliveryCount "wrong-delivery-count" "a delivery count did not rise when it had to, rose when it must not, or exceeded the limit",
     BrokenLock "broken-lock" "a record was delivered while another worker held its lock, or before its delivery time",
     KeyOutOfOrder "key-out-of-order" "a record was delivered before an earlier one with its key was finished",

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use protocol::api::{ClusterView, QueuePartitionView, QueueView, ReceiptStatus};
+use protocol::api::{
+    ClusterView, JobResult, JobStatus, QueuePartitionView, QueueView, ReceiptStatus,
+};
 use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use reqwest::Method;
 use serde::Deserialize;
@@ -45,6 +47,11 @@ struct ReceivedRecord {
 #[derive(Deserialize)]
 struct SettleBody {
     results: Vec<ReceiptStatus>,
+}
+
+#[derive(Deserialize)]
+struct CancelBody {
+    results: [JobResult; 1],
 }
 
 #[derive(Deserialize)]
@@ -190,6 +197,16 @@ impl Client {
         let body = json!({"topic": topic, "partition": at.partition, "offset": at.offset});
         let request = self.queue_request(Method::POST, node, &self.with_timeout("/redrive"));
         Ok(send::<RedriveBody>(request.json(&body)).await?.redriven > 0)
+    }
+
+    pub(crate) async fn cancel_job(&self, node: u8, at: Position) -> Result<JobStatus, Failure> {
+        let [topic, _] = self.queue_topics();
+        let body =
+            json!({"jobs": [{"topic": topic, "partition": at.partition, "offset": at.offset}]});
+        let request =
+            self.queue_request(Method::POST, node, &self.with_timeout("/scheduled/cancel"));
+        let CancelBody { results: [result] } = send(request.json(&body)).await?;
+        Ok(result.status)
     }
 
     pub(crate) async fn trim_jobs(&self, node: u8, end: Position) -> Result<(), Failure> {

@@ -130,9 +130,9 @@ pub enum QueueStep {
     Final(FinalState),
 }
 
-/// A fact about schedules, uncounted releases or redrives. Programs match [`QueueStep`] and
-/// [`Operation`](super::Operation) exhaustively, so a note is a line of its own kind, which only
-/// the index reads.
+/// A fact about schedules, cancellations, uncounted releases or redrives. Programs match
+/// [`QueueStep`] and [`Operation`](super::Operation) exhaustively, so a note is a line of its own
+/// kind, which only the index reads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum QueueNote {
@@ -147,4 +147,10 @@ pub(crate) enum QueueNote {
     Redriving(Position),
     /// A redrive found the record dead.
     Redriven(Position),
+    /// A client is about to cancel a scheduled job, which it tries only once.
+    Cancelling(Position),
+    /// The queue has confirmed the cancellation.
+    Cancelled(Position),
+    /// The queue has responded that the job is not cancelled.
+    NotCancelled(Position),
 }

@@ -473,6 +473,7 @@ pub const TRIALS: &[Trial] = &[
     queues("dead-before-dead-letter", &[], &[Symptom::Anomaly(Name::LostJob)]),
     queues("deliveries-forgotten", RESTARTS, &[Symptom::Anomaly(Name::WrongDeliveryCount)]),
     queues("locks-forgotten", RESTARTS, &[Symptom::Anomaly(Name::BrokenLock)]),
+    queues("cancelled-delivered", &[], &[Symptom::Anomaly(Name::FinishedRedelivered)]),
     queues("delivered-early", &[], &[Symptom::Anomaly(Name::BrokenLock)]),
     schemas("schema-id-shared", &[], &[Symptom::Anomaly(Name::SharedSchemaId)]),
     schemas(

@@ -8,6 +8,7 @@ mod group;
 mod health;
 mod moves;
 mod queue;
+mod scheduled;
 mod spans;
 mod topic;
 mod transaction;
@@ -36,6 +37,9 @@ pub use queue::{
     DeadRecord, DeadRecords, ProgressStatus, QUEUE_RECORDS_MAX, QueueConfig, QueueCounts,
     QueuePartitionView, QueueSummary, QueueTiming, QueueView, REJECT_REASON_BYTES_MAX,
     ReceiptStatus,
+};
+pub use scheduled::{
+    JOB_KEY_BYTES_MAX, JobResult, JobStatus, JobsAtRisk, ScheduledJob, ScheduledJobs,
 };
 pub use spans::{
     CHAINED_TRANSACTIONS_MAX, CopyCut, TransactionHistory, TransactionSpan, TransactionSpans,

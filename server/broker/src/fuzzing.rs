@@ -13,8 +13,8 @@ use super::groups::{
 use super::limits::GetLimits;
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
 use super::queues::{
-    Acquire, AwaitRecords, ExportProgress, GetQueueDetails, GetQueueStats, ImportProgress,
-    ListDead, Redrive, Settle,
+    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
+    GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
 use super::replicas::{
     AppendBatch, AppendLetter, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords,
@@ -112,6 +112,10 @@ pub const CALLS: &[Row] = &[
     codec::<GetQueueStats>(),
     codec::<GetQueueDetails>(),
     codec::<ListDead>(),
+    codec::<ListJobs>(),
+    codec::<MarkJobs>(),
+    codec::<CountAtRisk>(),
+    codec::<GetSchedules>(),
     codec::<ExportProgress>(),
     codec::<ImportProgress>(),
     codec::<AppendLetter>(),

@@ -73,8 +73,8 @@ pub use metrics::Metrics;
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
 pub use queues::PartitionDetails;
 pub use queues::{
-    AcquireLimits, Acquired, DeliveredRange, PendingCommit, QueueEdit, QueueLeader, Queues,
-    RECEIVE_BYTES_MAX, Receive,
+    AcquireLimits, Acquired, DeliveredRange, JobFilter, PendingCommit, QueueEdit, QueueLeader,
+    Queues, RECEIVE_BYTES_MAX, Receive,
 };
 pub use read::{
     DecodedText, PageMatcher, PartitionReadResult, RecordFilter, SearchConditions, SearchStep,

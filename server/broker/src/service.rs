@@ -15,8 +15,8 @@ use super::groups::{
 use super::limits::GetLimits;
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
 use super::queues::{
-    Acquire, AwaitRecords, ExportProgress, GetQueueDetails, GetQueueStats, ImportProgress,
-    ListDead, Redrive, Settle,
+    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
+    GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
 use super::replicas::{
     AppendBatch, AppendLetter, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords,
@@ -204,6 +204,10 @@ impl PeerService {
             Redrive::KIND => raw.serve::<Redrive>(queues).await,
             GetQueueDetails::KIND => raw.serve::<GetQueueDetails>(queues).await,
             ListDead::KIND => raw.serve::<ListDead>(queues).await,
+            ListJobs::KIND => raw.serve::<ListJobs>(queues).await,
+            MarkJobs::KIND => raw.serve::<MarkJobs>(queues).await,
+            CountAtRisk::KIND => raw.serve::<CountAtRisk>(queues).await,
+            GetSchedules::KIND => raw.serve::<GetSchedules>(queues).await,
             ExportProgress::KIND => raw.serve::<ExportProgress>(queues).await,
             ImportProgress::KIND => raw.serve::<ImportProgress>(queues).await,
             GetQueueStats::KIND => raw.serve::<GetQueueStats>(queues).await,

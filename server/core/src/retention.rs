@@ -75,14 +75,66 @@ impl Retention {
         (start > log.log_start).then_some(start)
     }
 
+    /// Returns when the records of a log would be removed if it received no others.
+    #[doc(hidden)]
+    pub fn removals(&self, log: Extent<'_>) -> Removals {
+        let sealed = log.sealed.iter().map(|end| (end, true));
+        let segments = sealed.chain(log.active.iter().map(|end| (end, false)));
+        let segments = segments.filter(|(end, _)| end.marker.next_offset > log.log_start);
+        let mut remaining: u64 = segments.clone().map(|(end, _)| end.bytes).sum();
+        let mut steps = vec![(log.log_start.get(), i64::MIN)];
+        for (end, is_sealed) in segments {
+            remaining -= end.bytes;
+            let at_ms = match newest_ms(end).zip(self.ms) {
+                _ if is_sealed && self.meets_size_limit(remaining) => i64::MIN,
+                Some((newest, limit)) => newest.saturating_add_unsigned(limit),
+                None => i64::MAX,
+            };
+            // A segment without records holds no other back.
+            if let Some(&(start, previous_ms)) = steps.last()
+                && end.marker.next_offset.get() > start
+            {
+                steps.push((end.marker.next_offset.get(), at_ms.max(previous_ms)));
+            }
+        }
+        Removals(steps)
+    }
+
     fn is_expired(&self, end: &SealedEnd, now_ms: i64) -> bool {
-        let newest = end.appended_ms.or(Some(end.max_timestamp).filter(|time| *time >= 0));
-        let age = newest.and_then(|newest| u64::try_from(now_ms.checked_sub(newest)?).ok());
+        let age = newest_ms(end).and_then(|newest| u64::try_from(now_ms.checked_sub(newest)?).ok());
         self.ms.zip(age).is_some_and(|(limit, age)| age > limit)
     }
 
     fn meets_size_limit(&self, bytes: u64) -> bool {
         self.bytes.is_some_and(|limit| bytes >= limit)
+    }
+}
+
+/// Returns the time from which the age of a segment counts.
+fn newest_ms(end: &SealedEnd) -> Option<i64> {
+    end.appended_ms.or(Some(end.max_timestamp).filter(|time| *time >= 0))
+}
+
+/// Ascending offsets, each with the time by which the records below it are removed.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct Removals(Vec<(u64, i64)>);
+
+impl Removals {
+    /// Removes the records below `end` at once, and no others.
+    pub fn below(end: u64) -> Self {
+        Self(vec![(end, i64::MIN)])
+    }
+
+    /// Returns when the record at an offset is removed, in milliseconds since the Unix epoch.
+    pub fn time_of(&self, offset: u64) -> i64 {
+        let step = self.0.get(self.0.partition_point(|(end, _)| *end <= offset));
+        step.map_or(i64::MAX, |(_, at_ms)| *at_ms)
+    }
+
+    /// Returns the offset from which no record is removed before `time_ms`.
+    pub fn end_before(&self, time_ms: i64) -> u64 {
+        self.0.iter().rfind(|(_, at_ms)| *at_ms < time_ms).map_or(0, |(end, _)| *end)
     }
 }
 

@@ -5,6 +5,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::commands::topic;
+use client::queue::QueueOffset;
 use client::{Client, TopicName};
 use copy::declaration::parse_setting_name;
 
@@ -53,6 +54,15 @@ pub(super) async fn run(
                 Exit::Usage,
                 format!("topic {topic} is both added and removed"),
             ));
+        }
+        if let Ok(described) = client.describe(topic).await {
+            let whole = described.partitions.iter().map(|it| QueueOffset {
+                topic: topic.to_string(),
+                partition: it.partition,
+                offset: u64::MAX,
+            });
+            let at_risk = queue.at_risk_from_reset(&whole.collect::<Vec<_>>()).await;
+            super::at_risk::warn(at_risk, &format!("leaving topic {topic}"), output);
         }
         output.confirm(yes, &format!("Forget the progress of {name} in topic {topic}?")).await?;
     }

@@ -3,7 +3,9 @@
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use crate::cli::size::pluralize;
 use client::Client;
+use server::security::terminal::escape_line;
 
 /// Flags of `ottla queue delete`.
 #[derive(Debug, clap::Args)]
@@ -22,6 +24,14 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
+    for name in &args.names {
+        if let Ok(described) = client.queue(name).describe_with_timing().await
+            && described.timing.scheduled > 0
+        {
+            let jobs = pluralize(described.timing.scheduled, "scheduled job");
+            output.warn(format!("queue {} has {jobs}", escape_line(name)));
+        }
+    }
     output
         .confirm(args.yes, &format!("Delete {} with all progress?", args.names.join(", ")))
         .await?;

@@ -1,6 +1,6 @@
 //! `ottla queue describe`.
 
-use crate::cli::clock::format_age;
+use crate::cli::clock::{format_age, format_timestamp};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -69,6 +69,7 @@ fn format_queue(described: &WithTiming<QueueView>) -> String {
         ("backlog", Count(counts.backlog()).to_string()),
         ("oldest ready", format_age(described.timing.oldest_ready_age_ms)),
         ("scheduled", Count(described.timing.scheduled).to_string()),
+        ("next due", described.next_due_at.map_or_else(|| "-".to_owned(), format_timestamp)),
         ("acknowledged", Count(counts.acknowledged_total).to_string()),
         ("dead", Count(counts.dead).to_string()),
         ("expired", Count(counts.expired_total).to_string()),

@@ -1,6 +1,7 @@
 //! `ottla queue`: manages work queues, and receives and finishes their records.
 
 mod alter;
+pub(crate) mod at_risk;
 mod create;
 mod dead;
 mod delete;
@@ -9,6 +10,7 @@ mod list;
 mod receive;
 mod redrive;
 mod reset;
+mod scheduled;
 mod settings;
 mod settle;
 
@@ -50,6 +52,12 @@ pub(crate) enum QueueCommand {
     Reject(settle::RejectArgs),
     /// Restart the locks of received records
     Extend(settle::ExtendArgs),
+    /// List the jobs that wait for their delivery time
+    Scheduled(scheduled::ScheduledArgs),
+    /// Cancel scheduled jobs, so that they are never delivered
+    Cancel(scheduled::JobArgs),
+    /// Make scheduled jobs ready now
+    Run(scheduled::JobArgs),
     /// List dead records with their reasons
     Dead(dead::DeadArgs),
     /// Deliver dead records again
@@ -75,6 +83,9 @@ pub(crate) async fn run(
         QueueCommand::Release(args) => settle::release(args, client, output).await,
         QueueCommand::Reject(args) => settle::reject(args, client, output).await,
         QueueCommand::Extend(args) => settle::extend(args, client, output).await,
+        QueueCommand::Scheduled(args) => scheduled::list(args, client, output).await,
+        QueueCommand::Cancel(args) => scheduled::cancel(args, client, output).await,
+        QueueCommand::Run(args) => scheduled::run_now(args, client, output).await,
         QueueCommand::Dead(args) => dead::run(args, client, output).await,
         QueueCommand::Redrive(args) => redrive::run(args, client, output).await,
         QueueCommand::Reset(args) => reset::run(args, client, output).await,

@@ -17,7 +17,7 @@ use protocol::api::{QueueView, ResetRow};
 /// Flags of `ottla queue reset`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A reset discards the locks, delivery counts and dead records of its partitions.
+A reset discards the locks, delivery counts, dead records and cancellations of its partitions.
 
 Examples:
   ottla queue reset senders --to latest            preview skipping the backlog
@@ -40,6 +40,9 @@ pub(crate) struct ResetArgs {
     /// Apply the reset instead of previewing it
     #[arg(long)]
     execute: bool,
+    /// Skip the prompt before scheduled jobs are skipped, which appears only on a terminal
+    #[arg(long, short)]
+    yes: bool,
 }
 
 /// Prints the new start offsets, and applies them if `--execute` is given.
@@ -52,14 +55,21 @@ pub(super) async fn run(
     let view = queue.describe().await?;
     let rows = output.with_spinner("querying the partitions", plan(&args, &view, client)).await?;
     warn_if_reset_is_held_back(client, args.to, &rows, output).await;
-    let result = serde_json::json!({ "dry_run": !args.execute, "offsets": rows });
+    let offset = |row: &ResetRow| QueueOffset {
+        topic: row.topic.clone(),
+        partition: row.partition,
+        offset: row.to,
+    };
+    let offsets: Vec<QueueOffset> = rows.iter().map(offset).collect();
+    let at_risk = queue.at_risk_from_reset(&offsets).await;
+    let result = serde_json::json!({
+        "dry_run": !args.execute,
+        "offsets": rows,
+        "scheduled_lost": at_risk.as_ref().ok(),
+    });
+    let loses_jobs = super::at_risk::warn(at_risk, "the reset", output);
     if args.execute {
-        let offset = |row: &ResetRow| QueueOffset {
-            topic: row.topic.clone(),
-            partition: row.partition,
-            offset: row.to,
-        };
-        let offsets: Vec<QueueOffset> = rows.iter().map(offset).collect();
+        output.confirm(args.yes || !loses_jobs, "Reset the queue?").await?;
         queue.reset_offsets(&offsets).await?;
         output.done(&result, |_| format_reset_rows(&rows))?;
         return Ok(Exit::Done);
@@ -74,6 +84,7 @@ pub(super) async fn run(
             "the queue has {locks} and {dead}; a reset discards those in its partitions"
         ));
     }
+    output.note("a reset forgets cancellations, so a cancelled job after its start is delivered");
     output.note("nothing was changed; pass --execute to apply the reset");
     Ok(Exit::Done)
 }

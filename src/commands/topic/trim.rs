@@ -5,6 +5,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position::{self, Position};
 use crate::commands::held_back;
+use crate::commands::queue::at_risk;
 use client::Client;
 use protocol::{PartitionId, TopicName};
 
@@ -53,6 +54,7 @@ pub(super) async fn run(
         held.retain(|held| held.last_stable_offset <= before);
         held_back::warn(&held, output);
     }
+    at_risk::warn(client.at_risk_from_trim(&name, partition, before).await, "the trim", output);
     let question =
         format!("Remove the records of {name} partition {partition} before offset {before}?");
     output.confirm(yes, &question).await?;

@@ -197,6 +197,33 @@ async fn a_script_schedules_records_and_gives_one_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_script_cancels_jobs_and_is_warned_before_it_loses_one() {
+    let site = Site::start(1, &[]).await;
+    site.run_ok("topic create t -p 1").await;
+    site.run_ok("queue create q -t t --lock 1h").await;
+    let due_ms = jiff::Timestamp::now().as_millisecond() + 86_400_000;
+    let jobs =
+        ["a+/", "b", "c"].map(|key| json!({ "key": key, "value": "", "deliver_at": due_ms }));
+    site.call("POST /v1/topics/t/records", json!({ "records": jobs })).await;
+    assert_eq!(site.run_ok("queue scheduled q --key a+/").await.result[0]["offset"], 0);
+    assert_eq!(site.run_ok("queue cancel q --key a+/").await.result[0]["status"], "cancelled");
+    site.run_failing("queue cancel q --key a+/", 3, "no waiting job").await;
+    assert_eq!(site.run_ok("queue run q -t t -p 0 -o 1").await.result[0]["status"], "ready");
+    site.receive_offset(1).await;
+    site.run_failing("queue cancel q -t t -p 0 -o 0,1", 5, "1 job could not be changed").await;
+    assert_eq!(site.run_ok("queue describe q").await.result["next_due_at"], due_ms);
+
+    for command in [
+        "queue reset q --to latest",
+        "topic alter t --set retention.ms=1h",
+        "topic trim t -p 0 --before latest",
+    ] {
+        let run = site.run_ok(command).await;
+        assert!(run.stderr.contains("removes 1 scheduled job before"), "{command}: {}", run.stderr);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_topic_restored_under_another_name_repeats_no_job() {
     let site = Site::start(1, &[]).await;
     let (_dir, location) = backup_dir();

@@ -23,6 +23,7 @@ mod operations;
 mod queue;
 mod readers;
 mod rewrites;
+mod scheduled;
 mod schemas;
 mod world;
 mod writers;
@@ -101,6 +102,7 @@ enum Step {
     Settle,
     Redrive,
     ResetQueue,
+    ChangeJobs,
     Trim,
     Repack,
     Discard,
@@ -131,6 +133,7 @@ const STEPS: &[(Step, u32, &[Feature])] = &[
     (Step::Settle, 8, &[Feature::Queues]),
     (Step::Redrive, 2, &[Feature::Queues]),
     (Step::ResetQueue, 1, &[Feature::Queues]),
+    (Step::ChangeJobs, 6, &[Feature::Queues, Feature::Schedules]),
     (Step::Trim, 4, &[Feature::Trims]),
     (Step::Repack, 2, &[Feature::Queues, Feature::Transactions]),
     (Step::Discard, 1, &[Feature::Tiering]),
@@ -207,6 +210,7 @@ impl World {
             Step::Settle => self.settle().await,
             Step::Redrive => self.redrive().await,
             Step::ResetQueue => self.reset_queue().await,
+            Step::ChangeJobs => self.change_jobs().await,
             Step::Trim => self.trim().await,
             Step::Repack => self.repack().await,
             Step::Discard => self.discard().await,
@@ -230,6 +234,9 @@ impl World {
             self.check_pacing().await;
         }
         self.end_all_transactions().await;
+        if self.has(Feature::Queues) && self.has(Feature::Schedules) {
+            self.change_jobs().await;
+        }
         if self.has(Feature::Tiering) {
             self.await_eviction().await;
         }

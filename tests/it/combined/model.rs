@@ -40,6 +40,8 @@ pub struct Write {
     pub output: Option<i64>,
     /// The delivery time, in milliseconds since the Unix epoch.
     pub due_ms: Option<i64>,
+    /// Whether the queue was told to run it before that time.
+    pub is_hastened: bool,
     pub job: Job,
     pub deliveries: u64,
 }
@@ -55,6 +57,7 @@ pub enum Job {
     Delayed,
     Acknowledged,
     Dead,
+    Cancelled,
 }
 
 /// The settings that let a log lose records.
@@ -214,6 +217,10 @@ impl Write {
         } else {
             Job::Ready
         }
+    }
+
+    pub fn is_due(&self) -> bool {
+        self.is_hastened || self.due_ms <= Some(now_ms())
     }
 
     pub fn bytes_max(&self) -> u64 {

@@ -5,7 +5,6 @@ use super::archive::ARCHIVE_QUEUE;
 use super::model::{At, Fate, Job, Log, Write};
 use super::world::{ARCHIVE, INPUTS, World, agree, is_input, read_whole_partition};
 use crate::copies::site::Site;
-use crate::harness::records::now_ms;
 use crate::queues::worker::HOUR_MS;
 use rand::RngExt;
 use serde_json::{Value, json};
@@ -46,7 +45,7 @@ impl World {
             }
             let write = self.model.log(at).identify(at, record);
             assert_eq!(write.job, Job::Ready, "{write:?} of {at:?} is delivered");
-            assert!(write.due_ms <= Some(now_ms()), "{write:?} of {at:?} is delivered early");
+            assert!(write.is_due(), "{write:?} of {at:?} is delivered early");
             write.deliveries += 1;
             assert_eq!(record["delivery_count"], write.deliveries, "{write:?} of {at:?}");
             write.job = Job::Locked { receipt: record["receipt"].as_str().unwrap().to_owned() };
@@ -85,7 +84,7 @@ impl World {
             Job::Ready => ("release", json!({})),
             Job::Delayed => ("release", json!({ "delay_ms": HOUR_MS })),
             Job::Dead => ("reject", json!({})),
-            Job::Locked { .. } | Job::Acknowledged => ("ack", json!({})),
+            Job::Locked { .. } | Job::Acknowledged | Job::Cancelled => ("ack", json!({})),
         };
         body["receipts"] = json!([receipt]);
         let line = format!("POST queues/{QUEUE}/{decision}");
@@ -138,6 +137,7 @@ impl World {
                 .collect();
             for write in &mut log.writes {
                 write.job = write.first_job();
+                write.is_hastened = false;
                 write.deliveries = 0;
             }
         }
@@ -186,10 +186,7 @@ impl World {
                     let at = model.locate(record);
                     let write = model.log(at).identify(at, record);
                     let is_unfinished = matches!(write.job, Job::Ready | Job::Locked { .. });
-                    assert!(
-                        is_unfinished && write.due_ms <= Some(now_ms()),
-                        "a copy delivers {write:?} of {at:?}"
-                    );
+                    assert!(is_unfinished && write.is_due(), "a copy delivers {write:?} of {at:?}");
                     assert_eq!(
                         record["delivery_count"],
                         write.deliveries + 1,

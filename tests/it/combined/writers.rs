@@ -69,6 +69,7 @@ impl Writers {
             sent_at: Instant::now(),
             output: None,
             due_ms: None,
+            is_hastened: false,
             job: Job::Ready,
             deliveries: 0,
         }

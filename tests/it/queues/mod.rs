@@ -4,6 +4,7 @@ mod administration;
 mod dead_letters;
 mod delivery;
 mod failures;
+mod job_control;
 mod late_calls;
 mod limits;
 mod logs;

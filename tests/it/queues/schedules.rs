@@ -72,10 +72,16 @@ async fn a_time_that_cannot_be_kept_is_rejected() {
     for (record, reason) in [
         (in_a_month.clone(), "retention.ms"),
         (json!({ "value": "x", "deliver_at": "soon" }), "deliver_at"),
+        (json!({ "value": "x", "deliver_at": now_ms() / 1000 + 3600 }), "not in seconds"),
+        (json!({ "value": "x", "deliver_at": 60_000 }), "milliseconds"),
+        (json!({ "value": "x", "headers": { "ottla-deliver-at": "-5" } }), "milliseconds"),
         (json!({ "value": "x", "headers": { "ottla-deliver-at": "soon" } }), "ottla-deliver-at"),
     ] {
         worker.assert_rejected("POST topics/t/records", body(record), reason).await;
     }
+
+    // A stream processor may forward the header to a topic that no queue reads.
+    worker.call("POST topics/dead/records", body(in_a_month.clone())).await;
 
     let mut connection = Connection::to_node(&cluster, 0).await;
     for (days, code) in [(30, ErrorCode::INVALID_RECORD), (1, ErrorCode::NONE)] {

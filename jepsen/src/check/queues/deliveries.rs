@@ -48,6 +48,10 @@ impl Checker<'_> {
     }
 
     fn check_finished(&mut self, at: Position, record: &Record<'_>) {
+        if let (Some(cancelled), Some(first)) = (record.cancelled, record.received.first()) {
+            let what = format!("{at} was delivered despite its confirmed cancellation");
+            self.report(Name::FinishedRedelivered, &[cancelled, first.ended].map(Some), what);
+        }
         for action in [Action::Acknowledge, Action::Reject] {
             if let Some(finished) = record.certain_from(action)
                 && let Some(late) = record.received.iter().find(|it| it.began > finished)

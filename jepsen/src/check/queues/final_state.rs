@@ -1,5 +1,5 @@
-//! The checks of a drained queue: every record is acknowledged, dead-lettered or expired, and the
-//! totals agree.
+//! The checks of a drained queue: every record is acknowledged, dead-lettered, cancelled or
+//! expired, and the totals agree.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +17,8 @@ struct Observed {
     dead_letters: u64,
     expired_min: u64,
     expired_max: u64,
+    cancelled_min: u64,
+    cancelled_max: u64,
     /// A record ends once more after each redrive.
     redrives_min: u64,
     redrives_max: u64,
@@ -70,7 +72,10 @@ impl Checker<'_> {
             observed.redrives_min += record.redrives;
             observed.redrives_max += record.redriven_from.map_or(0, |_| deaths);
             observed.expired_max += u64::from(is_trimmed);
-            if may_be_acknowledged || deaths > record.redrives {
+            let may_be_cancelled = record.may_be_cancelled && record.received.is_empty();
+            observed.cancelled_min += u64::from(record.cancelled.is_some());
+            observed.cancelled_max += u64::from(may_be_cancelled);
+            if may_be_acknowledged || may_be_cancelled || deaths > record.redrives {
                 continue;
             }
             if is_trimmed {
@@ -104,9 +109,9 @@ impl Checker<'_> {
             .contains(&counts.acknowledged_total)
             && (observed.expired_min..=observed.expired_max).contains(&counts.expired_total)
             && counts.dead_total <= observed.dead_letters + counts.dying + counts.expired_total
-            && ended <= end_offset + observed.redrives_max
+            && ended + observed.cancelled_min <= end_offset + observed.redrives_max
             && end_offset + observed.redrives_min
-                <= ended + counts.expired_total + counts.backlog();
+                <= ended + observed.cancelled_max + counts.expired_total + counts.backlog();
         if !is_consistent {
             let what = format!(
                 "partition {partition} has {end_offset} records and {counts:?}, but {observed:?}"

@@ -37,7 +37,7 @@ pub(super) fn check(index: &Index) -> Findings {
     checker.findings
 }
 
-/// Counts the workers' decisions and the redrives by outcome.
+/// Counts the workers' decisions, the redrives and the cancellations by outcome.
 pub(super) fn outcomes(index: &Index) -> BTreeMap<&'static str, Outcomes> {
     let mut all: BTreeMap<&'static str, Outcomes> = BTreeMap::new();
     for (_, note) in index.queue_notes() {
@@ -47,6 +47,14 @@ pub(super) fn outcomes(index: &Index) -> BTreeMap<&'static str, Outcomes> {
                 let outcomes = all.entry("redrive").or_default();
                 outcomes.info = outcomes.info.saturating_sub(1);
                 outcomes.ok += 1;
+            }
+            QueueNote::Cancelling(_) => all.entry("cancel").or_default().info += 1,
+            QueueNote::Cancelled(_) | QueueNote::NotCancelled(_) => {
+                let is_cancelled = matches!(note, QueueNote::Cancelled(_));
+                let outcomes = all.entry("cancel").or_default();
+                outcomes.info = outcomes.info.saturating_sub(1);
+                outcomes.ok += u64::from(is_cancelled);
+                outcomes.fail += u64::from(!is_cancelled);
             }
             QueueNote::Scheduling { .. } | QueueNote::Arrived { .. } | QueueNote::Uncounting(_) => {
             }

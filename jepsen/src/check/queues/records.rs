@@ -45,6 +45,10 @@ pub(super) struct Record<'a> {
     pub(super) redriven_from: Option<u32>,
     /// The number of redrives that found it dead.
     pub(super) redrives: u64,
+    /// Whether a cancellation was requested and not refused.
+    pub(super) may_be_cancelled: bool,
+    /// The event that confirmed its cancellation.
+    pub(super) cancelled: Option<u32>,
     decisions: Vec<Decision<'a>>,
 }
 
@@ -149,6 +153,11 @@ impl<'a> Records<'a> {
                 self.all.entry(*at).or_default().redriven_from.get_or_insert(event);
             }
             QueueNote::Redriven(at) => self.all.entry(*at).or_default().redrives += 1,
+            QueueNote::Cancelling(at) => self.all.entry(*at).or_default().may_be_cancelled = true,
+            QueueNote::Cancelled(at) => self.all.entry(*at).or_default().cancelled = Some(event),
+            QueueNote::NotCancelled(at) => {
+                self.all.entry(*at).or_default().may_be_cancelled = false
+            }
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use protocol::api::ReceiptStatus;
+use protocol::api::{JobStatus, ReceiptStatus};
 
 use crate::client::{Client, ShareConsumer};
 use crate::history::queue::{Action, Delivery, Position, QueueNote, QueueStep};
@@ -26,24 +26,35 @@ impl QueueClient {
 
     /// Appends jobs, and returns the place of the last one if they were acknowledged.
     pub async fn produce(&self, node: u8, partition: u32, jobs: &[u64]) -> Option<Position> {
-        self.produce_scheduled(node, partition, jobs, &BTreeMap::new()).await
+        self.produce_scheduled(node, partition, jobs, &BTreeMap::new()).await.last().copied()
     }
 
-    /// Appends jobs like [`Self::produce`]. Those in `due_ms` get a delivery time.
+    /// Appends jobs like [`Self::produce`], and returns all their places. Those in `due_ms` get a
+    /// delivery time.
     pub(super) async fn produce_scheduled(
         &self,
         node: u8,
         partition: u32,
         jobs: &[u64],
         due_ms: &BTreeMap<u64, i64>,
-    ) -> Option<Position> {
+    ) -> Vec<Position> {
         for (&job, &due_ms) in due_ms {
             self.note(&QueueNote::Scheduling { job, due_ms });
         }
-        let positions = self.http.append_jobs(node, partition, jobs, due_ms).await.ok()?;
-        let last = positions.last().copied();
-        self.record(QueueStep::Produced(jobs.iter().copied().zip(positions).collect()));
-        last
+        let Ok(positions) = self.http.append_jobs(node, partition, jobs, due_ms).await else {
+            return Vec::new();
+        };
+        self.record(QueueStep::Produced(jobs.iter().copied().zip(positions.clone()).collect()));
+        positions
+    }
+
+    pub(super) async fn cancel(&self, node: u8, at: Position) {
+        self.note(&QueueNote::Cancelling(at));
+        match self.http.cancel_job(node, at).await {
+            Ok(JobStatus::Cancelled) => self.note(&QueueNote::Cancelled(at)),
+            Ok(JobStatus::Unknown) | Err(_) => {}
+            Ok(_) => self.note(&QueueNote::NotCancelled(at)),
+        }
     }
 
     /// Receives up to `max` records. A failed request returns none.

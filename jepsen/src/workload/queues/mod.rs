@@ -5,6 +5,8 @@
 //!                           └────► dead-letter topic, which a blocker closes from time to time
 //! ```
 //!
+//! Producers schedule some jobs at random times, and cancel some of those.
+//!
 //! A receive takes a short lock, because its response may be lost. Long locks come only from
 //! extensions, whose receipts are known, so the final phase can release them.
 
@@ -166,7 +168,14 @@ impl ClientTask {
                 due_ms.insert(*job, wall_ms() + self.rng.random_range(SCHEDULE_MS));
             }
         }
-        if let Some(last) = self.client.produce_scheduled(node, partition, &jobs, &due_ms).await
+        let places = self.client.produce_scheduled(node, partition, &jobs, &due_ms).await;
+        for (job, at) in jobs.iter().zip(&places) {
+            if due_ms.contains_key(job) && self.rng.random_ratio(1, 3) {
+                let node = self.node();
+                self.client.cancel(node, *at).await;
+            }
+        }
+        if let Some(last) = places.last().copied()
             && partition == TRIMMED_PARTITION
             && self.rng.random_ratio(1, 15)
         {

@@ -7,7 +7,6 @@
 use super::Queues;
 use super::leader::{PendingCommit, QueueLeader};
 use super::reader::{Chunk, LogRecord};
-use crate::replicas::ReadPurpose;
 use crate::routing::NotServed;
 use futures::future::select_ok;
 use protocol::TopicPartition;
@@ -244,7 +243,7 @@ impl Queues {
             if locks.scanned_bytes >= SCANNED_BYTES_MAX || Instant::now() >= deadline {
                 break;
             }
-            match Chunk::read(self, &leader.target, offset, ReadPurpose::Delivery, deadline).await {
+            match Box::pin(self.read_to_deliver(leader, &mut reader, offset, deadline)).await {
                 Ok(read) => {
                     locks.scanned_bytes += read.bytes;
                     reader.keep(chunk.insert(Arc::new(read)), &self.read_ahead);
@@ -264,6 +263,9 @@ impl Queues {
                 }
                 Err(error) => return Err(error),
             }
+        }
+        for record in &locks.records {
+            reader.upcoming.remove(record.stored.offset);
         }
         result
     }

@@ -4,8 +4,8 @@ use super::Queues;
 use super::settle::{CALLS_IN_FLIGHT_MAX, check_range};
 use crate::cluster::{Change, QUEUE_TOPICS_MAX, QueueChange, QueueOffsets};
 use crate::replicas::Fetch;
-use futures::{StreamExt, stream};
-use protocol::api::Isolation;
+use futures::{StreamExt, TryStreamExt, stream};
+use protocol::api::{Isolation, JobsAtRisk};
 use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::config::share_defaults;
@@ -49,6 +49,25 @@ impl Queues {
         deadline: Instant,
     ) -> Result<Arc<Queue>, Error> {
         self.submit(name, edit, Change::Queue, deadline).await
+    }
+
+    /// Restarts a queue in some partitions. Also returns the scheduled jobs that this skips.
+    #[doc(hidden)]
+    pub async fn reset(
+        &self,
+        name: &GroupName,
+        positions: BTreeMap<TopicPartition, FetchFrom>,
+        deadline: Instant,
+    ) -> Result<(Arc<Queue>, JobsAtRisk), Error> {
+        let lookups = stream::iter(positions).map(|(at, from)| async move {
+            Box::pin(self.resolve(&at, from)).await.map(|offset| (at, offset))
+        });
+        let offsets: BTreeMap<TopicPartition, u64> =
+            lookups.buffer_unordered(CALLS_IN_FLIGHT_MAX).try_collect().await?;
+        let reset = offsets.iter().map(|(at, offset)| (at.clone(), FetchFrom::Offset(*offset)));
+        let edit = QueueEdit { reset: reset.collect(), ..QueueEdit::default() };
+        let lost = Box::pin(self.at_risk_below(offsets, Some(name.as_str()))).await?;
+        Ok((self.edit(name, edit, deadline).await?, lost))
     }
 
     /// Creates a queue, and fails if a different one has its name.

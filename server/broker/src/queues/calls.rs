@@ -3,11 +3,15 @@
 use super::acquire::{AcquireLimits, Acquired};
 use crate::routing::{Call, Message, RetrySafety, plain_messages};
 use bytes::Bytes;
-use protocol::api::{DeadRecord, ProgressStatus, QueuePartitionView, QueueTiming, ReceiptStatus};
+use protocol::api::{
+    DeadRecord, JobStatus, JobsAtRisk, ProgressStatus, QueuePartitionView, QueueTiming,
+    ReceiptStatus, ScheduledJob,
+};
 use protocol::batch::RecordBatch;
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
-use server_core::queue::{CopySource, Disposition};
+use server_core::queue::{CopySource, Disposition, Mark, Slot};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::time::Duration;
@@ -254,7 +258,104 @@ impl Call for ImportProgress {
     }
 }
 
+/// Requests the first waiting jobs of a partition from a slot on. It needs feature level 6.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ListJobs {
+    pub(super) queue: String,
+    pub(super) key: Option<Vec<u8>>,
+    pub(super) from: Option<Slot>,
+    pub(super) max: usize,
+}
+
+impl Call for ListJobs {
+    type Reply = Vec<ScheduledJob>;
+    const KIND: u8 = 106;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+/// Cancels or hastens jobs of a partition. It needs feature level 6.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct MarkJobs {
+    pub(super) queue: String,
+    pub(super) offsets: BTreeSet<u64>,
+    pub(super) mark: Mark,
+}
+
+impl Call for MarkJobs {
+    type Reply = BTreeMap<u64, JobStatus>;
+    const KIND: u8 = 107;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Idempotent
+    }
+}
+
+/// Counts the jobs of a partition that are removed before their time. It needs feature level 6.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CountAtRisk {
+    pub(super) queue: String,
+    pub(super) removal: Removal,
+}
+
+/// What removes records from a queue.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Removal {
+    /// A trim or a reset to this offset.
+    Below(u64),
+    Retention {
+        ms: Option<u64>,
+        bytes: Option<u64>,
+    },
+}
+
+impl Call for CountAtRisk {
+    type Reply = JobsAtRisk;
+    const KIND: u8 = 108;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+/// Requests the schedules of one queue, or of all, in the partitions that the broker leads. It
+/// needs feature level 6.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetSchedules {
+    pub(super) queue: Option<String>,
+    pub(super) counts_risks: bool,
+}
+
+/// The schedule of a queue in one partition.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ScheduleStatus {
+    pub(super) queue: String,
+    pub(super) topic: String,
+    pub(super) next_due_ms: i64,
+    /// The number of jobs that retention is about to remove, if it was requested.
+    pub(super) at_risk: u64,
+}
+
+impl Call for GetSchedules {
+    type Reply = Vec<ScheduleStatus>;
+    const KIND: u8 = 109;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
 plain_messages!(
+    ListJobs,
+    Vec<ScheduledJob>,
+    MarkJobs,
+    BTreeMap<u64, JobStatus>,
+    CountAtRisk,
+    JobsAtRisk,
+    GetSchedules,
+    Vec<ScheduleStatus>,
     GetQueueDetails,
     Vec<PartitionDetails>,
     ListDead,

@@ -120,7 +120,7 @@ impl Queues {
         Some(RecordTimes { timestamp: arrival.timestamp, due_ms: arrival.due_ms })
     }
 
-    fn local_leaders(&self, queue: &Queue) -> Vec<Arc<QueueLeader>> {
+    pub(super) fn local_leaders(&self, queue: &Queue) -> Vec<Arc<QueueLeader>> {
         let image = self.router.image();
         let mut leaders =
             self.leaders_among(&queue.name, placements(&image, queue).map(|it| it.group));

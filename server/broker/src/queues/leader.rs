@@ -1,11 +1,12 @@
 //! A queue in one partition that this node leads, for one term.
 
+use super::job_index::JobIndex;
 use super::reader::Reader;
 use crate::routing::{NotServed, Target, outcome_unknown};
 use futures::future::select_all;
 use parking_lot::Mutex;
 use protocol::TopicPartition;
-use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
+use protocol::levels::{JOB_CONTROL_LEVEL, QUEUE_EXTENSIONS_LEVEL};
 use raft::{Group, GroupId, NodeId, Offset, Term};
 use server_core::metadata::{Image, Queue, Topic};
 use server_core::partition::{
@@ -40,6 +41,7 @@ pub struct QueueLeader {
     /// Held while records are read and locked, so that concurrent receivers do not read the same
     /// ones.
     pub(super) reader: tokio::sync::Mutex<Reader>,
+    pub(super) job_index: tokio::sync::Mutex<JobIndex>,
     /// Whether the last receiver did not wait for its locks here. The next one that starts here
     /// asks no other partition.
     pub(super) was_too_slow: AtomicBool,
@@ -128,6 +130,7 @@ impl QueueLeader {
             dispatcher.announce();
         }
         dispatcher.is_extended = image.has_level(QUEUE_EXTENSIONS_LEVEL);
+        dispatcher.tracks_jobs = image.has_level(JOB_CONTROL_LEVEL);
         let transactions = Arc::clone(&replicated.transactions);
         let state = State {
             dispatcher,
@@ -155,6 +158,7 @@ impl QueueLeader {
             lock_clock: SteadyClock::starting_at(now_ms),
             state: Mutex::new(state),
             reader: tokio::sync::Mutex::default(),
+            job_index: tokio::sync::Mutex::default(),
             was_too_slow: AtomicBool::new(false),
             changed: Notify::new(),
             has_dying: Notify::new(),
@@ -234,6 +238,7 @@ impl QueueLeader {
     pub(super) fn refresh(&self, image: &Image, queue: &Queue, topic: &Topic) {
         let mut state = self.state.lock();
         state.dispatcher.is_extended = image.has_level(QUEUE_EXTENSIONS_LEVEL);
+        state.dispatcher.tracks_jobs = image.has_level(JOB_CONTROL_LEVEL);
         state.dispatcher.settings = Arc::clone(&queue.settings);
         state.is_compacted_only = topic.settings.is_compacted_only();
     }

@@ -6,9 +6,13 @@
 //!   settle       ── routes acknowledgements and redrives to their partitions
 //!   describe     ── the counts of all partitions
 //!   dead         ── lists dead records
+//!   jobs         ── lists, cancels and hastens scheduled jobs
+//!   risk         ── counts the scheduled jobs that are removed before their time
 //!   transfer     ── exports and imports the progress, for backups and mirrors
 //!   leader       ── a queue in one partition that this node leads
 //!     ├── acquire, reader ── lock records and read them from the log
+//!     ├── upcoming        ── copies the records that are wanted out of order
+//!     ├── job_index       ── finds single scheduled jobs
 //!     ├── driver          ── replicates changes, and ends locks and delays
 //!     ├── expiry          ── counts the unread records that were trimmed
 //!     ├── schedule        ── reads scheduled records in the background
@@ -25,22 +29,27 @@ mod dead_letters;
 mod describe;
 mod driver;
 mod expiry;
+mod job_index;
+mod jobs;
 mod leader;
 mod letter;
 mod reader;
 mod receive;
+mod risk;
 mod schedule;
 mod settle;
 mod sweep;
 mod transfer;
+mod upcoming;
 
 pub use acquire::{AcquireLimits, Acquired, DeliveredRange, RECEIVE_BYTES_MAX};
 pub use admin::QueueEdit;
 pub use calls::PartitionDetails;
 pub(super) use calls::{
-    Acquire, AwaitRecords, ExportProgress, GetQueueDetails, GetQueueStats, ImportProgress,
-    ListDead, Redrive, Settle,
+    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
+    GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
+pub use jobs::JobFilter;
 pub use leader::{PendingCommit, QueueLeader};
 pub use receive::Receive;
 
@@ -82,6 +91,8 @@ pub struct Queues {
     /// For each subscription, the right to wait for records on behalf of this node's long polls.
     watchers: Mutex<BTreeMap<Subscription, Arc<Semaphore>>>,
     read_ahead: Arc<Semaphore>,
+    upcoming: Arc<Semaphore>,
+    job_indexes: Arc<Semaphore>,
     decompressions: Arc<Semaphore>,
     dead_letter_writers: Semaphore,
     incomplete_letters: AtomicU64,
@@ -105,6 +116,8 @@ impl Queues {
             leaders: Mutex::default(),
             watchers: Mutex::default(),
             read_ahead: Arc::new(Semaphore::new(reader::READ_AHEAD_BYTES_MAX)),
+            upcoming: Arc::new(Semaphore::new(upcoming::NODE_BYTES_MAX)),
+            job_indexes: Arc::new(Semaphore::new(job_index::NODE_BYTES_MAX)),
             decompressions: Arc::new(Semaphore::new(reader::DECOMPRESSIONS_MAX)),
             dead_letter_writers: Semaphore::new(dead_letters::WRITERS_MAX),
             incomplete_letters: AtomicU64::new(0),
@@ -232,14 +245,17 @@ impl Queues {
         let leaders: Vec<_> = self.leaders.lock().values().cloned().collect();
         let cached = leaders.iter().map(|leader| leader.state.lock().dispatcher.schedule_bytes());
         let cached: Vec<usize> = cached.filter(|bytes| *bytes > 0).collect();
-        let read_ahead = reader::READ_AHEAD_BYTES_MAX - self.read_ahead.available_permits();
+        let read_limit =
+            reader::READ_AHEAD_BYTES_MAX + upcoming::NODE_BYTES_MAX + job_index::NODE_BYTES_MAX;
+        let budgets = [&self.read_ahead, &self.upcoming, &self.job_indexes];
+        let unused: usize = budgets.iter().map(|budget| budget.available_permits()).sum();
         [
             MemoryPart::new(
                 "queue_progress",
                 used + cached.iter().sum::<usize>(),
                 limit + cached.len() * SCHEDULE_BYTES_MAX,
             ),
-            MemoryPart::new("queue_read_ahead", read_ahead, reader::READ_AHEAD_BYTES_MAX),
+            MemoryPart::new("queue_read_ahead", read_limit - unused, read_limit),
         ]
     }
 }

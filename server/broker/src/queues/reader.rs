@@ -2,14 +2,15 @@
 //! the next receivers.
 
 use super::Queues;
+use super::upcoming::{Upcoming, copy_wanted};
 use crate::replicas::ReadPurpose;
 use crate::routing::{NotServed, Target};
-use protocol::batch::{BatchError, Compression, EncodedRecord, RecordBatch};
+use protocol::batch::{BatchError, Compression, EncodedRecord, RecordBatch, RecordRef, Records};
 use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server_core::error::{Error, ErrorKind};
 use server_core::queue::{Arrival, Slot, delivery_time};
 use server_core::tasks::blocking;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -18,7 +19,10 @@ use tokio::time::{Instant, timeout_at};
 /// The maximum memory of the chunks that all queues on a node keep between requests.
 pub(super) const READ_AHEAD_BYTES_MAX: usize = 16 << 20;
 /// The stored size of one read. A larger batch is read whole.
-const READ_BYTES: u64 = 64 << 10;
+pub(super) const READ_BYTES: u64 = 64 << 10;
+/// The stored size of a read that looks for scattered records. A read from the tier downloads about
+/// this much in any case.
+pub(super) const SEARCH_BYTES: u64 = 1 << 20;
 /// The maximum number of records in a chunk.
 const CHUNK_RECORDS_MAX: usize = 2048;
 /// The decoded size at which no further batch is added to a chunk.
@@ -41,10 +45,104 @@ pub(super) struct LogRecord {
 
 impl LogRecord {
     pub(super) fn arrival(&self) -> Arrival<'_> {
-        let record = self.record.decode();
-        // A header that was stored without being validated is no schedule.
-        let due_ms = delivery_time(&record).unwrap_or(None);
-        Arrival { key: record.key, timestamp: self.record.timestamp, due_ms }
+        arrival_of(&self.record.decode())
+    }
+}
+
+pub(super) fn arrival_of<'a>(record: &RecordRef<'a>) -> Arrival<'a> {
+    // A header that was stored without being validated is no schedule.
+    let due_ms = delivery_time(record).unwrap_or(None);
+    Arrival { key: record.key, timestamp: record.timestamp, due_ms }
+}
+
+/// The result of one read, before it is decoded.
+pub(super) struct Batches<'a> {
+    queues: &'a Queues,
+    target: &'a Target,
+    from: u64,
+    deadline: Instant,
+    batches: Vec<RecordBatch>,
+    /// The offsets of the batches. The first one may begin before `from`.
+    pub(super) offsets: Range<u64>,
+}
+
+impl<'a> Batches<'a> {
+    /// Reads about `bytes` from an offset, which must be below the last stable offset.
+    pub(super) async fn read(
+        queues: &'a Queues,
+        target: &'a Target,
+        from: u64,
+        bytes: u64,
+        purpose: ReadPurpose,
+        deadline: Instant,
+    ) -> Result<Self, NotServed> {
+        let read = queues.replicas.read_committed(target, from, bytes, purpose, deadline);
+        let batches = Box::pin(read).await?;
+        let start = batches.first().map_or(from, |it| it.base_offset().cast_unsigned());
+        let end = batches.last().map_or(from, |it| it.next_offset().cast_unsigned());
+        if end <= from {
+            let message = format!("{}: offset {from} was removed during the read", target.name);
+            return Err(Error::new(ErrorKind::OffsetOutOfRange, message).into());
+        }
+        Ok(Self { queues, target, from, deadline, batches, offsets: start..end })
+    }
+
+    /// Returns the chunk that starts where the read does, and a batch for each `wanted` record.
+    pub(super) async fn into_chunk(
+        self,
+        wanted: BTreeSet<u64>,
+    ) -> Result<(Chunk, Vec<RecordBatch>), NotServed> {
+        let from = self.from;
+        self.decode(move |batches| Chunk::decode(from, batches, &wanted)).await
+    }
+
+    /// Returns what `select` makes of the records from the start of the read on.
+    pub(super) async fn select<T: Send + 'static>(
+        self,
+        select: impl Fn(u64, &RecordRef<'_>) -> Option<T> + Send + 'static,
+    ) -> Result<Vec<T>, NotServed> {
+        let from = self.from.cast_signed();
+        let decode = move |batches: Vec<RecordBatch>| {
+            let mut selected = Vec::new();
+            for batch in batches {
+                for record in batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?.iter_from(from) {
+                    let record = record?;
+                    selected.extend(select(record.offset.cast_unsigned(), &record));
+                }
+            }
+            Ok(selected)
+        };
+        self.decode(decode).await
+    }
+
+    /// Runs `decode`, on another thread if it has to decompress.
+    async fn decode<T: Send + 'static>(
+        self,
+        decode: impl FnOnce(Vec<RecordBatch>) -> Result<T, BatchError> + Send + 'static,
+    ) -> Result<T, NotServed> {
+        let Self { queues, target, from, deadline, batches, .. } = self;
+        let failed = |reason: &dyn std::fmt::Display| {
+            Error::new(
+                ErrorKind::PartitionBroken,
+                format!("{}: cannot decode offset {from}: {reason}", target.name),
+            )
+        };
+        let decoded = if batches.iter().all(|batch| batch.compression() == Compression::None) {
+            decode(batches)
+        } else {
+            let permit = timeout_at(deadline, Arc::clone(&queues.decompressions).acquire_owned());
+            let permit = permit.await.map_err(|_elapsed| {
+                let message = format!("{}: timed out waiting to decompress a batch", target.name);
+                Error::new(ErrorKind::ReadTimedOut, message)
+            })?;
+            let decode = move || {
+                // The thread continues even if the request is cancelled.
+                let _permit = permit;
+                decode(batches)
+            };
+            blocking(decode).await.map_err(|error| failed(&error))?
+        };
+        Ok(decoded.map_err(|error| failed(&error))?)
     }
 }
 
@@ -65,73 +163,62 @@ impl Chunk {
         purpose: ReadPurpose,
         deadline: Instant,
     ) -> Result<Self, NotServed> {
-        let batches =
-            Box::pin(queues.replicas.read_committed(target, offset, READ_BYTES, purpose, deadline))
-                .await?;
-        let failed = |reason: &dyn std::fmt::Display| {
-            Error::new(
-                ErrorKind::PartitionBroken,
-                format!("{}: cannot decode offset {offset}: {reason}", target.name),
-            )
-        };
-        let chunk = if batches.iter().all(|batch| batch.compression() == Compression::None) {
-            Self::decode(offset, batches)
-        } else {
-            let permit = timeout_at(deadline, Arc::clone(&queues.decompressions).acquire_owned());
-            let permit = permit.await.map_err(|_elapsed| {
-                let message = format!("{}: timed out waiting to decompress a batch", target.name);
-                Error::new(ErrorKind::ReadTimedOut, message)
-            })?;
-            let decode = move || {
-                // The thread continues even if the request is cancelled.
-                let _permit = permit;
-                Self::decode(offset, batches)
-            };
-            blocking(decode).await.map_err(|error| failed(&error))?
-        };
-        let chunk = chunk.map_err(|error| failed(&error))?;
-        if chunk.offsets.is_empty() {
-            let message = format!("{}: offset {offset} was removed during the read", target.name);
-            return Err(Error::new(ErrorKind::OffsetOutOfRange, message).into());
-        }
-        Ok(chunk)
+        let batches = Batches::read(queues, target, offset, READ_BYTES, purpose, deadline).await?;
+        Ok(batches.into_chunk(BTreeSet::new()).await?.0)
     }
 
-    fn decode(from: u64, batches: Vec<RecordBatch>) -> Result<Self, BatchError> {
+    /// Decodes each batch at most once, for the chunk and for the copies of the `wanted` records.
+    fn decode(
+        from: u64,
+        batches: Vec<RecordBatch>,
+        wanted: &BTreeSet<u64>,
+    ) -> Result<(Self, Vec<RecordBatch>), BatchError> {
         let mut chunk = Self { offsets: from..from, records: Vec::new(), bytes: 0 };
+        let mut copies = Vec::new();
+        let mut has_room = true;
         for batch in batches.into_iter().map(Arc::new) {
+            let offsets = batch.base_offset().cast_unsigned()..batch.next_offset().cast_unsigned();
+            let has_wanted = wanted.range(offsets).next().is_some();
+            if !has_room && !has_wanted {
+                continue;
+            }
             let decoded = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?;
-            let is_compressed = batch.compression() != Compression::None;
-            let copies = is_compressed && decoded.len_bytes() > SHARED_BATCH_BYTES_MAX;
-            chunk.bytes += batch.bytes().len();
-            if is_compressed && !copies {
-                chunk.bytes += decoded.len_bytes();
+            if has_wanted {
+                copy_wanted(&batch, &decoded, wanted, &mut copies)?;
             }
-            let mut copied_bytes = 0;
-            for record in decoded.iter_from(from.cast_signed()) {
-                let record = record?;
-                let offset = record.offset.cast_unsigned();
-                if chunk.records.len() == CHUNK_RECORDS_MAX
-                    || copied_bytes >= SHARED_BATCH_BYTES_MAX
-                {
-                    return Ok(Self { offsets: from..offset, ..chunk });
-                }
-                let record = if copies {
-                    EncodedRecord::copied(&record)
-                } else {
-                    EncodedRecord::shared(&record)
-                };
-                let own_bytes = if copies { record.len_bytes() } else { 0 };
-                copied_bytes += own_bytes;
-                chunk.bytes += size_of::<LogRecord>() + own_bytes;
-                chunk.records.push(LogRecord { offset, record, batch: Arc::clone(&batch) });
-            }
-            chunk.offsets.end = batch.next_offset().cast_unsigned();
-            if chunk.bytes >= CHUNK_BYTES_MAX {
-                break;
-            }
+            has_room = has_room && chunk.extend(&batch, &decoded)?;
         }
-        Ok(chunk)
+        Ok((chunk, copies))
+    }
+
+    /// Adds the records of the next batch. Returns whether there is room for another.
+    fn extend(&mut self, batch: &Arc<RecordBatch>, decoded: &Records) -> Result<bool, BatchError> {
+        let is_compressed = batch.compression() != Compression::None;
+        let copies = is_compressed && decoded.len_bytes() > SHARED_BATCH_BYTES_MAX;
+        self.bytes += batch.bytes().len();
+        if is_compressed && !copies {
+            self.bytes += decoded.len_bytes();
+        }
+        let mut copied_bytes = 0;
+        for record in decoded.iter_from(self.offsets.start.cast_signed()) {
+            let record = record?;
+            let offset = record.offset.cast_unsigned();
+            if self.records.len() == CHUNK_RECORDS_MAX || copied_bytes >= SHARED_BATCH_BYTES_MAX {
+                self.offsets.end = offset;
+                return Ok(false);
+            }
+            let record = if copies {
+                EncodedRecord::copied(&record)
+            } else {
+                EncodedRecord::shared(&record)
+            };
+            let own_bytes = if copies { record.len_bytes() } else { 0 };
+            copied_bytes += own_bytes;
+            self.bytes += size_of::<LogRecord>() + own_bytes;
+            self.records.push(LogRecord { offset, record, batch: Arc::clone(batch) });
+        }
+        self.offsets.end = batch.next_offset().cast_unsigned();
+        Ok(self.bytes < CHUNK_BYTES_MAX)
     }
 
     /// Returns the slots of the records that have a delivery time.
@@ -155,14 +242,26 @@ impl Chunk {
 pub(super) struct Reader {
     chunks: VecDeque<(Arc<Chunk>, OwnedSemaphorePermit)>,
     is_used: bool,
+    pub(super) upcoming: Upcoming,
 }
 
 impl Reader {
     pub(super) fn cached(&mut self, offset: u64) -> Option<Arc<Chunk>> {
         self.is_used = true;
-        let index = self.chunks.iter().position(|(chunk, _)| chunk.offsets.contains(&offset))?;
+        let Some(index) = self.chunks.iter().position(|(chunk, _)| chunk.offsets.contains(&offset))
+        else {
+            // Records in the order of the log are cheaper to deliver from their own batches.
+            let copy = self.upcoming.get(offset).filter(|_| !self.continues_at(offset))?;
+            let (chunk, _) = Chunk::decode(offset, vec![copy.clone()], &BTreeSet::new()).ok()?;
+            return Some(Arc::new(chunk));
+        };
         self.chunks.swap(0, index);
         self.chunks.front().map(|(chunk, _)| Arc::clone(chunk))
+    }
+
+    /// Returns whether a read at an offset continues an earlier one.
+    pub(super) fn continues_at(&self, offset: u64) -> bool {
+        self.chunks.iter().any(|(chunk, _)| chunk.offsets.end == offset)
     }
 
     /// Keeps a chunk if the node's budget allows it.
@@ -174,8 +273,9 @@ impl Reader {
         }
     }
 
-    /// Drops the chunks unless they were used since the last call.
+    /// Drops the chunks unless they were used since the last call, and the copies that are old.
     pub(super) fn evict_if_idle(&mut self) {
+        self.upcoming.drop_old();
         if !std::mem::take(&mut self.is_used) {
             self.chunks.clear();
         }
@@ -191,10 +291,30 @@ mod tests {
     fn headers_take_only_their_encoded_size() {
         let mut builder = BatchBuilder::new();
         builder.push(7, Some(b"k"), None, std::iter::repeat_n(("", None), 100_000));
-        let chunk = Chunk::decode(0, vec![builder.finish(Compression::Zstd)]).unwrap();
+        let chunk =
+            Chunk::decode(0, vec![builder.finish(Compression::Zstd)], &BTreeSet::new()).unwrap().0;
         assert!((200_000..210_000).contains(&chunk.bytes), "{}", chunk.bytes);
         let record = &chunk.get(0).unwrap().record;
         assert_eq!((record.key(), record.decode().headers().count()), (Some(&b"k"[..]), 100_000));
+    }
+
+    #[test]
+    fn one_decoding_serves_all_wanted_records_of_a_batch() {
+        let mut builder = BatchBuilder::new();
+        (0..5000_i64).for_each(|it| builder.push(it, None, Some(&it.to_be_bytes()), []));
+        let wanted = [3, 4999].into();
+        let batches = vec![builder.finish(Compression::Zstd)];
+        let (chunk, copies) = Chunk::decode(100, batches, &wanted).unwrap();
+        assert_eq!(chunk.offsets, 100..2148);
+        let mut reader = Reader::default();
+        reader.upcoming.keep(copies, &Arc::new(Semaphore::new(1000)));
+        for offset in wanted {
+            let chunk = reader.cached(offset).unwrap();
+            let record = chunk.get(offset).unwrap().record.decode();
+            assert_eq!(record.timestamp, offset.cast_signed());
+            assert_eq!(record.value.unwrap(), offset.to_be_bytes());
+        }
+        assert!(reader.cached(4).is_none());
     }
 
     #[test]
@@ -204,7 +324,8 @@ mod tests {
         (0..18).for_each(|offset| builder.push(0, None, Some(&value(offset)), []));
         let batch = builder.finish(Compression::Zstd);
         for offsets in [0..4, 5..9, 16..18] {
-            let chunk = Chunk::decode(offsets.start, vec![batch.clone()]).unwrap();
+            let chunk =
+                Chunk::decode(offsets.start, vec![batch.clone()], &BTreeSet::new()).unwrap().0;
             assert_eq!(chunk.offsets, offsets);
             assert!(chunk.bytes < READ_AHEAD_BYTES_MAX / CHUNKS_MAX);
             for offset in offsets {

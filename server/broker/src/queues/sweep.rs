@@ -32,10 +32,13 @@ impl Queues {
                 {
                     // Retention does not notify queues.
                     leader.set_wall_clock(now_ms);
-                    leader.update(|_, _| ());
+                    let start = leader.update(|dispatcher, _| dispatcher.start_offset());
                     leader.should_scan.notify_one();
                     if let Ok(mut reader) = leader.reader.try_lock() {
                         reader.evict_if_idle();
+                    }
+                    if let Ok(mut index) = leader.job_index.try_lock() {
+                        index.prune(start);
                     }
                 }
             }

@@ -68,13 +68,18 @@ impl Serve<ImportProgress> for Queues {
     ) -> Result<(), NotServed> {
         let ImportProgress { queue, source, rewinds, progress } = call;
         let mut progress = Progress::import(&progress)?;
+        if progress.has_jobs() {
+            self.require_job_control("a progress with cancelled, hastened or ordered jobs")?;
+        }
         let leader = self.current_leader(&queue, target)?;
         let imported = leader.update(|dispatcher, end| {
             if dispatcher.counts(end).locked > 0 {
                 return Err("workers hold records");
             }
             if dispatcher.is_used() && !rewinds {
-                return Err("workers have received records in this cluster");
+                return Err(
+                    "workers have received records in this cluster, or jobs were changed there",
+                );
             }
             progress.adapt_to_copy(source, end, &dispatcher.settings);
             if dispatcher.replace(progress) {

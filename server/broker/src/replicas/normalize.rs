@@ -7,7 +7,7 @@
 //! | `compression.type` other than its codec | is recompressed |
 //! | `message.timestamp.type=LogAppendTime` | gets the leader's timestamp |
 //! | `message.timestamp.before.max.ms`, `…after.max.ms` | is rejected if a record's timestamp is out of bounds |
-//! | `retention.ms` | is rejected if a record would be removed before its delivery time |
+//! | `retention.ms` | is rejected if a queue would lose a record before its delivery time |
 //!
 //! These settings cause a batch to be decompressed only if they need its individual records.
 //! Usually only the largest timestamp is checked. It is in the batch header, and retention uses it
@@ -164,7 +164,17 @@ impl Replicas {
         if batch.compression() == Compression::None {
             return HEADER_NAME.find(batch.bytes()).is_some();
         }
+        self.has_queue(topic)
+    }
+
+    fn has_queue(&self, topic: &Topic) -> bool {
         self.router.image().queues().any(|queue| queue.topics.contains_key(&topic.id))
+    }
+
+    fn delivery_time_bounds(&self, topic: Option<&Topic>) -> DeliveryTimeBounds {
+        let queued = topic.filter(|topic| self.has_queue(topic));
+        let retention_ms = queued.and_then(|topic| topic.settings.retention().ms);
+        DeliveryTimeBounds { now_ms: self.now_ms(), retention_ms }
     }
 
     /// Rejects a batch with a delivery time that no queue could keep.
@@ -174,10 +184,7 @@ impl Replicas {
         topic: &Topic,
         batch: RecordBatch,
     ) -> Result<(), Error> {
-        let bounds = DeliveryTimeBounds {
-            now_ms: self.now_ms(),
-            retention_ms: topic.settings.retention().ms,
-        };
+        let bounds = self.delivery_time_bounds(Some(topic));
         let supported =
             self.router.image().require_level(QUEUE_EXTENSIONS_LEVEL, "a delivery time");
         let partition = name.to_owned();
@@ -209,8 +216,9 @@ impl Replicas {
         }
         let Ok(batch) = RecordBatch::stored(batch) else { return Vec::new() };
         let required = BatchRequirements::new(settings, batch.compression(), self.now_ms());
-        let bounds =
-            DeliveryTimeBounds { now_ms: self.now_ms(), retention_ms: settings.retention().ms };
+        let bounds = self.delivery_time_bounds(
+            self.router.image().group(group).map(|(_, _, topic, _)| &**topic),
+        );
         let name = self.router.name_of(group);
         let mut schema_ids = self.schema_id_check(group, self.cached_catalog());
         let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");

@@ -6,7 +6,10 @@ use protocol::batch::RecordRef;
 use protocol::timestamp;
 
 /// How far ahead a record can be scheduled, in milliseconds: 366 days.
-pub(crate) const SCHEDULE_MS_MAX: u64 = 366 * 24 * 3_600_000;
+pub const SCHEDULE_MS_MAX: u64 = 366 * 24 * 3_600_000;
+/// The earliest delivery time, which is in 1973. Every time in seconds until the year 5138 is below
+/// it.
+const DUE_MS_MIN: i64 = 100_000_000_000;
 /// The length beyond which a value is not parsed.
 const VALUE_BYTES_MAX: usize = 64;
 
@@ -26,6 +29,7 @@ pub fn delivery_time(record: &RecordRef<'_>) -> Result<Option<i64>, &'static str
 #[derive(Debug, Clone, Copy)]
 pub struct DeliveryTimeBounds {
     pub now_ms: i64,
+    /// The topic's retention time, if a queue reads it. Any other topic only passes the header on.
     pub retention_ms: Option<u64>,
 }
 
@@ -39,6 +43,12 @@ impl DeliveryTimeBounds {
             Error::new(ErrorKind::InvalidRecord, message)
         };
         let Some(due_ms) = delivery_time(record).map_err(invalid)? else { return Ok(()) };
+        // Zero is the usual way to write "no time".
+        if due_ms < DUE_MS_MIN && due_ms != 0 {
+            return Err(invalid(&format!(
+                "{due_ms}, which is before 1974; give it in milliseconds since the Unix epoch, not in seconds or as a delay"
+            )));
+        }
         let ahead_ms = u64::try_from(due_ms.saturating_sub(self.now_ms)).unwrap_or(0);
         if ahead_ms > SCHEDULE_MS_MAX {
             return Err(invalid("more than 366 days ahead"));

@@ -7,20 +7,21 @@ use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-const WORKER: Holder = Holder::Receipt(0);
-const ACK: &Disposition = &Disposition::Acknowledge;
+pub(super) const WORKER: Holder = Holder::Receipt(0);
+pub(super) const ACK: &Disposition = &Disposition::Acknowledge;
 const RELEASE: &Disposition = &Disposition::Release { delay_ms: None };
 const REJECT: &Disposition = &Disposition::Reject { reason: None };
 const LOCK: i64 = 30_000;
 const ALL: &std::ops::Range<u64> = &(0..u64::MAX);
 
-fn queue(values: &[(&str, &str)]) -> Dispatcher {
+pub(super) fn queue(values: &[(&str, &str)]) -> Dispatcher {
     let mut queue = Dispatcher::new(Progress::default(), Arc::new(settings(values).unwrap()), 0);
     queue.is_extended = true;
+    queue.tracks_jobs = true;
     queue
 }
 
-fn advance(queue: &mut Dispatcher, now_ms: i64) {
+pub(super) fn advance(queue: &mut Dispatcher, now_ms: i64) {
     queue.advance_to(now_ms, now_ms);
 }
 
@@ -57,11 +58,12 @@ fn replicate(queue: &mut Dispatcher, stored: &mut Progress) {
     *stored = replica.load(0, 0, 0).unwrap();
 }
 
-fn fail_over(queue: &mut Dispatcher, stored: &mut Progress, now_ms: i64) {
+pub(super) fn fail_over(queue: &mut Dispatcher, stored: &mut Progress, now_ms: i64) {
     replicate(queue, stored);
     assert_eq!(*stored, queue.snapshot());
     *queue = Dispatcher::new(stored.clone(), Arc::clone(&queue.settings), now_ms);
     queue.is_extended = true;
+    queue.tracks_jobs = true;
 }
 
 /// A log whose records may have delivery times, with the steps that a leader performs on it.

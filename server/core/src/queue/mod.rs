@@ -9,6 +9,7 @@
 //!   settings   ── the settings of a queue
 //!   progress   ── the replicated state, which is part of the partition's state machine
 //!   schedule   ── the records that wait for the `delivery_time` in their header
+//!   jobs       ── the scheduled records that were cancelled or hastened
 //!   transfer   ── the progress as backups and mirrors carry it
 //!   dispatcher ── the leader's working copy, which makes all decisions
 //!   receipt    ── the token with which an HTTP worker refers to a delivery
@@ -22,17 +23,21 @@ mod delivery_time;
 mod dispatcher;
 #[cfg(test)]
 mod dispatcher_tests;
+#[cfg(test)]
+mod job_tests;
+mod jobs;
 mod progress;
 mod receipt;
 mod schedule;
 mod settings;
 mod transfer;
 
-pub use delivery_time::{DeliveryTimeBounds, delivery_time};
-pub use dispatcher::{Arrival, Dispatcher, DyingRecord, Next};
+pub use delivery_time::{DeliveryTimeBounds, SCHEDULE_MS_MAX, delivery_time};
+pub use dispatcher::{Arrival, Dispatcher, DyingRecord, Horizon, Next};
 pub use dispatcher::{DEAD_RANGES_MAX, Disposition};
+pub use jobs::Mark;
 pub use progress::{CopySource, Progress, QueueCommand};
-pub(crate) use progress::{Extensions, QueuesCheckpoint};
+pub(crate) use progress::{Extensions, JobsByCursor, QueuesCheckpoint};
 pub use progress::{Holder, PartitionQueues};
 pub use receipt::DeliveryReceipt;
 pub use schedule::{SCHEDULE_BYTES_MAX, Slot};

@@ -10,10 +10,12 @@
 //! - A death belongs to a record that is dead.
 //! - The spans of the [schedule](super::schedule) do not overlap, and each counts at least one
 //!   record.
+//! - Those of the [jobs](super::jobs).
 //!
 //! No constant decides how an update is applied. Only the leader enforces the limits of a queue, so
 //! replicas with different limits do not diverge.
 
+use super::jobs::{Jobs, JobsUpdate, Mark};
 use super::schedule::{ScheduleUpdate, StoredSchedule};
 use crate::invariants::{CheckResult, enforce, ensure, is_small};
 use parking_lot::Mutex;
@@ -110,6 +112,8 @@ pub struct Progress {
     /// Stored apart from the other fields, whose format is that of feature level 3.
     #[serde(skip)]
     pub(super) extension: Extension,
+    #[serde(skip)]
+    pub(super) jobs: Jobs,
 }
 
 /// The part of a queue's progress that requires feature level 4.
@@ -198,10 +202,15 @@ impl Progress {
         self.extension.schedule.check_invariants(self.next)
     }
 
-    /// Returns the number of unfinished records, ranges of failed ones, deaths and spans.
+    /// Returns the number of unfinished records, ranges of failed ones, deaths, spans, words of
+    /// marks and turns.
     pub(super) fn entry_count(&self) -> usize {
         let Extension { schedule, deaths, .. } = &self.extension;
-        self.unfinished.len() + self.failed.len() + deaths.len() + schedule.span_count()
+        self.unfinished.len()
+            + self.failed.len()
+            + deaths.len()
+            + schedule.span_count()
+            + self.jobs.entry_count()
     }
 
     fn check_after_apply(&self, update: &Update) -> CheckResult {
@@ -231,6 +240,14 @@ impl Progress {
             ensure!(
                 !self.failed.contains_key(offset),
                 "record {offset} is both unfinished and failed"
+            );
+            let is_cancelled = self.jobs.marks.get(*offset) == Some(Mark::Cancelled);
+            ensure!(!is_cancelled, "record {offset} is unfinished although it is cancelled");
+        }
+        for (offset, _) in self.jobs.turns.range(offsets.clone()) {
+            ensure!(
+                self.unfinished.contains_key(offset),
+                "the finished record {offset} has a turn"
             );
         }
         for (offset, _) in self.extension.deaths.range(offsets) {
@@ -278,6 +295,13 @@ pub enum QueueCommand {
         update: Update,
         extension: ExtensionUpdate,
     },
+    /// Requires feature level 6.
+    JobUpdate {
+        cursor: u64,
+        update: Update,
+        extension: ExtensionUpdate,
+        jobs: JobsUpdate,
+    },
 }
 
 /// The progress of all queues of a partition.
@@ -291,7 +315,21 @@ pub struct QueuesCheckpoint {
 /// The extensions that are in use, by cursor.
 pub(crate) type Extensions = BTreeMap<u64, Extension>;
 
+/// The jobs of the cursors that have any.
+pub(crate) type JobsByCursor = BTreeMap<u64, Jobs>;
+
 impl QueuesCheckpoint {
+    pub(crate) fn take_jobs(&mut self) -> JobsByCursor {
+        let all = self.cursors.iter_mut().map(|(id, it)| (*id, std::mem::take(&mut it.jobs)));
+        all.filter(|(_, jobs)| *jobs != Jobs::default()).collect()
+    }
+
+    pub(crate) fn set_jobs(&mut self, all: JobsByCursor) {
+        for (cursor, jobs) in all {
+            self.cursors.entry(cursor).or_default().jobs = jobs;
+        }
+    }
+
     pub(crate) fn take_extensions(&mut self) -> Extensions {
         let all = self.cursors.iter_mut().map(|(id, it)| (*id, std::mem::take(&mut it.extension)));
         all.filter(|(_, extension)| *extension != Extension::default()).collect()
@@ -326,6 +364,13 @@ impl PartitionQueues {
                 let progress = state.cursors.entry(cursor).or_default();
                 progress.apply(&update);
                 progress.apply_extension(extension);
+                enforce(|| in_cursor(cursor, progress.check_after_apply(&update)));
+            }
+            QueueCommand::JobUpdate { cursor, update, extension, jobs } => {
+                let progress = state.cursors.entry(cursor).or_default();
+                progress.apply(&update);
+                progress.apply_extension(extension);
+                progress.jobs.apply(jobs);
                 enforce(|| in_cursor(cursor, progress.check_after_apply(&update)));
             }
             QueueCommand::Retain { revision, cursors } => {
@@ -412,6 +457,8 @@ mod ranges {
 mod tests {
     use super::*;
     use crate::invariants::testing::assert_detects;
+    use crate::queue::Slot;
+    use crate::queue::jobs::Turn;
     use storage::codec::{decode, encode};
 
     fn update(cursor: u64) -> QueueCommand {
@@ -465,6 +512,12 @@ mod tests {
                 ("record 4 has a cause of death", |it| {
                     let death = Death { at_ms: 0, deliveries: 1, cause: "rejected".into() };
                     it.extension.deaths.insert(4, death);
+                }),
+                ("record 5 is unfinished although", |it| {
+                    it.jobs.marks.set(Slot { due_ms: 1, offset: 5 }, Mark::Cancelled);
+                }),
+                ("record 6 has a turn", |it| {
+                    it.jobs.turns.insert(6, Turn { position: 7, due_ms: 1 });
                 }),
             ],
         );

@@ -8,13 +8,14 @@
 //!
 //! Invariants:
 //! - A scheduled record that the queue has read is *pending* if and only if its slot is after
-//!   `released`.
+//!   `released` and it has no [mark](super::jobs).
 //! - Spans do not overlap, and each pending record is in one.
 //! - A span's `count` is at least the number of its pending records, and `first` is at most their
 //!   earliest slot. They differ only until the leader reads the span again, after records were
 //!   released, trimmed or compacted.
 //! - A cache holds the earliest pending slots of its span, in order.
 
+use super::jobs::Marks;
 use crate::invariants::{CheckResult, enforce, ensure, is_small};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -129,6 +130,7 @@ impl StoredSchedule {
 pub struct SpanScan {
     pub span: Span,
     released: Slot,
+    marks: Marks,
     earliest: VecDeque<Slot>,
     count: u64,
 }
@@ -136,7 +138,8 @@ pub struct SpanScan {
 impl SpanScan {
     /// Adds a scheduled record that the read has found.
     pub fn add(&mut self, slot: Slot) {
-        if slot > self.released && self.span.offsets.contains(&slot.offset) {
+        let is_pending = slot > self.released && self.marks.get(slot.offset).is_none();
+        if is_pending && self.span.offsets.contains(&slot.offset) {
             self.count += 1;
             insert_sorted(&mut self.earliest, slot);
             self.earliest.truncate(CACHED_MAX);
@@ -227,18 +230,72 @@ impl Schedule {
         self.put(span, cache);
     }
 
+    /// Returns whether a scheduled record that was read and has no mark is pending.
+    pub(super) fn contains(&self, slot: Slot) -> bool {
+        !self.has_passed(slot) && self.span_of(slot.offset).is_some()
+    }
+
+    /// Removes a pending record. It must get a mark, or else the next read of its span finds it.
+    pub(super) fn remove(&mut self, slot: Slot) {
+        let Some(start) = self.span_of(slot.offset) else { return };
+        let (mut span, mut cache) = self.take(start);
+        if let Ok(index) = cache.binary_search(&slot) {
+            cache.remove(index);
+        }
+        span.count -= 1;
+        if cache.is_empty() && span.first == slot {
+            // Otherwise the queue would show this record's time as its next one.
+            span.recount = span.recount.max(Some(Recount::Absent));
+        }
+        self.put(span, cache);
+    }
+
+    /// Returns the offsets of each span, and an upper bound on its delivery times.
+    pub(super) fn spans(&self) -> impl Iterator<Item = (Range<u64>, i64)> {
+        self.stored.spans.values().map(|span| (span.offsets.clone(), span.last_due_ms))
+    }
+
+    /// Returns the cached records among `offsets` that are due by `horizon_ms`.
+    pub(super) fn due_in(
+        &self,
+        offsets: &Range<u64>,
+        horizon_ms: i64,
+    ) -> impl Iterator<Item = u64> {
+        let first = self.span_of(offsets.start).unwrap_or(offsets.start);
+        let caches = self.caches.range(first..offsets.end.max(first));
+        let due = caches
+            .flat_map(move |(_, cache)| cache.iter().take_while(move |it| it.due_ms <= horizon_ms));
+        due.map(|slot| slot.offset).filter(|offset| offsets.contains(offset))
+    }
+
+    /// Returns the earliest time by which `records` records are due, or else `latest_ms`.
+    pub(super) fn time_of(&self, records: u64, latest_ms: i64) -> i64 {
+        let mut low = self.next_due_ms().unwrap_or(latest_ms).min(latest_ms);
+        let mut high = latest_ms;
+        while low < high {
+            let middle = low.saturating_add_unsigned(high.abs_diff(low) / 2);
+            if self.counts(middle).1 >= records {
+                high = middle;
+            } else {
+                low = middle + 1;
+            }
+        }
+        high
+    }
+
     /// Begins to read a span that must be recounted, or that has no cache and may be due by
     /// `horizon_ms`.
-    pub(super) fn begin_scan(&self, horizon_ms: i64) -> Option<SpanScan> {
+    pub(super) fn begin_scan(&self, horizon_ms: i64, marks: &Marks) -> Option<SpanScan> {
         let due = self.order.iter().take_while(|(first, _)| first.due_ms <= horizon_ms);
         let mut uncached = due.filter(|(_, start)| !self.caches.contains_key(start));
         // A missing cache delays deliveries, whereas a recount only corrects the totals.
         let span = match uncached.next() {
             Some((_, start)) => self.stored.spans.get(start),
             None => self.stored.spans.values().find(|span| span.recount.is_some()),
-        };
+        }?;
         let released = self.stored.released;
-        Some(SpanScan { span: span?.clone(), released, earliest: VecDeque::new(), count: 0 })
+        let marks = marks.around(&span.offsets);
+        Some(SpanScan { span: span.clone(), released, marks, earliest: VecDeque::new(), count: 0 })
     }
 
     /// Adopts the result of a read, unless the span has changed meanwhile. Returns the number of
@@ -358,6 +415,12 @@ impl Schedule {
     /// Returns whether the schedule is cheap enough to check with each update.
     pub(super) fn is_small(&self) -> bool {
         is_small(self.stored.spans.len()) && is_small(self.caches.values().map(VecDeque::len).sum())
+    }
+
+    /// Returns the first offset of the span that has an offset.
+    fn span_of(&self, offset: u64) -> Option<u64> {
+        let (start, span) = self.stored.spans.range(..=offset).next_back()?;
+        span.offsets.contains(&offset).then_some(*start)
     }
 
     fn is_cached_whole(&self, span: &Span) -> bool {

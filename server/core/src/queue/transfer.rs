@@ -1,12 +1,16 @@
 //! The form in which backups and mirrors carry the progress of a queue in one partition. Backups
-//! store it, so later releases must keep reading this version.
+//! store it, so later releases must keep reading each version.
 
+use super::jobs::{Jobs, word_start};
 use super::progress::{CopySource, Extension, Progress, STATE_BYTES_MAX, Status};
 use super::settings::QueueSettings;
 use crate::error::{Error, ErrorKind};
 use protocol::api::REJECT_REASON_BYTES_MAX;
+use storage::codec::{decode, encode_versioned, version_of};
 
 const VERSION: u8 = 1;
+/// The version of a progress that has [`Jobs`]. Any other keeps the one that release 0.4.0 reads.
+const JOBS_VERSION: u8 = 2;
 /// The maximum size of an encoded progress.
 pub const TRANSFER_BYTES_MAX: usize = STATE_BYTES_MAX;
 /// The maximum length of a cause of death, which is a reason with a short prefix.
@@ -16,7 +20,16 @@ const NUMBER_MAX: u64 = 1 << 60;
 
 impl Progress {
     pub fn export(&self) -> Vec<u8> {
-        storage::codec::encode_versioned(VERSION, &(self, &self.extension))
+        if self.has_jobs() {
+            encode_versioned(JOBS_VERSION, &(self, &self.extension, &self.jobs))
+        } else {
+            encode_versioned(VERSION, &(self, &self.extension))
+        }
+    }
+
+    /// Returns whether the progress has a part that requires feature level 6.
+    pub fn has_jobs(&self) -> bool {
+        self.jobs != Jobs::default()
     }
 
     /// Decodes and validates what [`Self::export`] has returned.
@@ -24,16 +37,18 @@ impl Progress {
         let invalid = |reason: &dyn std::fmt::Display| {
             Error::new(ErrorKind::InvalidRequest, format!("not the progress of a queue: {reason}"))
         };
-        if storage::codec::version_of(bytes) != VERSION {
-            return Err(invalid(&"its format is unknown to this version"));
-        }
-        let (progress, extension): (Self, Extension) =
-            storage::codec::decode(bytes).map_err(|error| invalid(&error))?;
-        let progress = Self { extension, ..progress };
+        let decoded: std::io::Result<(Self, Extension, Jobs)> = match version_of(bytes) {
+            VERSION => decode(bytes).map(|(base, extension)| (base, extension, Jobs::default())),
+            JOBS_VERSION => decode(bytes),
+            _ => return Err(invalid(&"its format is unknown to this version")),
+        };
+        let (progress, extension, jobs) = decoded.map_err(|error| invalid(&error))?;
+        let progress = Self { extension, jobs, ..progress };
         let totals = progress.totals;
         let is_in_range = [progress.next, totals.acknowledged, totals.dead, totals.expired]
             .iter()
             .all(|it| *it <= NUMBER_MAX)
+            && progress.jobs.marks.0.keys().all(|it| *it <= NUMBER_MAX && *it == word_start(*it))
             && progress.extension.deaths.values().all(|death| death.cause.len() <= CAUSE_BYTES_MAX);
         if !is_in_range {
             return Err(invalid(&"a value is out of range"));
@@ -45,7 +60,8 @@ impl Progress {
     /// Adapts the progress to a copy of its partition that ends at `end`. Later records count as
     /// unread.
     pub fn adapt_to_copy(&mut self, mut source: CopySource, end: u64, settings: &QueueSettings) {
-        source.version = source.version.filter(|_| self.next <= end);
+        let lacks_marks = self.jobs.truncate(end);
+        source.version = source.version.filter(|_| self.next <= end && !lacks_marks);
         self.next = self.next.min(end);
         self.unfinished.split_off(&end);
         self.set_failed(end..u64::MAX, None);

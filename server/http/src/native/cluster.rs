@@ -7,7 +7,7 @@ use crate::state::HttpState;
 use crate::tier_health;
 use axum::Json;
 use axum::extract::State;
-use futures::future::join3;
+use futures::future::join4;
 use protocol::api::{BrokerView, ClusterView, HealthReport};
 use serde::{Deserialize, Serialize};
 use server_broker::BLOCKING_AGE_MS;
@@ -85,8 +85,10 @@ pub(super) async fn health(
 ) -> Json<HealthReport> {
     let health = state.broker.cluster().health_report(query.blocking_age_ms());
     let tiers = state.broker.tiering().cluster_status();
-    let (mut health, tiers, limits) = join3(health, tiers, state.broker.limit_warnings()).await;
-    health.warnings.extend(limits);
+    let schedules = state.broker.queues().schedule_warnings();
+    let (mut health, tiers, limits, schedules) =
+        join4(health, tiers, state.broker.limit_warnings(), schedules).await;
+    health.warnings.extend(limits.into_iter().chain(schedules));
     tier_health::add_problems(&mut health, &tiers);
     Json(health)
 }

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
     responses((status = 200, description = "All dynamic settings", body = Settings))
 )]
 pub(super) async fn show(State(state): State<HttpState>) -> Json<Settings> {
-    Json(Settings { config: state.broker.cluster().live_settings() })
+    Json(Settings::of(state.broker.cluster().live_settings()))
 }
 
 /// Changes dynamic settings on all brokers; `null` reverts a setting to each broker's own value.

@@ -8,7 +8,7 @@ use crate::response::as_body_error;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
-use protocol::api::SettingView;
+use protocol::api::{JobsAtRisk, SettingView};
 use serde::Serialize;
 use server_core::error::Error;
 use std::collections::BTreeMap;
@@ -18,7 +18,18 @@ use utoipa::ToSchema;
 #[derive(Serialize, ToSchema)]
 pub(super) struct Settings {
     /// All settings, including those at their default value.
-    pub(super) config: Vec<SettingView>,
+    config: Vec<SettingView>,
+    /// After a change of a topic's retention, the scheduled jobs that it will remove before their
+    /// time. Absent if there are none.
+    #[serde(skip_serializing_if = "JobsAtRisk::is_none")]
+    #[schema(required = false)]
+    scheduled_lost: JobsAtRisk,
+}
+
+impl Settings {
+    pub(super) fn of(config: Vec<SettingView>) -> Self {
+        Self { config, scheduled_lost: JobsAtRisk::default() }
+    }
 }
 
 /// Returns a topic's settings.
@@ -31,7 +42,7 @@ pub(super) async fn show(
     State(state): State<HttpState>,
     TopicPath(topic): TopicPath,
 ) -> Result<Json<Settings>, Error> {
-    Ok(Json(Settings { config: state.broker.cluster().settings(&topic)? }))
+    Ok(Json(Settings::of(state.broker.cluster().settings(&topic)?)))
 }
 
 /// Changes a topic's settings; `null` resets one to its default.
@@ -47,12 +58,11 @@ pub(super) async fn alter(
     QueryParams(query): QueryParams<TimeParams>,
     JsonBody(changes): JsonBody<BTreeMap<String, Option<SettingText>>>,
 ) -> Result<Json<Settings>, Error> {
+    let changes = settings_as_strings(changes);
+    // The change itself reports an invalid request.
+    let at_risk = state.broker.queues().at_risk_from_settings(&topic, &changes).await;
     let deadline = state.deadline(query.timeout_ms)?;
-    state
-        .broker
-        .cluster()
-        .alter_topic(&topic, settings_as_strings(changes), deadline)
-        .await
-        .map_err(as_body_error)?;
-    Ok(Json(Settings { config: state.broker.cluster().settings(&topic)? }))
+    state.broker.cluster().alter_topic(&topic, changes, deadline).await.map_err(as_body_error)?;
+    let config = state.broker.cluster().settings(&topic)?;
+    Ok(Json(Settings { config, scheduled_lost: at_risk.unwrap_or_default() }))
 }

@@ -6,6 +6,8 @@ use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
+use protocol::TopicPartition;
+use protocol::api::JobsAtRisk;
 use serde::{Deserialize, Serialize};
 use server_broker::LogEnds;
 use server_core::error::Error;
@@ -26,12 +28,20 @@ pub(super) struct Ends {
     log_start_offset: u64,
     /// The offset after the last committed record.
     high_watermark: u64,
+    /// After a trim, the scheduled jobs that it has removed. Absent if there are none.
+    #[serde(skip_serializing_if = "JobsAtRisk::is_none")]
+    #[schema(required = false)]
+    scheduled_lost: JobsAtRisk,
 }
 
 impl Ends {
     /// Converts the offsets that the partition's leader reported.
     pub(super) fn from_log_ends(ends: LogEnds) -> Self {
-        Self { log_start_offset: ends.log_start, high_watermark: ends.high_watermark }
+        Self {
+            log_start_offset: ends.log_start,
+            high_watermark: ends.high_watermark,
+            scheduled_lost: JobsAtRisk::default(),
+        }
     }
 }
 
@@ -52,7 +62,10 @@ pub(super) async fn trim(
     QueryParams(query): QueryParams<TimeParams>,
     JsonBody(Trim { offset }): JsonBody<Trim>,
 ) -> Result<Json<Ends>, Error> {
+    let below = [(TopicPartition::new(topic.clone(), partition), offset)].into();
+    // The trim itself reports an invalid request.
+    let at_risk = state.broker.queues().at_risk_below(below, None).await;
     let deadline = state.deadline(query.timeout_ms)?;
     let tail = state.broker.replicas().trim(&topic, partition, offset, deadline).await?;
-    Ok(Json(Ends::from_log_ends(tail)))
+    Ok(Json(Ends { scheduled_lost: at_risk.unwrap_or_default(), ..Ends::from_log_ends(tail) }))
 }

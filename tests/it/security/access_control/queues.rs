@@ -37,11 +37,17 @@ async fn a_queue_reaches_only_the_topics_that_the_caller_may_use() {
         ("POST /v1/queues/q/ack", json!({"receipts": []})),
         ("POST /v1/queues/q/redrive", json!({})),
         ("POST /v1/queues/q/reset", json!({"to": "latest"})),
+        ("POST /v1/queues/q/scheduled/cancel", json!({"key": "k"})),
+        ("POST /v1/queues/q/scheduled/run", json!({"key": "k"})),
     ] {
         let response = call(line, body).await;
         assert_eq!(response["error_code"] == 40301, !line.starts_with("GET"), "{line}: {response}");
         assert!(!response.to_string().contains("secret"), "{line}: {response}");
     }
+    assert_eq!(call("GET /v1/queues/q/scheduled", Value::Null).await["error_code"], 40301);
+    let trim = json!({"before": [{"partition": 0, "offset": 1}]});
+    let count = call("POST /v1/topics/secret/scheduled/at-risk", trim).await;
+    assert_eq!(count["error_code"], 40301);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -96,6 +96,19 @@ fn a_scheduled_record_is_delivered_in_the_end() {
 }
 
 #[test]
+fn a_job_is_delivered_unless_it_may_be_cancelled() {
+    let cancelling = || Note(QueueNote::Cancelling(at(0)));
+    let cancelled = || Note(QueueNote::Cancelled(at(0)));
+    let ended = || Do(end(1, totals(0, 0, 0), &[]));
+    assert_eq!(found(&[cancelling(), cancelled(), ended()]), []);
+    assert_eq!(found(&[cancelling(), ended()]), []);
+    let refused = Note(QueueNote::NotCancelled(at(0)));
+    assert!(found(&[cancelling(), refused, ended()]).contains(&Name::LostJob));
+    let delivered = [Do(receive(0, 1)), cancelling(), cancelled()];
+    assert_eq!(found(&delivered), [Name::FinishedRedelivered]);
+}
+
+#[test]
 fn a_scheduled_record_may_be_overtaken_but_does_not_overtake() {
     let reversed = |first| found(&[first, Do(receive(1, 1)), Do(receive(0, 1))]);
     assert_eq!(reversed(schedule()), []);

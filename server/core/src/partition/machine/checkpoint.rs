@@ -8,7 +8,7 @@ use crate::compaction::Compactions;
 use crate::partition::copied::CopiedTransactions;
 use crate::partition::transactions::TransactionsCheckpoint;
 use crate::producers::ProducerCheckpoint;
-use crate::queue::{Extensions, QueuesCheckpoint};
+use crate::queue::{Extensions, JobsByCursor, QueuesCheckpoint};
 use crate::tier::{Tier, TierExtension};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -62,25 +62,30 @@ struct CheckpointV5 {
 struct CheckpointV6 {
     v5: CheckpointV5,
     tier_extension: TierExtension,
+    queue_jobs: JobsByCursor,
 }
 
 impl Checkpoint {
     pub(super) fn encode(self) -> Vec<u8> {
         let Self { producers, compactions, transactions, mut queues, copied, tier } = self;
         let queue_extensions = queues.take_extensions();
+        let queue_jobs = queues.take_jobs();
         let needs_v2 = transactions != TransactionsCheckpoint::default();
         let needs_v3 = queues != QueuesCheckpoint::default();
         let needs_v4 = copied != CopiedTransactions::default() || !queue_extensions.is_empty();
         let needs_v5 = tier.revision > 0;
         let tier_extension = tier.extension();
-        let needs_v6 = tier_extension != TierExtension::default();
+        let needs_v6 = tier_extension != TierExtension::default() || !queue_jobs.is_empty();
 
         let v1 = CheckpointV1 { producers, compactions };
         let v2 = CheckpointV2 { v1, transactions };
         let v3 = CheckpointV3 { v2, queues };
         let v4 = CheckpointV4 { v3, copied, queue_extensions };
         if needs_v6 {
-            encode_versioned(6, &CheckpointV6 { v5: CheckpointV5 { v4, tier }, tier_extension })
+            encode_versioned(
+                6,
+                &CheckpointV6 { v5: CheckpointV5 { v4, tier }, tier_extension, queue_jobs },
+            )
         } else if needs_v5 {
             encode_versioned(5, &CheckpointV5 { v4, tier })
         } else if needs_v4 {
@@ -114,7 +119,7 @@ impl Checkpoint {
                 return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }
         }
-        let CheckpointV6 { v5, tier_extension } = v6;
+        let CheckpointV6 { v5, tier_extension, queue_jobs } = v6;
         let CheckpointV5 { v4, mut tier } = v5;
         Arc::make_mut(&mut tier).set_extension(tier_extension);
         let CheckpointV4 { v3, copied, queue_extensions } = v4;
@@ -122,6 +127,7 @@ impl Checkpoint {
         let CheckpointV2 { v1, transactions } = v2;
         let CheckpointV1 { producers, compactions } = v1;
         queues.set_extensions(queue_extensions);
+        queues.set_jobs(queue_jobs);
         Ok(Self { producers, compactions, transactions, queues, copied, tier })
     }
 }

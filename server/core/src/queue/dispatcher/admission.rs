@@ -1,6 +1,11 @@
 //! Takes records from the log and from the schedule, and drops those that a trim has removed.
+//!
+//! An ordered queue takes records in the order in which a worker that is always waiting would get
+//! them: a due record goes before the first unread one whose timestamp is not earlier than its
+//! delivery time. Any other queue takes turns between the two, so that neither starves.
 
 use super::{Dispatcher, count, total};
+use crate::queue::jobs::{Mark, Turn};
 use crate::queue::progress::{Failed, Status, Unfinished};
 use crate::queue::schedule::{Slot, SpanScan};
 use crate::queue::settings::UNFINISHED_MAX;
@@ -15,7 +20,9 @@ const UNFINISHED_MIN: usize = 64;
 /// ones.
 const CLOCK_SKEW_MS_MAX: i64 = 1000;
 /// How long before their delivery time a new leader reads scheduled records again.
-const SCAN_AHEAD_MS: i64 = 60_000;
+pub(super) const SCAN_AHEAD_MS: i64 = 60_000;
+/// The number of records after which a queue without an order changes between due and unread ones.
+const RUN_RECORDS: u64 = 64;
 
 /// The next step towards a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +53,13 @@ pub(super) struct HeldRecord {
     delay_ms: u64,
 }
 
+/// An unread record of an ordered queue, with the time from which it could have been delivered.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PeekedRecord {
+    offset: u64,
+    since_ms: i64,
+}
+
 impl Dispatcher {
     /// Returns the next step towards a delivery from a log that is stable below `end`, or `None` if
     /// there is none.
@@ -59,13 +73,12 @@ impl Dispatcher {
             return None;
         }
         let is_readable = |offset: &u64| !unreadable.iter().any(|it| it.contains(offset));
-        let earlier = self.redriven.iter().map(|run| run.start).chain(self.due_offset());
-        let mut earlier = earlier.take_while(|_| self.room() > 0);
-        // A redriven or scheduled record may have to go before a ready one with the same key, and
-        // only a read shows its key.
-        if self.settings.order_by_key
-            && let Some(offset) = earlier.next()
-        {
+        let is_ordered = self.settings.order_by_key;
+        let mut redriven =
+            self.redriven.iter().map(|run| run.start).take_while(|_| self.room() > 0);
+        // A redriven record may have to go before a ready one with the same key, and only a read
+        // shows its key.
+        if is_ordered && let Some(offset) = redriven.next() {
             return is_readable(&offset).then_some(Next::Read(offset));
         }
         if let Some(offset) = self.ready.iter().copied().find(is_readable) {
@@ -73,7 +86,17 @@ impl Dispatcher {
             let alone = deliveries > 0 && deliveries >= self.settings.deliveries_max - 1;
             return Some(Next::Deliver { offset, alone });
         }
-        earlier.chain(self.next_unread(end)).find(is_readable).map(Next::Read)
+        let due = self.due_offset().filter(|_| self.room() > 0);
+        let unread = self.next_unread(end);
+        let candidates = if is_ordered {
+            // `next_unread` has none if a due record has to go first.
+            [unread.or(due), None]
+        } else if (self.taken / RUN_RECORDS).is_multiple_of(2) {
+            [due, unread]
+        } else {
+            [unread, due]
+        };
+        redriven.chain(candidates.into_iter().flatten()).find(is_readable).map(Next::Read)
     }
 
     /// Releases the due records that are `unreadable`, so that they do not hold back the schedule.
@@ -110,7 +133,8 @@ impl Dispatcher {
     /// Returns the first unread offset, if it can be admitted now.
     pub fn next_unread(&self, end: u64) -> Option<u64> {
         let next = self.progress.next;
-        let is_blocked = self.uncounted().is_some() || self.held_until_ms().is_some();
+        let is_blocked =
+            self.uncounted().is_some() || self.held_until_ms().is_some() || self.waits_for_due();
         (next < end && self.room() > 0 && !is_blocked).then_some(next)
     }
 
@@ -138,24 +162,43 @@ impl Dispatcher {
 
     /// Adds the record at the offset of [`Next::Read`].
     pub fn admit(&mut self, offset: u64, arrival: Arrival<'_>) {
-        let mut status = Status::Waiting;
-        if offset < self.progress.next {
-            self.skip(offset..offset + 1);
-        } else {
-            let Some(first_status) = self.admit_unread(offset, arrival) else { return };
-            status = first_status;
+        self.taken += 1;
+        let key_hash = arrival.key.filter(|_| self.settings.order_by_key).map(murmur2);
+        if offset >= self.progress.next {
+            if let Some(status) = self.admit_unread(offset, arrival) {
+                self.add_unfinished(offset, key_hash, status, None);
+            }
+            return;
         }
-        let key = arrival.key.filter(|_| self.settings.order_by_key).map(murmur2);
+        let released = self.schedule.head().filter(|head| head.offset == offset);
+        self.skip(offset..offset + 1);
+        self.add_unfinished(offset, key_hash, Status::Waiting, released.map(|slot| slot.due_ms));
+    }
+
+    /// Adds a record that has not been delivered. One from the schedule has `released_ms`.
+    pub(super) fn add_unfinished(
+        &mut self,
+        offset: u64,
+        key_hash: Option<u32>,
+        status: Status,
+        released_ms: Option<i64>,
+    ) {
+        let key = key_hash.filter(|_| self.settings.order_by_key);
+        if let Some(due_ms) = released_ms.filter(|_| key.is_some() && self.tracks_jobs) {
+            self.progress.jobs.turns.insert(offset, Turn { position: self.progress.next, due_ms });
+            self.changes.turns.insert(offset);
+        }
         self.set(offset, Some(Unfinished { deliveries: 0, key, status }));
     }
 
-    /// Returns the state of a record that is read for the first time, or `None` if it is held or
-    /// scheduled instead.
+    /// Returns the state of a record that is read for the first time, or `None` if it is held,
+    /// scheduled or cancelled instead.
     fn admit_unread(&mut self, offset: u64, arrival: Arrival<'_>) -> Option<Status> {
+        let mark = self.progress.jobs.marks.get(offset);
         let delay_ms = self.settings.delay_ms;
         let delayed_until =
             (delay_ms > 0).then(|| arrival.timestamp.saturating_add_unsigned(delay_ms));
-        let mut due_ms = arrival.due_ms;
+        let mut due_ms = arrival.due_ms.filter(|_| mark.is_none());
         if planted!(DeliveredEarly) {
             due_ms = None;
         }
@@ -169,8 +212,17 @@ impl Dispatcher {
             return None;
         }
 
+        let since_ms = delayed_until.unwrap_or(arrival.timestamp);
+        self.peeked = Some(PeekedRecord { offset, since_ms });
+        if self.waits_for_due() {
+            return None;
+        }
+
         self.admitted += 1;
         self.skip(offset..offset + 1);
+        if mark == Some(Mark::Cancelled) {
+            return None;
+        }
         let slot = due_ms.map(|due_ms| Slot { due_ms, offset });
         if let Some(slot) = slot.filter(|slot| self.is_extended && !self.schedule.has_passed(*slot))
         {
@@ -225,12 +277,14 @@ impl Dispatcher {
                 self.skip(self.progress.next..log_start);
             }
         }
+        self.trim_marks(log_start);
         self.progress.totals.expired += if is_loss { lost } else { 0 };
     }
 
     /// Returns a part of the log whose scheduled records have to be read again, if there is one.
     pub fn begin_scan(&self) -> Option<SpanScan> {
-        self.schedule.begin_scan(self.wall_ms.saturating_add(SCAN_AHEAD_MS))
+        let horizon_ms = self.wall_ms.saturating_add(SCAN_AHEAD_MS);
+        self.schedule.begin_scan(horizon_ms, &self.progress.jobs.marks)
     }
 
     /// Returns whether a scheduled record may be due that only such a read can find.
@@ -249,6 +303,17 @@ impl Dispatcher {
             held.offset == self.progress.next && held.delay_ms == self.settings.delay_ms
         };
         Some(self.held.filter(is_current)?.until_ms).filter(|until_ms| *until_ms > self.wall_ms)
+    }
+
+    /// Returns whether a scheduled record has to go before the first unread one.
+    fn waits_for_due(&self) -> bool {
+        let is_current = |peeked: &PeekedRecord| peeked.offset == self.progress.next;
+        self.settings.order_by_key
+            && self
+                .peeked
+                .filter(is_current)
+                .zip(self.schedule.next_due_ms())
+                .is_some_and(|(peeked, due_ms)| due_ms <= peeked.since_ms.min(self.wall_ms))
     }
 
     /// Returns the scheduled record to release next, if it is due.

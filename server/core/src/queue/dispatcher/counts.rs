@@ -27,7 +27,8 @@ impl Dispatcher {
     pub fn count_expired(&mut self, offsets: &Range<u64>, records: u64) {
         if self.progress.next == offsets.start {
             self.skip(offsets.clone());
-            self.progress.totals.expired += records;
+            let cancelled = self.progress.jobs.marks.cancelled_in(offsets);
+            self.progress.totals.expired += records.saturating_sub(cancelled);
         }
     }
 
@@ -88,7 +89,8 @@ impl Dispatcher {
         let failed = |state| total(&self.failed_in(&(0..u64::MAX), state));
         let waiting = count(unfinished.len() - self.timers.len() - self.dying.len());
         let (pending, due) = self.schedule.counts(self.wall_ms);
-        let unread = self.unread_records(end);
+        let cancelled = self.progress.jobs.marks.cancelled_in(&(self.first_unread()..end));
+        let unread = self.unread_records(end).saturating_sub(cancelled);
         let too_recent = match (self.held_until_ms(), &self.unread) {
             (Some(_), _) => unread,
             (None, Some(counted)) => counted.too_recent.min(unread),

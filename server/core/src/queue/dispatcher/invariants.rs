@@ -25,6 +25,10 @@ impl Dispatcher {
         for (offset, record) in &self.progress.unfinished {
             self.check_record(*offset, record)?;
         }
+        for offset in self.schedule.due_in(&(0..u64::MAX), i64::MAX) {
+            let mark = self.progress.jobs.marks.get(offset);
+            ensure!(mark.is_none(), "record {offset} is pending although it is {mark:?}");
+        }
         let actual = self.index_sizes();
         let expected = self.expected_index_sizes();
         ensure!(actual == expected, "the indexes have {actual:?} instead of {expected:?}");
@@ -74,9 +78,9 @@ impl Dispatcher {
         }
         if let Some(key) = record.key {
             let is_locked = matches!(record.status, Status::Locked { .. });
-            let entry = (key, offset);
             ensure!(
-                self.keys.contains(&entry) && self.locked_keys.contains(&entry) == is_locked,
+                self.keys.contains(&(key, self.turn_of(offset), offset))
+                    && self.locked_keys.contains(&(key, offset)) == is_locked,
                 "the key of record {offset} is indexed incorrectly"
             );
         }
@@ -88,7 +92,7 @@ impl Dispatcher {
             return false;
         }
         let Some(key) = record.key else { return true };
-        let is_first = self.keys.range((key, 0)..(key, offset)).next().is_none();
+        let is_first = matches!(self.first_of(key), [Some(first), _] if first == offset);
         is_first && self.locked_keys.range((key, 0)..=(key, u64::MAX)).next().is_none()
     }
 
@@ -135,7 +139,7 @@ mod tests {
     use super::*;
     use crate::invariants::testing::assert_detects;
     use crate::queue::settings::tests::settings;
-    use crate::queue::{Arrival, Holder, Progress, names};
+    use crate::queue::{Arrival, Holder, Mark, Progress, Slot, names};
     use std::sync::Arc;
 
     /// Returns a queue in which record 0 is locked, 1 waits for it, 2 is ready, 3 is dying and 4 is
@@ -169,6 +173,9 @@ mod tests {
                 ("ready: 2", |it| _ = it.ready.insert(9)),
                 ("locked: 0", |it| it.locked = 0),
                 ("cause_bytes: 0", |it| it.cause_bytes = 0),
+                ("record 4 is pending although", |it| {
+                    it.progress.jobs.marks.set(Slot { due_ms: 1000, offset: 4 }, Mark::Cancelled);
+                }),
                 ("redriven", |it| it.redriven.insert(0..1)),
             ],
         );

@@ -6,6 +6,8 @@
 //!                removed
 //!   delivery  ── locks records, and applies the decisions of workers and the passing of time
 //!   failures  ── dying and dead records, and redrives
+//!   control   ── cancels scheduled records, or makes them ready before their time
+//!   foresight ── the records that will be read again soon
 //!   counts    ── the number of records in each state
 //!   updates   ── the changes to replicate
 //! ```
@@ -13,8 +15,8 @@
 //! Invariants, besides those of the [progress](super::progress) and the
 //! [schedule](super::schedule):
 //! - Each index is a function of the unfinished records. Only [`Dispatcher::set`] changes either.
-//! - A waiting record is ready unless it is ordered, and another record with its key is earlier or
-//!   locked.
+//! - A waiting record is ready unless it is ordered, and another record with its key is locked or
+//!   has an earlier turn.
 //! - Only a ready record is locked, so a key has one delivery at a time. Every lock and every delay
 //!   has a timer.
 //! - No update passes trimmed records before they are counted as expired.
@@ -22,9 +24,11 @@
 //!   yields the working copy.
 
 mod admission;
+mod control;
 mod counts;
 mod delivery;
 mod failures;
+mod foresight;
 mod invariants;
 mod updates;
 
@@ -33,12 +37,14 @@ pub(crate) use counts::UnreadCount;
 pub use delivery::Disposition;
 pub use failures::DEAD_RANGES_MAX;
 pub use failures::DyingRecord;
+pub use foresight::Horizon;
 
+use super::jobs::Turn;
 use super::progress::{ENTRY_BYTES, Failed, Holder, Progress, STATE_BYTES_MAX, Status, Unfinished};
 use super::schedule::Schedule;
 use super::settings::{DELAY_MS_MAX, LOCK_MS, QueueSettings};
 use crate::invariants::enforce;
-use admission::HeldRecord;
+use admission::{HeldRecord, PeekedRecord};
 use rangemap::RangeSet;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -52,6 +58,8 @@ pub struct Dispatcher {
     pub settings: Arc<QueueSettings>,
     /// Whether the cluster's feature level allows a schedule and causes of death.
     pub is_extended: bool,
+    /// Whether it allows the [marks and turns](super::jobs) of single jobs.
+    pub tracks_jobs: bool,
     /// The [size](Self::state_bytes) of the other queues in the partition.
     pub other_bytes: usize,
     /// The progress, except for its schedule.
@@ -65,9 +73,9 @@ pub struct Dispatcher {
     ready: BTreeSet<u64>,
     /// The ends of locks and delays, with their offsets.
     timers: BTreeSet<(i64, u64)>,
-    /// The key hashes and offsets of the ordered records.
-    keys: BTreeSet<(u32, u64)>,
-    /// Those of `keys` that are locked.
+    /// The key hashes, turns and offsets of the ordered records.
+    keys: BTreeSet<(u32, Turn, u64)>,
+    /// The key hashes and offsets of those that are locked.
     locked_keys: BTreeSet<(u32, u64)>,
     dying: BTreeSet<u64>,
     redriven: RangeSet<u64>,
@@ -76,6 +84,10 @@ pub struct Dispatcher {
     cause_bytes: usize,
     /// The first unread record, while it is too recent to deliver.
     held: Option<HeldRecord>,
+    /// The first unread record, if a scheduled one had to go before it.
+    peeked: Option<PeekedRecord>,
+    /// The number of records that this leader has taken from the log or from the schedule.
+    taken: u64,
     changes: Changes,
     /// The end of the unread offsets that a trim has removed. The progress passes them once they
     /// are counted as expired.
@@ -129,11 +141,12 @@ impl Dispatcher {
 
     /// Returns what the progress counts toward the size limit of a checkpoint.
     pub fn state_bytes(&self) -> usize {
-        let Progress { unfinished, failed, extension, .. } = &self.progress;
+        let Progress { unfinished, failed, extension, jobs, .. } = &self.progress;
         // A span has twice as many fields as the other entries.
         let entries = unfinished.len()
             + failed.len()
             + extension.deaths.len()
+            + jobs.entry_count()
             + 2 * self.schedule.stored().span_count();
         entries * ENTRY_BYTES + self.cause_bytes
     }
@@ -166,6 +179,8 @@ impl Dispatcher {
         }
         if let Some(record) = &record {
             self.index(offset, record, true);
+        } else if self.progress.jobs.turns.remove(&offset).is_some() {
+            self.changes.turns.insert(offset);
         }
         if let Some(key) = record.or(previous).and_then(|record| record.key) {
             self.choose_ready(key);
@@ -176,7 +191,8 @@ impl Dispatcher {
     /// ordered record is ready.
     fn index(&mut self, offset: u64, record: &Unfinished, is_added: bool) {
         if let Some(key) = record.key {
-            toggle(&mut self.keys, (key, offset), is_added);
+            let turn = self.turn_of(offset);
+            toggle(&mut self.keys, (key, turn, offset), is_added);
         }
         match &record.status {
             Status::Waiting => toggle(&mut self.ready, offset, is_added && record.key.is_none()),
@@ -199,18 +215,32 @@ impl Dispatcher {
         }
     }
 
+    /// Returns the turn of an unfinished record. One that has not waited in the schedule comes
+    /// after those that were released before it was read.
+    fn turn_of(&self, offset: u64) -> Turn {
+        let stored = self.progress.jobs.turns.get(&offset).copied();
+        stored.unwrap_or(Turn { position: offset, due_ms: i64::MAX })
+    }
+
+    /// Returns the first two unfinished records of a key.
+    fn first_of(&self, key: u32) -> [Option<u64>; 2] {
+        let earliest = (key, Turn { position: 0, due_ms: i64::MIN }, 0);
+        let with_key = self.keys.range(earliest..).take_while(|(it, ..)| *it == key);
+        let mut offsets = with_key.map(|(.., offset)| *offset);
+        [offsets.next(), offsets.next()]
+    }
+
     /// Makes the first record of a key the only one that may be ready. A redriven or scheduled
     /// record can arrive before one that is ready or locked already.
     fn choose_ready(&mut self, key: u32) {
-        let with_key = (key, 0)..=(key, u64::MAX);
-        let is_free = self.locked_keys.range(with_key.clone()).next().is_none();
-        let mut offsets = self.keys.range(with_key).map(|(_, offset)| *offset);
-        if let Some(first) = offsets.next() {
+        let is_free = self.locked_keys.range((key, 0)..=(key, u64::MAX)).next().is_none();
+        let [first, second] = self.first_of(key);
+        if let Some(first) = first {
             let is_waiting =
                 self.progress.unfinished.get(&first).is_some_and(|it| it.status == Status::Waiting);
             toggle(&mut self.ready, first, is_free && is_waiting);
         }
-        if let Some(second) = offsets.next() {
+        if let Some(second) = second {
             self.ready.remove(&second);
         }
     }

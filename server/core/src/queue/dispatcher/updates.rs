@@ -3,6 +3,7 @@
 
 use super::Dispatcher;
 use crate::invariants::enforce;
+use crate::queue::jobs::JobsUpdate;
 use crate::queue::progress::{
     CopySource, ExtensionUpdate, Failed, Progress, QueueCommand, STATE_BYTES_MAX, Unfinished,
     Update, in_cursor,
@@ -17,8 +18,11 @@ pub(super) struct Changes {
     pub(super) unfinished: BTreeSet<u64>,
     pub(super) failed: RangeMap<u64, Option<Failed>>,
     pub(super) deaths: BTreeSet<u64>,
+    pub(super) words: BTreeSet<u64>,
+    pub(super) turns: BTreeSet<u64>,
     pub(super) has_advanced: bool,
     has_new_source: bool,
+    has_new_jobs: bool,
 }
 
 impl Dispatcher {
@@ -40,6 +44,7 @@ impl Dispatcher {
     pub fn take_update(&mut self, cursor: u64) -> QueueCommand {
         enforce(|| in_cursor(cursor, self.check_before_update()));
         let is_extended = self.has_extension_changes();
+        let has_jobs = self.has_job_changes();
         let changes = std::mem::take(&mut self.changes);
         let update = Update {
             next: self.progress.next,
@@ -53,14 +58,19 @@ impl Dispatcher {
         let stored = &self.progress.extension;
         let extension = ExtensionUpdate {
             schedule: self.schedule.take_update(),
-            deaths: changes
-                .deaths
-                .into_iter()
-                .map(|offset| (offset, stored.deaths.get(&offset).cloned()))
-                .collect(),
+            deaths: current_values(changes.deaths, &stored.deaths),
             copied_from: stored.copied_from.clone(),
         };
-        QueueCommand::ExtendedUpdate { cursor, update, extension }
+        if !has_jobs {
+            return QueueCommand::ExtendedUpdate { cursor, update, extension };
+        }
+        let stored = &self.progress.jobs;
+        let jobs = JobsUpdate {
+            words: current_values(changes.words, &stored.marks.0),
+            forgotten_below: stored.forgotten_below,
+            turns: current_values(changes.turns, &stored.turns),
+        };
+        QueueCommand::JobUpdate { cursor, update, extension, jobs }
     }
 
     /// Returns the whole progress.
@@ -75,6 +85,7 @@ impl Dispatcher {
     pub fn replace(&mut self, progress: Progress) -> bool {
         let successor = Self {
             is_extended: self.is_extended,
+            tracks_jobs: self.tracks_jobs,
             other_bytes: self.other_bytes,
             wall_ms: self.wall_ms,
             ..Self::new(progress, Arc::clone(&self.settings), self.now_ms)
@@ -92,6 +103,9 @@ impl Dispatcher {
         self.changes = Changes { has_advanced: true, has_new_source: true, ..previous.changes };
         self.changes.unfinished.extend(differences(&old.unfinished, &new.unfinished));
         self.changes.deaths.extend(differences(&old.extension.deaths, &new.extension.deaths));
+        self.changes.words.extend(differences(&old.jobs.marks.0, &new.jobs.marks.0));
+        self.changes.turns.extend(differences(&old.jobs.turns, &new.jobs.turns));
+        self.changes.has_new_jobs |= old.jobs != new.jobs;
         // The replicas may have dropped the cursor meanwhile, so a death must not reach them
         // without its dead record.
         if old.failed != new.failed || old.extension.deaths != new.extension.deaths {
@@ -108,13 +122,13 @@ impl Dispatcher {
         self.progress.extension.copied_from.as_ref()
     }
 
-    /// Returns whether the workers of this cluster have done anything that replacing the progress
+    /// Returns whether the users of this cluster have done anything that replacing the progress
     /// would undo.
     pub fn is_used(&self) -> bool {
-        let Progress { totals, unfinished, .. } = &self.progress;
+        let Progress { totals, unfinished, jobs, .. } = &self.progress;
         let has_delivered = totals.acknowledged + totals.dead > 0
             || unfinished.values().any(|it| it.deliveries > 0);
-        has_delivered && self.copied_from().is_none()
+        (has_delivered || !jobs.marks.0.is_empty()) && self.copied_from().is_none()
     }
 
     /// Records that the progress is no longer a mere copy.
@@ -126,6 +140,13 @@ impl Dispatcher {
         self.changes.has_new_source
             || !self.changes.deaths.is_empty()
             || self.schedule.has_changes()
+            || self.has_job_changes()
+    }
+
+    fn has_job_changes(&self) -> bool {
+        self.changes.has_new_jobs
+            || !self.changes.words.is_empty()
+            || !self.changes.turns.is_empty()
     }
 
     /// Groups consecutive records that are in the same state.
@@ -146,6 +167,11 @@ impl Dispatcher {
         }
         runs
     }
+}
+
+/// Returns each of `keys` with its value, if it has one.
+fn current_values<T: Clone>(keys: BTreeSet<u64>, map: &BTreeMap<u64, T>) -> Vec<(u64, Option<T>)> {
+    keys.into_iter().map(|key| (key, map.get(&key).cloned())).collect()
 }
 
 /// Returns the keys whose values differ.

@@ -8,9 +8,12 @@
 //!   settle      acknowledges, releases, rejects and extends deliveries
 //!   replay      redrives dead records, and resets a queue
 //!   dead        lists dead records
+//!   scheduled   lists and cancels scheduled jobs, and runs them early
+//!   at_risk     counts those that a change would remove
 //!   progress    exports and imports the progress, for backups and mirrors
 //! ```
 
+mod at_risk;
 mod dead;
 mod definition;
 mod page;
@@ -18,6 +21,7 @@ mod progress;
 mod queue;
 mod receive;
 mod replay;
+mod scheduled;
 mod settle;
 
 use crate::boxed::routes;
@@ -37,6 +41,10 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(replay::redrive))
         .routes(routes!(replay::reset))
         .routes(routes!(dead::list))
+        .routes(routes!(scheduled::list))
+        .routes(routes!(scheduled::cancel))
+        .routes(routes!(scheduled::run))
+        .routes(routes!(at_risk::count))
         .routes(routes!(progress::status))
         .routes(routes!(progress::export, progress::import))
 }

@@ -8,7 +8,7 @@ use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use protocol::api::{QueueSummary, QueueTiming, QueueView};
+use protocol::api::{JobsAtRisk, QueueSummary, QueueTiming, QueueView};
 use serde::Serialize;
 use server_core::error::Error;
 use server_core::metadata::Queue;
@@ -34,6 +34,8 @@ pub(super) struct QueueEntry {
     /// The age of its oldest ready record.
     #[serde(flatten)]
     timing: QueueTiming,
+    /// The earliest delivery time of its scheduled jobs, in milliseconds since the Unix epoch.
+    next_due_at: Option<i64>,
     /// How long after its timestamp a record is first delivered, in milliseconds.
     delay_ms: u64,
 }
@@ -47,19 +49,28 @@ pub(super) struct QueueDescription {
     /// The age of its oldest ready record.
     #[serde(flatten)]
     timing: QueueTiming,
+    /// The earliest delivery time of its scheduled jobs, in milliseconds since the Unix epoch.
+    next_due_at: Option<i64>,
     /// How long after its timestamp a record is first delivered, in milliseconds.
     delay_ms: u64,
     /// The open transactions in the queue's topics.
     #[serde(flatten)]
     held_back: HeldBack,
+    /// After a reset, the scheduled jobs that it has skipped. Absent if there are none.
+    #[serde(skip_serializing_if = "JobsAtRisk::is_none")]
+    #[schema(required = false)]
+    pub(super) scheduled_lost: JobsAtRisk,
 }
 
 impl QueueDescription {
     pub(super) async fn of(state: &HttpState, principal: &RequestPrincipal, queue: &Queue) -> Self {
         let (view, details) = principal.describe_queue_with_details(state, queue).await;
         let held_back = HeldBack::of_topics(state, principal, &view.summary.topics).await;
+        let mut next_due = state.broker.queues().next_due_times(Some(&queue.name)).await;
         Self {
             view,
+            next_due_at: next_due.remove(&queue.name),
+            scheduled_lost: JobsAtRisk::default(),
             timing: details.iter().map(|it| it.timing).sum(),
             delay_ms: queue.settings.delay_ms,
             held_back,
@@ -81,11 +92,14 @@ pub(super) async fn list(
     }
     let image = state.broker.cluster().metadata();
     let mut queues = Vec::new();
-    for (mut summary, timing) in state.broker.queues().list_with_timing().await? {
+    let listed = state.broker.queues().list_with_timing().await?;
+    let mut next_due = state.broker.queues().next_due_times(None).await;
+    for (mut summary, timing) in listed {
         if principal.sees(ResourceKind::Group, &summary.name) {
             summary.topics.retain(|topic| principal.sees(ResourceKind::Topic, topic));
             let delay_ms = image.queue(&summary.name).map_or(0, |queue| queue.settings.delay_ms);
-            queues.push(QueueEntry { summary, timing, delay_ms });
+            let next_due_at = next_due.remove(&summary.name);
+            queues.push(QueueEntry { summary, timing, next_due_at, delay_ms });
         }
     }
     let topics: Vec<String> =

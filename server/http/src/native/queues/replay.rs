@@ -12,7 +12,7 @@ use axum::Json;
 use axum::extract::State;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
-use server_broker::{FetchFrom, QueueEdit};
+use server_broker::FetchFrom;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Queue};
 use server_core::security::Operation;
@@ -169,7 +169,8 @@ pub(super) async fn redrive(
 
 /// Restarts a queue at another position.
 ///
-/// The affected partitions lose their locks, delivery counts, dead records and totals.
+/// The affected partitions lose their locks, delivery counts, dead records, cancellations and
+/// totals.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/reset", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueReset,
@@ -185,9 +186,11 @@ pub(super) async fn reset(
     let queue = principal.readable_queue(&state, name.as_str())?;
     let reset = request.positions(&state.broker.cluster().metadata(), &queue)?;
     principal.check_partitions(Operation::Read, reset.keys())?;
-    let edit = QueueEdit { reset, ..QueueEdit::default() };
-    let queue = state.broker.queues().edit(&name, edit, state.deadline(query.timeout_ms)?).await?;
-    Ok(Json(QueueDescription::of(&state, &principal, &queue).await))
+    let deadline = state.deadline(query.timeout_ms)?;
+    let (queue, lost) = state.broker.queues().reset(&name, reset, deadline).await?;
+    let mut description = QueueDescription::of(&state, &principal, &queue).await;
+    description.scheduled_lost = lost;
+    Ok(Json(description))
 }
 
 fn invalid(message: &str) -> Error {

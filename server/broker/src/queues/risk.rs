@@ -1,0 +1,241 @@
+//! Counts the scheduled jobs that retention, a trim or a reset removes before their time.
+
+use super::Queues;
+use super::calls::{CountAtRisk, GetSchedules, Removal, ScheduleStatus};
+use super::leader::QueueLeader;
+use super::settle::CALLS_IN_FLIGHT_MAX;
+use crate::routing::{NotServed, Serve, Target};
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use protocol::api::JobsAtRisk;
+use protocol::levels::JOB_CONTROL_LEVEL;
+use protocol::{PartitionId, TopicName, TopicPartition};
+use server_core::error::{Error, ErrorKind};
+use server_core::metadata::settings::canonical_changes;
+use server_core::queue::SCHEDULE_MS_MAX;
+use server_core::retention::{Extent, Removals, Retention};
+use server_core::tasks::blocking;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// The time that a count may take. It precedes a change, which must not wait for a long backlog.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that a broker spends on the status of its schedules.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a reply may take to arrive.
+const REPLY_TIME: Duration = Duration::from_millis(500);
+/// The share of `retention.bytes` after a job at which health warns.
+const WARNING_PERCENT: u64 = 80;
+
+impl Queues {
+    /// Counts the jobs that a topic would lose after a change of its settings. A change that leaves
+    /// its retention as it is counts none.
+    #[doc(hidden)]
+    pub async fn at_risk_from_settings(
+        &self,
+        name: &TopicName,
+        changes: &BTreeMap<String, Option<String>>,
+    ) -> Result<JobsAtRisk, Error> {
+        let image = self.router.image();
+        let topic = image.topic(name)?;
+        let changes = canonical_changes(changes, |level, it| image.require_level(level, it))?;
+        let Retention { ms, bytes } = topic.settings.with(&changes).retention();
+        let current = topic.settings.retention();
+        if (ms, bytes) == (current.ms, current.bytes) {
+            return Ok(JobsAtRisk::default());
+        }
+        let partitions = (0..topic.partition_count()).map(|number| {
+            (
+                TopicPartition::new(name.clone(), PartitionId(number)),
+                Removal::Retention { ms, bytes },
+            )
+        });
+        self.count_at_risk(partitions.collect(), None).await
+    }
+
+    /// Counts the jobs below some offsets, in one queue or in all.
+    #[doc(hidden)]
+    pub async fn at_risk_below(
+        &self,
+        offsets: BTreeMap<TopicPartition, u64>,
+        queue: Option<&str>,
+    ) -> Result<JobsAtRisk, Error> {
+        let removals = offsets.into_iter().map(|(at, end)| (at, Removal::Below(end)));
+        self.count_at_risk(removals.collect(), queue).await
+    }
+
+    /// Returns the next delivery time of each queue that has one, by the name of the queue.
+    #[doc(hidden)]
+    pub async fn next_due_times(&self, queue: Option<&str>) -> BTreeMap<String, i64> {
+        let call = GetSchedules { queue: queue.map(str::to_owned), counts_risks: false };
+        let mut times = BTreeMap::new();
+        for ScheduleStatus { queue, next_due_ms, .. } in self.gather_schedules(call).await {
+            let time = times.entry(queue).or_insert(next_due_ms);
+            *time = next_due_ms.min(*time);
+        }
+        times
+    }
+
+    /// Returns a warning for each queue and topic in which retention is about to remove jobs.
+    #[doc(hidden)]
+    pub async fn schedule_warnings(&self) -> Vec<String> {
+        let mut totals: BTreeMap<(String, String), u64> = BTreeMap::new();
+        for status in self.gather_schedules(GetSchedules { queue: None, counts_risks: true }).await
+        {
+            *totals.entry((status.queue, status.topic)).or_default() += status.at_risk;
+        }
+        let warning = |((queue, topic), jobs)| {
+            format!(
+                "the retention of topic {topic} may remove {jobs} of the scheduled jobs of queue {queue} before their time; raise its retention.ms or retention.bytes"
+            )
+        };
+        totals.into_iter().filter(|(_, jobs)| *jobs > 0).map(warning).collect()
+    }
+
+    async fn gather_schedules(&self, call: GetSchedules) -> Vec<ScheduleStatus> {
+        let image = self.router.image();
+        if !image.has_level(JOB_CONTROL_LEVEL) || image.queues().next().is_none() {
+            return Vec::new();
+        }
+        let deadline = Instant::now() + STATUS_TIMEOUT + REPLY_TIME;
+        let calls: Vec<_> =
+            image.brokers().map(|it| self.call_broker(it.id, call.clone(), deadline)).collect();
+        join_all(calls).await.into_iter().flatten().flatten().collect()
+    }
+
+    async fn count_at_risk(
+        &self,
+        removals: Vec<(TopicPartition, Removal)>,
+        only: Option<&str>,
+    ) -> Result<JobsAtRisk, Error> {
+        let image = self.router.image();
+        only.map(|name| image.queue(name)).transpose()?;
+        let mut calls = Vec::new();
+        for (at, removal) in removals {
+            let target = self.router.partition(&at.topic, at.partition)?;
+            let topic = image.topic(&at.topic)?.id;
+            for queue in image.queues().filter(|queue| queue.topics.contains_key(&topic)) {
+                if image.has_level(JOB_CONTROL_LEVEL) && only.is_none_or(|it| it == queue.name) {
+                    calls
+                        .push((target.clone(), CountAtRisk { queue: queue.name.clone(), removal }));
+                }
+            }
+        }
+        let deadline = Instant::now() + COUNT_TIMEOUT;
+        let counts = stream::iter(calls).map(|(target, call): (Target, CountAtRisk)| async move {
+            let count = Box::pin(self.router.route(self, &target, call, deadline)).await;
+            count.unwrap_or_else(|_| counted(0, false))
+        });
+        let counts: Vec<_> = counts.buffer_unordered(CALLS_IN_FLIGHT_MAX).collect().await;
+        Ok(counts.into_iter().sum())
+    }
+
+    /// Counts the jobs in one partition that are not due yet and are removed before they are.
+    async fn count_removed(
+        &self,
+        leader: &QueueLeader,
+        removals: &Removals,
+        includes_unread: bool,
+        deadline: Instant,
+    ) -> JobsAtRisk {
+        let now_ms = leader.wall_ms();
+        let endangered = |(offsets, last_due_ms): (Range<u64>, i64)| {
+            let end = offsets.end.min(removals.end_before(last_due_ms));
+            (last_due_ms > now_ms).then_some(offsets.start..end)
+        };
+        let ranges = leader.update(|dispatcher, end| {
+            let latest_ms = now_ms.saturating_add_unsigned(SCHEDULE_MS_MAX);
+            let unread = includes_unread.then(|| (dispatcher.unread(end).offsets, latest_ms));
+            dispatcher.scheduled_ranges().chain(unread).filter_map(endangered).collect()
+        });
+        let mut jobs = 0;
+        let visited = self.visit_jobs(leader, ranges, deadline, |dispatcher, job| {
+            let is_removed = job.slot.due_ms > now_ms.max(removals.time_of(job.slot.offset));
+            jobs += u64::from(is_removed && dispatcher.is_waiting(job.slot));
+        });
+        let is_complete = matches!(timeout_at(deadline, visited).await, Ok(Ok(())));
+        counted(jobs, is_complete)
+    }
+
+    /// Returns the status of a leader's schedule, unless it is empty.
+    async fn schedule_status(
+        &self,
+        leader: &QueueLeader,
+        counts_risks: bool,
+        deadline: Instant,
+    ) -> Option<ScheduleStatus> {
+        let next_due_ms = leader.update(|dispatcher, _| dispatcher.next_due_ms())?;
+        let Retention { ms, bytes } =
+            self.router.image().topic(&leader.partition.topic).ok()?.settings.retention();
+        let early = Retention { ms, bytes: bytes.map(|limit| limit / 100 * WARNING_PERCENT) };
+        let mut at_risk = 0;
+        if counts_risks && let Ok(removals) = removals_of(leader, early).await {
+            at_risk = self.count_removed(leader, &removals, false, deadline).await.jobs;
+        }
+        let (queue, topic) = (leader.queue_name.clone(), leader.partition.topic.to_string());
+        Some(ScheduleStatus { queue, topic, next_due_ms, at_risk })
+    }
+}
+
+impl Serve<CountAtRisk> for Queues {
+    async fn serve(
+        &self,
+        target: &Target,
+        call: CountAtRisk,
+        deadline: Instant,
+    ) -> Result<JobsAtRisk, NotServed> {
+        let leader = self.current_leader(&call.queue, target)?;
+        let removals = match call.removal {
+            Removal::Below(end) => Removals::below(end),
+            Removal::Retention { ms, bytes } => {
+                removals_of(&leader, Retention { ms, bytes }).await?
+            }
+        };
+        Ok(self.count_removed(&leader, &removals, true, deadline - REPLY_TIME).await)
+    }
+}
+
+impl Serve<GetSchedules> for Queues {
+    async fn serve(
+        &self,
+        _: &Target,
+        call: GetSchedules,
+        _: Instant,
+    ) -> Result<Vec<ScheduleStatus>, NotServed> {
+        let image = self.router.image();
+        let queues = image.queues().filter(|it| call.queue.as_ref().is_none_or(|q| *q == it.name));
+        let leaders: Vec<_> = queues.flat_map(|queue| self.local_leaders(queue)).collect();
+        let deadline = Instant::now() + STATUS_TIMEOUT;
+        let mut statuses = Vec::new();
+        for leader in leaders {
+            let status = Box::pin(self.schedule_status(&leader, call.counts_risks, deadline));
+            statuses.extend(status.await);
+        }
+        Ok(statuses)
+    }
+}
+
+fn counted(jobs: u64, is_complete: bool) -> JobsAtRisk {
+    let mut count = JobsAtRisk::default();
+    count.jobs = jobs;
+    count.is_complete = is_complete;
+    count
+}
+
+/// Returns when `retention` removes the records of a leader's partition, including the evicted
+/// ones.
+async fn removals_of(leader: &QueueLeader, retention: Retention) -> Result<Removals, Error> {
+    let watermark = leader.replica.watermark();
+    let log = leader.replica.log().clone();
+    let local_start = log.first_offset().get();
+    let ends = blocking(move || log.record_ends()).await;
+    let failed = |reason: &dyn std::fmt::Display| {
+        Error::new(ErrorKind::PartitionBroken, format!("{}: {reason}", leader.target.name))
+    };
+    let (sealed, active) = ends.map_err(|it| failed(&it))?.map_err(|it| failed(&it))?;
+    let (sealed, active) = leader.log.tier().snapshot().extent_with(local_start, &sealed, active);
+    let (log_start, high_watermark) = (watermark.log_start, watermark.high_watermark);
+    Ok(retention.removals(Extent { sealed: &sealed, active, log_start, high_watermark }))
+}

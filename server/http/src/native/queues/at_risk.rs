@@ -1,0 +1,82 @@
+//! `POST /v1/topics/{topic}/scheduled/at-risk`: the scheduled jobs that a change would remove.
+
+use crate::auth::RequestPrincipal;
+use crate::codec::strict_json::SettingText;
+use crate::extract::TopicPath;
+use crate::extract::document::JsonBody;
+use crate::native::topic::settings_as_strings;
+use crate::response::as_body_error;
+use crate::state::HttpState;
+use axum::Json;
+use axum::extract::State;
+use protocol::api::JobsAtRisk;
+use protocol::{PartitionId, TopicPartition};
+use serde::Deserialize;
+use server_core::error::{Error, ErrorKind};
+use server_core::security::ResourceKind;
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// A change to a topic. It has exactly one of `config` and `before`.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PlannedRemoval {
+    /// The changes to the topic's settings.
+    #[schema(value_type = Option<BTreeMap<String, Option<String>>>)]
+    config: Option<BTreeMap<String, Option<SettingText>>>,
+    /// The offsets of a trim, or those of a reset of `queue`.
+    before: Option<Vec<FirstKept>>,
+    /// Count only the jobs of this queue. It goes with `before`.
+    queue: Option<String>,
+}
+
+/// The first offset that a partition keeps.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct FirstKept {
+    /// The number of the partition.
+    partition: u32,
+    /// The offset.
+    offset: u64,
+}
+
+/// Counts the scheduled jobs that a change would remove before their delivery time.
+///
+/// Changes nothing. The count is 0 below feature level 6.
+#[utoipa::path(
+    post, path = "/v1/topics/{topic}/scheduled/at-risk", tag = "queues", params(TopicPath),
+    request_body = PlannedRemoval,
+    responses((status = 200, description = "The number of jobs", body = JobsAtRisk))
+)]
+pub(super) async fn count(
+    State(state): State<HttpState>,
+    principal: RequestPrincipal,
+    TopicPath(topic): TopicPath,
+    JsonBody(planned): JsonBody<PlannedRemoval>,
+) -> Result<Json<JobsAtRisk>, Error> {
+    let queues = state.broker.queues();
+    let count = match planned {
+        PlannedRemoval { config: Some(changes), before: None, queue: None } => {
+            let changes = settings_as_strings(changes);
+            queues.at_risk_from_settings(&topic, &changes).await.map_err(as_body_error)?
+        }
+        PlannedRemoval { config: None, before: Some(offsets), queue } => {
+            if let Some(name) = queue.as_ref().filter(|it| !principal.sees(ResourceKind::Group, it))
+            {
+                return Err(Error::new(
+                    ErrorKind::UnknownQueue,
+                    format!("no queue named {name:?}"),
+                ));
+            }
+            let place = |it: &FirstKept| {
+                (TopicPartition::new(topic.clone(), PartitionId(it.partition)), it.offset)
+            };
+            queues.at_risk_below(offsets.iter().map(place).collect(), queue.as_deref()).await?
+        }
+        _ => {
+            let message = "specify exactly one of config and before; queue goes with before";
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+    };
+    Ok(Json(count))
+}

@@ -1,0 +1,33 @@
+//! Warns before a command removes scheduled jobs.
+
+use crate::cli::output::Output;
+use crate::cli::size::pluralize;
+use protocol::api::JobsAtRisk;
+
+/// Prints how many scheduled jobs `change` removes before their time. Returns whether there may be
+/// any.
+pub(crate) fn warn(
+    count: Result<JobsAtRisk, client::Error>,
+    change: &str,
+    output: &Output,
+) -> bool {
+    let count = match count {
+        Ok(count) => count,
+        // An earlier release has no such route, and the change itself reports an invalid request.
+        Err(client::Error::Refused { status: 400..500, .. }) => return false,
+        Err(error) => {
+            output.warn(format!("cannot count the scheduled jobs that {change} removes: {error}"));
+            return true;
+        }
+    };
+    let jobs = pluralize(count.jobs, "scheduled job");
+    match (count.jobs, count.is_complete) {
+        (0, true) => return false,
+        (0, false) => output.warn(format!(
+            "{change} may remove scheduled jobs; some partitions could not be searched in time"
+        )),
+        (_, true) => output.warn(format!("{change} removes {jobs} before delivery")),
+        (_, false) => output.warn(format!("{change} removes at least {jobs} before delivery")),
+    }
+    true
+}

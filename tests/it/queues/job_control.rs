@@ -1,0 +1,208 @@
+//! Listing, cancelling and hastening scheduled jobs, their order, and the warnings before their
+//! loss.
+
+use super::worker::{HOUR_MS, Worker, each, start_with_queue};
+use crate::harness::embedded::{Cluster, eventually};
+use crate::harness::records::now_ms;
+use crate::kafka::{Connection, produce_request};
+use protocol::batch::{Compression, Record, RecordBatch};
+use serde_json::{Value, json};
+
+const HOUR: i64 = HOUR_MS.cast_signed();
+
+/// Produces jobs whose keys are their values.
+async fn schedule(worker: &Worker, jobs: &[(&str, i64)]) {
+    let record =
+        |(key, due_ms): &(&str, i64)| json!({ "key": key, "value": key, "deliver_at": due_ms });
+    let records: Vec<Value> = jobs.iter().map(record).collect();
+    worker.call("POST topics/t/records", json!({ "records": records })).await;
+}
+
+fn at(offsets: &[u64]) -> Value {
+    let place = |offset| json!({ "topic": "t", "partition": 0, "offset": offset });
+    json!({ "jobs": offsets.iter().map(place).collect::<Vec<_>>() })
+}
+
+async fn change(worker: &Worker, action: &str, selection: Value) -> Value {
+    let response = worker.call(&format!("POST queues/q/scheduled/{action}"), selection).await;
+    each(response["results"].as_array().unwrap(), "status")
+}
+
+async fn listed_keys(worker: &Worker, query: &str) -> (Value, Value) {
+    let mut page = worker.call(&format!("GET queues/q/scheduled?{query}"), Value::Null).await;
+    (each(page["jobs"].as_array().unwrap(), "key"), page["next"].take())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_job_stays_cancelled_after_a_restart() {
+    let (mut cluster, worker) = start_with_queue(json!({})).await;
+    let later = now_ms() + HOUR;
+    schedule(&worker, &[("c", later + 2), ("a", later), ("b", later + 1), ("a", later + 3)]).await;
+    schedule(&worker, &[("due", now_ms() - 1)]).await;
+    worker.enqueue(&["plain"]).await;
+    worker.settle("ack", &worker.receive(2).await).await;
+    assert_eq!(worker.describe().await["next_due_at"], later);
+    let (keys, next) = listed_keys(&worker, "max=3").await;
+    assert_eq!(keys, json!(["a", "b", "c"]));
+    let rest = listed_keys(&worker, &format!("from={}", next.as_str().unwrap())).await;
+    assert_eq!(rest, (json!(["a"]), Value::Null));
+
+    assert_eq!(change(&worker, "cancel", json!({ "key": "a" })).await, json!(vec!["cancelled"; 2]));
+    assert_eq!(change(&worker, "cancel", json!({ "key_base64": "YQ==" })).await, json!([]));
+    assert_eq!(change(&worker, "run", at(&[0, 1])).await, json!(["ready", "cancelled"]));
+    assert_eq!(worker.describe().await["next_due_at"], later + 1);
+
+    cluster.stop_node(0).await;
+    cluster.start_node(0).await;
+    cluster.wait_until_ready().await;
+    let worker = Worker(cluster.client(0));
+    assert_eq!(worker.receive(1).await[0]["value"], "c");
+    assert_eq!(listed_keys(&worker, "").await.0, json!(["b"]));
+    assert_eq!(
+        change(&worker, "cancel", at(&[0, 1, 2, 4, 5, 6])).await,
+        json!(["too_late", "cancelled", "cancelled", "too_late", "not_scheduled", "not_found"])
+    );
+    let view = worker.wait_for_counts(json!({ "ready": 0, "locked": 1, "delayed": 0 })).await;
+    assert_eq!(view["next_due_at"], Value::Null);
+
+    let line = "POST queues/q/scheduled/cancel";
+    worker.assert_rejected(line, json!({}), "exactly one").await;
+    worker.assert_rejected(line, json!({ "key": "a", "topic": "dead" }), "does not read").await;
+    worker.assert_rejected(line, at(&[0; 1001]), "1000").await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_behind_a_backlog_can_be_changed() {
+    let (cluster, worker) = start_with_queue(json!({ "locks_max": 10_000 })).await;
+    worker.enqueue(&vec!["backlog"; 13_000]).await;
+    schedule(&worker, &[("cancelled", now_ms()), ("hastened", now_ms() + HOUR)]).await;
+    assert_eq!(listed_keys(&worker, "").await.0, json!(["cancelled", "hastened"]));
+    assert_eq!(change(&worker, "cancel", json!({ "key": "cancelled" })).await[0], "cancelled");
+    assert_eq!(change(&worker, "run", json!({ "key": "hastened" })).await[0], "ready");
+    worker.wait_for_counts(json!({ "ready": 13_001 })).await;
+    for _ in 0..13 {
+        worker.settle("ack", &worker.receive(1000).await).await;
+    }
+    assert_eq!(worker.receive(1).await[0]["value"], "hastened");
+    worker.assert_nothing_to_receive().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_worker_gets_the_jobs_of_a_key_in_the_order_of_their_times() {
+    let (cluster, worker) = start_with_queue(json!({ "order_by_key": true })).await;
+    let start = now_ms() - HOUR;
+    let job = |value: u8, written: i64, due: Option<i64>| {
+        let due_ms = due.map(|due| start + due);
+        json!({ "key": "k", "value": value.to_string(), "timestamp": start + written, "deliver_at": due_ms })
+    };
+    let records = [job(4, 0, Some(40)), job(1, 0, Some(10)), job(3, 0, Some(30)), job(2, 20, None)];
+    worker.call("POST topics/t/records", json!({ "records": records })).await;
+    for expected in ["1", "2", "3", "4"] {
+        let records = worker.receive(1).await;
+        assert_eq!(records[0]["value"], expected);
+        worker.assert_nothing_to_receive().await;
+        worker.settle("ack", &records).await;
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jobs_that_are_due_in_any_order_cost_few_reads() {
+    const JOBS: i64 = 4000;
+    let (cluster, worker) =
+        start_with_queue(json!({ "order_by_key": true, "locks_max": 10_000 })).await;
+    let start = now_ms() - HOUR;
+    let job = |number: i64| {
+        Record { timestamp: start, ..Record::default() }
+            .deliver_at(start + 1 + number * 7919 % JOBS)
+    };
+    let mut connection = Connection::to_node(&cluster, 0).await;
+    let mut stored_bytes = 0;
+    for first in (0..JOBS).step_by(1000) {
+        let records: Vec<Record> = (first..first + 1000).map(job).collect();
+        let batch = RecordBatch::build(&records, Compression::Zstd).into_bytes();
+        stored_bytes += batch.len();
+        let mut request = produce_request("t", &["replaced"]);
+        request.topic_data[0].partition_data[0].records = Some(batch);
+        assert_eq!(
+            connection.call(9, &request).await.responses[0].partition_responses[0].error_code,
+            0
+        );
+    }
+    assert_eq!(worker.receive(JOBS.try_into().unwrap()).await.len(), 4000);
+    let metrics = worker.0.metrics().await;
+    let fetched = metrics
+        .lines()
+        .find(|line| line.starts_with("ottla_topic_fetched_bytes_total{topic=\"t\""));
+    let read_bytes: usize = fetched.unwrap().rsplit(' ').next().unwrap().parse().unwrap();
+    assert!(read_bytes < 20 * stored_bytes, "{read_bytes} bytes were read for {stored_bytes}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_that_removes_scheduled_jobs_says_how_many() {
+    let (cluster, worker) = start_with_queue(json!({})).await;
+    let now = now_ms();
+    let jobs =
+        [("a", now + 5 * HOUR), ("b", now + HOUR), ("c", now + 3 * HOUR), ("d", now + 4 * HOUR)];
+    schedule(&worker, &jobs).await;
+    change(&worker, "cancel", json!({ "key": "d" })).await;
+    assert_eq!(worker.describe().await["scheduled"], 3);
+    let count = |jobs: u64| json!({ "jobs": jobs, "is_complete": true });
+    let warnings = async || worker.0.json("/v1/cluster/health").await["warnings"].to_string();
+    assert!(!warnings().await.contains("scheduled"));
+
+    let two_hours = json!({ "retention.ms": (2 * HOUR).to_string() });
+    let preview = "POST topics/t/scheduled/at-risk";
+    assert_eq!(worker.call(preview, json!({ "config": two_hours })).await, count(2));
+    let below_two = json!({ "before": [{ "partition": 0, "offset": 2 }] });
+    assert_eq!(worker.call(preview, below_two).await, count(2));
+    assert_eq!(worker.call("PATCH topics/t/config", two_hours).await["scheduled_lost"], count(2));
+    assert!(warnings().await.contains("may remove 2 of the scheduled jobs of queue q"));
+    let restored = worker.call("PATCH topics/t/config", json!({ "retention.ms": null })).await;
+    assert_eq!(restored.get("scheduled_lost"), None);
+
+    let trimmed = worker.call("POST topics/t/partitions/0/trim", json!({ "offset": 1 })).await;
+    assert_eq!(trimmed["scheduled_lost"], count(1));
+    let reset = worker.call("POST queues/q/reset", json!({ "to": "latest" })).await;
+    assert_eq!(reset["scheduled_lost"], count(2));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_warns_before_a_size_limit_reaches_a_job() {
+    let cluster = Cluster::start_with(1, |config| config.segment_bytes = 65_536).await;
+    let worker = Worker(cluster.client(0));
+    worker.create(json!({})).await;
+    worker.call("PATCH topics/t/config", json!({ "retention.bytes": "1000000" })).await;
+    schedule(&worker, &[("a", now_ms() + HOUR)]).await;
+    worker.describe().await;
+    let warns = async || {
+        worker.0.json("/v1/cluster/health").await["warnings"]
+            .to_string()
+            .contains("may remove 1 of")
+    };
+    let fill = async |records: usize| {
+        for _ in 0..records {
+            worker.enqueue(&[&"x".repeat(50_000)]).await;
+        }
+    };
+    fill(12).await;
+    assert!(!warns().await);
+    fill(7).await;
+    eventually("health warns", async || warns().await.then_some(())).await;
+    assert_eq!(listed_keys(&worker, "").await.0, json!(["a"]));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_jobs_wait_for_their_feature_level() {
+    let cluster = Cluster::start_with(1, |config| config.feature_level = 5).await;
+    let worker = Worker(cluster.client(0));
+    worker.create(json!({})).await;
+    schedule(&worker, &[("a", now_ms() + HOUR)]).await;
+    worker.assert_rejected("POST queues/q/scheduled/cancel", at(&[0]), "feature level 6").await;
+    cluster.stop().await;
+}
