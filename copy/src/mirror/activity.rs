@@ -78,8 +78,8 @@ impl Snapshot {
         }
         let message = format!("the source is still in use\n{}", lines.join("\n"));
         Err(Error::new(ErrorKind::Conflict, message).hint(
-            "stop these clients, or leave them out with --exclude-topics and --exclude-groups; after a \
-             crash, members and transactions remain until they time out",
+            "stop these clients; only those that stay on Kafka belong in --exclude-topics and \
+             --exclude-groups. After a crash, members and transactions remain until they time out",
         ))
     }
 

@@ -2,14 +2,15 @@
 
 use super::engine::{Mirror, Mode, TargetView};
 use super::losses::{Account, LossKind};
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState, ClusterWideStatePlan};
 use crate::transfer::offsets::{self, CommittedPosition, GroupPartitionKey, Offsets};
 use protocol::api::RefusedGroup;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-const EXCLUSION_HINT: &str = "to go on without a group, pass --exclude-groups";
+const EXCLUSION_HINT: &str =
+    "to go on without a group, pass --exclude-groups NAME; '' is the empty name";
 
 /// Maps the id of each source topic to the id and the end offsets of its copy.
 pub(super) type CopiedEnds = BTreeMap<Uuid, (Uuid, Vec<u64>)>;
@@ -73,7 +74,12 @@ pub(super) async fn sync_offsets(
 
 /// Fails if the target has rejected a group for another reason than its members.
 pub(super) fn check_rejected(rejected: &[RefusedGroup]) -> Result<(), Error> {
-    offsets::check_rejected(rejected).map_err(|failure| failure.hint(EXCLUSION_HINT))
+    offsets::check_rejected(rejected).map_err(|failure| {
+        // An invalid group is a precondition that the user can meet, like the others of a cutover.
+        let kind =
+            if failure.kind == ErrorKind::Other { ErrorKind::Conflict } else { failure.kind };
+        Error::new(kind, failure.message).hint(EXCLUSION_HINT)
+    })
 }
 
 /// Plans the cluster-wide state selected by `--include`. Returns the plan and the source's current
