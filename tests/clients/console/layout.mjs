@@ -24,6 +24,7 @@ const TABLES = [
     ['queues', 'Queues'],
     [`queues/${QUEUE}`, 'Partitions of the queue'],
     [`queues/${QUEUE}`, 'Dead records'],
+    [`queues/${QUEUE}`, 'Scheduled jobs'],
     [`topics/${TOPIC}/consumers`, 'Queues'],
     ['transactions', 'Transactional ids'],
     [`topics/${TOPIC}/partitions`, 'Blocked partitions'],
@@ -65,7 +66,8 @@ export async function layout(browser, ottla, inspect) {
     try {
         for (const topic of [TOPIC, 'short']) await api(`${base}/v1/topics/${topic}`, 'PUT', { partitions: 1 });
         await api(`${base}/v1/queues/${QUEUE}`, 'PUT', { topics: [TOPIC], lock_ms: 90_000 });
-        await api(`${base}/v1/topics/${TOPIC}/records`, 'POST', { records: [{ value: 'dead' }, { value: 'ready' }] });
+        const job = { key: longName('key'), value: 'scheduled', deliver_at: Date.now() + 86_400_000 };
+        await api(`${base}/v1/topics/${TOPIC}/records`, 'POST', { records: [{ value: 'dead' }, { value: 'ready' }, job] });
         const [{ receipt }] = (await api(`${base}/v1/queues/${QUEUE}/receive`, 'POST', { wait_ms: 30_000 })).records;
         await api(`${base}/v1/queues/${QUEUE}/reject`, 'POST', { receipts: [receipt], reason: longName('reason') });
         const names = { member_id: longName('member'), client_id: longName('client'), instance_id: longName('instance') };

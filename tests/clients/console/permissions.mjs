@@ -9,7 +9,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     const page = await browser.open({ ignoreHTTPSErrors: true });
     const asAdmin = async (method, path, data) => {
         const headers = { authorization: `Basic ${btoa(`admin:${adminPassword}`)}` };
-        const response = await page.request.fetch(`${base}/v1/${path}`, { method, headers, data });
+        const response = await page.request.fetch(new URL(path, `${base}/v1/`).href, { method, headers, data });
         const text = await response.text();
         assert(response.ok(), text);
         return text === '' ? null : JSON.parse(text);
@@ -19,6 +19,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     await asAdmin('PUT', 'queues/invoices', { topics: ['orders-eu'] });
     const [{ receipt }] = (await asAdmin('POST', 'queues/invoices/receive', { wait_ms: 30_000 })).records;
     await asAdmin('POST', 'queues/invoices/reject', { receipts: [receipt], reason: 'no address' });
+    await asAdmin('POST', 'topics/orders-eu/records', { records: [{ value: 'a job', deliver_at: Date.now() + 86_400_000 }] });
     await asAdmin('PUT', 'users/reader', { password: PASSWORD });
     const acl = { principal: 'User:reader', host: '*', permission: 'allow', resource: 'topic', name: 'orders-', is_prefix: true };
     await asAdmin('POST', 'acls', { add: [{ ...acl, operation: 'read' }] });
@@ -26,7 +27,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     const denied = [];
     page.on('response', (response) => response.status() === 403 && denied.push(response.url()));
     const expectOnlyReading = async (place) => {
-        const changes = page.getByRole('button', { name: /New|Delete|Produce|Drain|Decommission|Change|Balance|Redrive/ });
+        const changes = page.getByRole('button', { name: /New|Delete|Produce|Drain|Decommission|Change|Balance|Redrive|Compatibility|Cancel|Run/ });
         assert.deepEqual(await changes.allInnerTexts(), [], `${place} offers changes`);
         assert.deepEqual(await page.locator('.bad').allInnerTexts(), [], `${place} shows errors`);
     };
@@ -41,7 +42,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     await expectOnlyReading('the start page');
 
     await page.getByRole('link', { name: 'orders-eu' }).click();
-    await page.getByRole('button', { name: /^Record 0/ }).click();
+    await page.getByRole('button', { name: /^Record 0/ }).first().click();
     await page.getByRole('button', { name: 'Download record' }).waitFor();
     assert.deepEqual(await links('Topic sections'), ['Records', 'Partitions']);
     await expectOnlyReading('the topic');
@@ -64,16 +65,48 @@ export async function restrictedUser(browser, base, adminPassword) {
     await page.goto(`${base}/#/topics/orders-eu/consumers`);
     await page.getByRole('region', { name: 'Queues' }).getByRole('link', { name: 'invoices' }).click();
     await page.getByText('Listing the dead records requires Read').waitFor();
+    await page.getByText('Listing the scheduled jobs requires Read').waitFor();
     await expectOnlyReading('the queue');
     await asAdmin('POST', 'acls', { add: [{ ...queueAcl, operation: 'read' }] });
     await page.reload();
     await page.getByRole('row', { name: /rejected: no address/ }).waitFor();
+    await page.getByRole('button', { name: /^Cancel orders-eu/ }).waitFor();
+
+    const button = (name) => page.getByRole('button', { name, exact: true });
+    await asAdmin('POST', '/subjects/orders-eu-value/versions', { schema: '"string"' });
+    await page.goto(`${base}/#/schemas/orders-eu-value`);
+    await button('Check a schema …').click();
+    await button('Check').click();
+    await page.getByText('The schema is compatible.').waitFor();
+    assert.equal(await button('Register').count(), 0);
+    await button('Cancel').click();
+    await expectOnlyReading('the subject');
     assert.deepEqual(denied, []);
+
+    // The queue now has a topic that the user may not read.
+    await asAdmin('PATCH', 'queues/invoices', { add_topics: ['salaries'] });
+    await page.goto(`${base}/#/queues/invoices`);
+    await page.getByText(/^The scheduled jobs cannot be listed: .*not allowed/).waitFor();
+    assert.equal(await page.getByRole('button', { name: /^Cancel/ }).count(), 0);
 
     await asAdmin('POST', 'acls', { add: [{ ...acl, operation: 'write' }] });
     await page.goto(`${base}/#/topics/orders-eu`);
     await page.getByRole('button', { name: 'Produce' }).waitFor();
     assert.equal(await page.getByRole('button', { name: 'Delete' }).count(), 0);
+
+    await page.goto(`${base}/#/schemas/orders-eu-value`);
+    await button('New version …').waitFor();
+    assert.equal(await page.getByRole('button', { name: /Delete|Compatibility/ }).count(), 0);
+    await page.goto(`${base}/#/schemas`);
+    await button('New subject').click();
+    await page.getByLabel('Schema', { exact: true }).fill('"string"');
+    await page.getByLabel('Subject', { exact: true }).fill('salaries-value');
+    await page.getByText('Registering requires Write on the topic salaries.').waitFor();
+    assert(await button('Register').isDisabled());
+    await asAdmin('POST', 'acls', { add: [{ ...acl, operation: 'alter' }] });
+    await page.getByLabel('Subject', { exact: true }).fill('orders-eu-key');
+    await button('Register').click();
+    await button('Delete subject …').waitFor();
     await page.context().close();
     console.log('console: restricted user (is offered only what the ACLs allow)');
 }

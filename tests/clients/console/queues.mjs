@@ -144,7 +144,7 @@ async function deadRecords(page, base, inspect) {
 /** Removes the fields that a node below feature level 4 does not know from its responses.
  * @param {Page} page @param {string} base */
 async function olderNode(page, base) {
-    const isNewer = (/** @type {string} */ field) => ['oldest_ready_age_ms', 'scheduled', 'delay_ms'].includes(field);
+    const isNewer = (/** @type {string} */ field) => ['oldest_ready_age_ms', 'scheduled', 'delay_ms', 'next_due_at'].includes(field);
     await page.route(/\/v1\/queues(\/\w+)?$/, async (route) => {
         const body = JSON.stringify(await api(route.request().url()), (field, value) => (isNewer(field) ? undefined : value));
         await route.fulfill({ contentType: 'application/json', body });

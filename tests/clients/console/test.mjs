@@ -11,11 +11,13 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { api, browse, cluster, PATIENCE } from './browser.mjs';
 import { failedBroker, fullDisk, lostQuorum, memberIdentities, steadyRates } from './health.mjs';
+import { scheduledJobs } from './jobs.mjs';
 import { layout } from './layout.mjs';
 import { restrictedUser } from './permissions.mjs';
 import { queues } from './queues.mjs';
 import { recordTools } from './records.mjs';
 import { renderer } from './renderer.mjs';
+import { schemaChanges } from './schema-changes.mjs';
 import { decodedRecords } from './schemas.mjs';
 import { HOSTILE, seed, traffic } from './seed.mjs';
 import { subjects } from './subjects.mjs';
@@ -92,7 +94,9 @@ try {
     await fullDisk(browser, positionals[0]);
     await decodedRecords(browser, positionals[0]);
     await subjects(browser, positionals[0], accessible);
+    await schemaChanges(browser, positionals[0], accessible);
     await queues(browser, positionals[0], accessible);
+    await scheduledJobs(browser, positionals[0], accessible);
     await transactions(browser, positionals[0], accessible);
     await layout(browser, positionals[0], accessible);
 } finally {

@@ -62,11 +62,13 @@ macro_rules! files {
 }
 
 const SOURCES: &[(&str, &[u8])] = files! {
-    "activity.js" "api.js" "chart.js" "diff.js" "events.js" "export.js" "format.js" "health.js" "html.js" "icon.svg" "json.js" "live.js"
-    "main.js" "parts.js" "permissions.js" "queues.js" "route.js" "style.css" "table.js" "value.js"
+    "activity.js" "api.js" "chart.js" "delivery-time.js" "diff.js" "events.js" "export.js" "format.js" "health.js" "html.js" "icon.svg"
+    "json.js" "live.js" "main.js" "parts.js" "permissions.js" "queues.js" "route.js" "style.css" "subjects.js" "table.js" "value.js"
     "pages/api.js" "pages/brokers.js" "pages/dead-records.js" "pages/gaps.js" "pages/group.js" "pages/groups.js"
-    "pages/held-back.js" "pages/moves.js" "pages/overview.js" "pages/schema-text.js" "pages/schemas.js" "pages/subject.js"
-    "pages/produce.js" "pages/queues.js" "pages/record-list.js" "pages/records.js" "pages/search.js" "pages/security.js" "pages/settings.js"
+    "pages/held-back.js" "pages/job-change.js" "pages/jobs-at-risk.js" "pages/moves.js" "pages/overview.js"
+    "pages/produce.js" "pages/produce-field.js" "pages/queue-charts.js" "pages/queues.js" "pages/record-list.js" "pages/records.js"
+    "pages/scheduled-jobs.js" "pages/schema-editor.js" "pages/schema-text.js" "pages/schemas.js" "pages/search.js"
+    "pages/security.js" "pages/settings.js" "pages/subject.js" "pages/subject-changes.js"
     "pages/tail.js" "pages/timeline.js" "pages/topic.js" "pages/topic-queues.js" "pages/topic-tiering.js" "pages/topics.js"
     "pages/transactions.js" "pages/window.js"
     "renderer/dom.js" "renderer/hooks.js" "renderer/template.js" "renderer/tree.js"

@@ -12,6 +12,14 @@ export function parse(text) {
     return JSON.parse(text, /** @type {any} */ (reviver));
 }
 
+/** Reads JSON that is only written again. Its numbers keep their form, such as `1.0`, where the browser tells it.
+ * @param {string} text @returns {unknown} */
+export function parseVerbatim(text) {
+    const reviver = (/** @type {string} */ _key, /** @type {unknown} */ value, /** @type {any} */ context) =>
+        typeof value === 'number' && context?.source !== undefined ? /** @type {any} */ (JSON).rawJSON(context.source) : value;
+    return JSON.parse(text, /** @type {any} */ (reviver));
+}
+
 /** Writes JSON in which the integers of `parse` keep all their digits.
  * @param {unknown} value @param {number} [indent] */
 export function stringify(value, indent) {

@@ -54,11 +54,11 @@ export function Dialog({ title, close, children }) {
 }
 
 /** A dialog whose button does something; what goes wrong is told in it. It closes once that is done, unless there is
- * something to say about it.
+ * something to say about it: if `run` returns a text, even an empty one, it stays open.
  * @param {{ title: string, action: string, run: () => Promise<string | void>, close: () => void, danger?: boolean,
- *     name?: string, disabled?: boolean, children?: Child }} props
- *     With a `name` the button waits until that has been typed. */
-export function Action({ title, action, run, close, danger = false, name, disabled = false, children }) {
+ *     name?: string, dismiss?: string, disabled?: boolean, children?: Child }} props
+ *     With a `name` the button waits until that has been typed. `dismiss` labels the button that closes the dialog. */
+export function Action({ title, action, run, close, danger = false, name, dismiss = 'Cancel', disabled = false, children }) {
     const [state, setState] = useState({ busy: false, error: /** @type {Error | null} */ (null), said: '' });
     const [typed, setTyped] = useState('');
     const submit = async (/** @type {Event} */ event) => {
@@ -84,7 +84,7 @@ export function Action({ title, action, run, close, danger = false, name, disabl
             <${Failure} error=${state.error} />
             ${state.said !== '' && html`<p class="good" role="status">${state.said}</p>`}
             <div class="end">
-                <button type="button" onClick=${close}>${state.said === '' ? 'Cancel' : 'Close'}</button>
+                <button type="button" onClick=${close}>${state.said === '' ? dismiss : 'Close'}</button>
                 <button class=${danger ? 'danger' : 'main'} disabled=${waits}>${state.busy ? 'Working …' : action}</button>
             </div>
         </form>
@@ -100,7 +100,7 @@ export function Field({ label, value, set, options, rows, ...more }) {
     if (options) {
         // The default has an empty key and comes first, although an object lists its integer keys before all others.
         const all = Object.entries(options).sort(([a], [b]) => Number(b === '') - Number(a === '')).map(
-            ([key, name]) => html`<option value=${key} selected=${key === String(value)}>${name}</option>`,
+            ([key, name]) => html`<option key=${key} value=${key} selected=${key === String(value)}>${name}</option>`,
         );
         field = html`<select onChange=${onInput} ...${more}>${all}</select>`;
     }

@@ -6,12 +6,13 @@ import { html } from './html.js';
 import { useLive } from './live.js';
 import { href } from './route.js';
 
-/** An older node omits `oldest_ready_age_ms`, `scheduled` and `delay_ms`.
+/** An older node omits `oldest_ready_age_ms`, `scheduled`, `delay_ms` and `next_due_at`.
  * @typedef {{ counts: Record<string, number>, unavailable_partitions?: number }} Counted
  * @typedef {{ lock_ms: number, deliveries_max: number, locks_max: number, backoff_ms: number, backoff_max_ms: number,
  *     dead_letter_topic?: string, order_by_key: boolean }} Config
  * @typedef {Counted & { name: string, topics: string[], config: Config, oldest_ready_age_ms?: number | null, scheduled?: number,
- *     delay_ms?: number }} Summary
+ *     delay_ms?: number, next_due_at?: number | null }} Summary
+ * @typedef {{ topic: string, partition: number, offset: number }} Place
  * @typedef {{ queues: Summary[], isLoading: boolean, error: Error | null }} Queues */
 
 const REFRESH_MS = 5000;
@@ -55,3 +56,10 @@ export function oldestReady(of) {
 
 /** @param {{ name: string }} props */
 export const QueueLink = ({ name }) => html`<a href=${href(['queues', name])}><bdi>${name}</bdi></a>`;
+
+/** @param {Place} of @returns {string} */
+export const position = (of) => `${of.topic}-${of.partition} at ${of.offset}`;
+
+/** @param {{ of: Place }} props */
+export const RecordLink = ({ of }) =>
+    html`<a href=${href(['topics', of.topic, 'records'], { from: of.offset, partition: of.partition, limit: 1 })}>${position(of)}</a>`;

@@ -31,7 +31,7 @@ export const FORMAT_NAMES = { avro: 'Avro', protobuf: 'Protobuf', json: 'JSON Sc
 export const toBytes = (text, encoding) => (encoding === 'base64' ? fromBase64(text) : new TextEncoder().encode(text));
 
 /** @param {Schema | undefined} schema */
-const isDecoded = (schema) => schema !== undefined && schema.error === undefined;
+export const isDecoded = (schema) => schema !== undefined && schema.error === undefined;
 
 /** @param {Schema} schema */
 const formatName = ({ format }) => (format && FORMAT_NAMES[format]) ?? format;

@@ -6,7 +6,8 @@ import { ago, count } from '../format.js';
 import { html, useState } from '../html.js';
 import { useLive } from '../live.js';
 import { Action, Empty, Failure } from '../parts.js';
-import { change, href } from '../route.js';
+import { position, RecordLink } from '../queues.js';
+import { change } from '../route.js';
 import { Table } from '../table.js';
 
 /** The last three fields are null for a record that died long ago.
@@ -16,15 +17,9 @@ import { Table } from '../table.js';
 const PAGE_RECORDS = 50;
 const REFRESH_MS = 5000;
 
-/** @param {DeadRecord} of @returns {string} */
-const position = (of) => `${of.topic}-${of.partition} at ${of.offset}`;
-
-/** @param {DeadRecord} of @returns {string} */
-const recordLink = (of) => href(['topics', of.topic, 'records'], { from: of.offset, partition: of.partition, limit: 1 });
-
 /** @type {import('../table.js').Column<DeadRecord>[]} */
 const COLUMNS = [
-    { name: 'Record', of: (it) => html`<a href=${recordLink(it)}>${position(it)}</a>` },
+    { name: 'Record', of: (it) => html`<${RecordLink} of=${it} />` },
     { name: 'Reason', of: (it) => (it.reason === null ? html`<span class="none">not kept</span>` : html`<bdi>${it.reason}</bdi>`) },
     { name: 'Deliveries', number: true, kind: 'optional', of: (it) => count(it.delivery_count) },
     { name: 'Died', kind: 'optional', of: (it) => (it.died_at === null ? '–' : ago(it.died_at)) },

@@ -2,11 +2,10 @@
 /** A dialog that appends a record: a new one, or one that is there once more. */
 
 import { call, path } from '../api.js';
+import { DELIVER_AT, deliveryTime, due } from '../delivery-time.js';
 import { html, useState } from '../html.js';
 import { Action, Field } from '../parts.js';
-
-/** What a field of a record can be. */
-const KINDS = { text: 'Text', base64: 'Base64', none: 'Null' };
+import { useRecordField } from './produce-field.js';
 
 /** @typedef {import('./record-list.js').Record} Record */
 
@@ -26,30 +25,38 @@ function headersOf(text) {
         });
 }
 
-/** @param {string | null} text @param {string} [encoding] */
-const kindOf = (text, encoding) => (text === null ? 'none' : encoding === 'base64' ? 'base64' : 'text');
+/** Formats a time for a `datetime-local` field. It rounds up to a second, so that a copy is not delivered early.
+ * @param {number} ms */
+function localInput(ms) {
+    const at = Math.ceil(ms / 1000) * 1000;
+    return new Date(at - new Date(at).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+}
+
+/** Says that a copy does not inherit the delivery time of its original.
+ * @param {{ at: number, keep: () => void }} props */
+const OriginalTime = ({ at, keep }) =>
+    html`<p class="notice">The original’s delivery time is ${due(at)}. The copy has none, so queues deliver it at once.
+        ${at > Date.now() && html` <button type="button" class="plain" onClick=${keep}>Use the original’s time</button>`}</p>`;
 
 /** @param {{ topic: string, record?: Record, partitions?: number, close: () => void }} props */
 export function Produce({ topic, record, partitions, close }) {
     const [to, setTo] = useState(topic);
     const [partition, setPartition] = useState('');
-    const [key, setKey] = useState(record?.key ?? '');
-    const [keyKind, setKeyKind] = useState(record ? kindOf(record.key, record.key_encoding) : 'text');
-    const [value, setValue] = useState(record?.value ?? '');
-    const [valueKind, setValueKind] = useState(record ? kindOf(record.value, record.value_encoding) : 'text');
-    const before = lines(record?.headers);
+    const key = useRecordField('key', to, record);
+    const value = useRecordField('value', to, record);
+    const originalTime = deliveryTime(record?.headers?.findLast((header) => header.name === DELIVER_AT));
+    const copiedHeaders = (record?.headers ?? []).filter((header) => header.name !== DELIVER_AT);
+    const before = lines(copiedHeaders);
     const [headers, setHeaders] = useState(before);
     const [deliverAt, setDeliverAt] = useState('');
     const run = async () => {
         /** @type {{ [name: string]: unknown }} */
         const made = {
-            key: keyKind === 'none' || (keyKind === 'text' && key === '' && !record) ? null : key,
-            value: valueKind === 'none' ? null : value,
+            ...key.members(),
+            ...value.members(),
             // Bytes that are no text are kept as long as nobody writes there.
-            headers: headers === before ? (record?.headers ?? []) : headersOf(headers),
+            headers: headers === before ? copiedHeaders : headersOf(headers),
         };
-        if (keyKind === 'base64') made.key_encoding = 'base64';
-        if (valueKind === 'base64') made.value_encoding = 'base64';
         if (partition !== '') made.partition = Number(partition);
         if (deliverAt !== '') made.deliver_at = new Date(deliverAt).toISOString();
         const answer = await call('POST', `v1/topics/${path(to)}/records`, { body: { records: [made] } });
@@ -57,19 +64,21 @@ export function Produce({ topic, record, partitions, close }) {
         if (written.message) throw new Error(written.message);
         return `Appended to partition ${written.partition} at offset ${written.offset}.`;
     };
-    return html`<${Action} title=${record ? 'Produce this record again' : 'Produce a record'} action="Produce" run=${run} close=${close}>
+    return html`<${Action} title=${record ? 'Produce this record again' : 'Produce a record'} action="Produce" run=${run} close=${close}
+        disabled=${key.isLoading || value.isLoading}>
         <div class="row">
             <${Field} label="Topic" value=${to} set=${setTo} autocomplete="off" />
             <${Field} label="Partition" type="number" min="0" max=${partitions && partitions - 1} placeholder="by key" value=${partition} set=${setPartition} />
         </div>
         <div class="row">
-            <${Field} label="Key" value=${key} set=${setKey} disabled=${keyKind === 'none'} autocomplete="off" />
-            <${Field} label="Key format" value=${keyKind} set=${setKeyKind} options=${KINDS} />
+            <${Field} label="Key" value=${key.text} set=${key.setText} disabled=${key.format === 'none'} autocomplete="off" />
+            <${Field} label="Key format" value=${key.format} set=${key.setFormat} options=${key.formats} />
         </div>
-        <${Field} label="Value" rows="8" value=${value} set=${setValue} disabled=${valueKind === 'none'} autofocus />
-        <${Field} label="Value format (null deletes the key from a compacted topic)" value=${valueKind} set=${setValueKind} options=${KINDS} />
+        <${Field} label="Value" rows="8" value=${value.text} set=${value.setText} disabled=${value.format === 'none'} autofocus />
+        <${Field} label="Value format (null deletes the key from a compacted topic)" value=${value.format} set=${value.setFormat} options=${value.formats} />
         <${Field} label="Headers (one name: value per line)" rows="2" value=${headers} set=${setHeaders} />
         <${Field} label="Delivery time for queues (local time; empty for at once)" type="datetime-local" step="1" max="9999-12-31T23:59:59"
             value=${deliverAt} set=${setDeliverAt} />
+        ${originalTime !== null && deliverAt === '' && html`<${OriginalTime} at=${originalTime} keep=${() => setDeliverAt(localInput(originalTime))} />`}
     </${Action}>`;
 }

@@ -1,7 +1,8 @@
 // @ts-check
-/** Work queues: the list, and one queue with its partitions and dead records. */
+/** Work queues: the list, and one queue with its partitions, scheduled jobs and dead records. */
 
 import { call, mayWrite, path } from '../api.js';
+import { due } from '../delivery-time.js';
 import { ago, count, duration, plural } from '../format.js';
 import { html, useState } from '../html.js';
 import { useLive } from '../live.js';
@@ -12,6 +13,8 @@ import { change, href } from '../route.js';
 import { Table } from '../table.js';
 import { DeadRecords } from './dead-records.js';
 import { HeldBack } from './held-back.js';
+import { QueueCharts } from './queue-charts.js';
+import { ScheduledJobs } from './scheduled-jobs.js';
 
 /** @typedef {import('../queues.js').Counted} Counted
  * @typedef {import('../queues.js').Summary} Summary
@@ -20,6 +23,8 @@ import { HeldBack } from './held-back.js';
  * @typedef {Summary & { partitions: Partition[] }} Queue */
 
 const REFRESH_MS = 3000;
+/** The wait for the second sample, which gives the first rate. */
+const SECOND_SAMPLE_MS = 1000;
 const STATES = { ready: 'Ready', locked: 'Locked', delayed: 'Delayed', dead: 'Dead' };
 
 /** @param {string} topic */
@@ -92,6 +97,12 @@ function Problems({ of }) {
     return html`${problems.filter(Boolean).map((text) => html`<p class="notice bad">${text}</p>`)}`;
 }
 
+/** @param {Queue} of @returns {string} */
+function nextDue(of) {
+    if (typeof of.next_due_at === 'number') return due(of.next_due_at);
+    return of.scheduled || of.unavailable_partitions ? 'unknown' : '–';
+}
+
 /** @param {{ of: Queue, children: import('../parts.js').Child }} props `children` follow the partitions */
 function Facts({ of, children }) {
     const { config } = of;
@@ -101,6 +112,7 @@ function Facts({ of, children }) {
         ['Oldest ready', oldestReady(of)],
         ['Locked', total('locked')],
         ['Delayed', of.scheduled ? `${total('delayed')}, of which ${amount(of, of.scheduled)} scheduled` : total('delayed')],
+        ['Next due', nextDue(of)],
         ['Dead', total('dead')],
         ['Acknowledged', total('acknowledged_total')],
     ];
@@ -128,10 +140,10 @@ function Facts({ of, children }) {
         ${pairs(settings)}`;
 }
 
-/** @param {{ name: string, deadFrom: string }} props */
-function Detail({ name, deadFrom }) {
+/** @param {{ name: string, query: URLSearchParams }} props */
+function Detail({ name, query }) {
     const url = `v1/queues/${path(name)}`;
-    const live = useLive(url, REFRESH_MS);
+    const live = useLive(url, REFRESH_MS, SECOND_SAMPLE_MS);
     const may = usePermissions({ group: name });
     const [isConfirming, setConfirming] = useState(false);
     /** @type {Queue | null} */
@@ -146,7 +158,14 @@ function Detail({ name, deadFrom }) {
         // A node that does not report `delay_ms` also lacks the route for dead records.
         if (of.delay_ms === undefined) return hasDead && html`<p class="faint">This broker’s version cannot list dead records.</p>`;
         if (!may.group('read')) return hasDead && may.isLoaded && html`<p class="faint">Listing the dead records requires Read on the queue and its topics.</p>`;
-        return html`<${DeadRecords} queue=${name} total=${of.counts.dead} from=${deadFrom} changed=${live.reload} />`;
+        return html`<${DeadRecords} queue=${name} total=${of.counts.dead} from=${query.get('dead') ?? ''} changed=${live.reload} />`;
+    };
+    const scheduledJobs = (/** @type {Queue} */ of) => {
+        const hasJobs = Boolean(of.scheduled || of.next_due_at);
+        // A node that does not report `next_due_at` also lacks the routes for scheduled jobs.
+        if (of.next_due_at === undefined) return hasJobs && html`<p class="faint">This broker’s version cannot list scheduled jobs.</p>`;
+        if (!may.group('read')) return hasJobs && may.isLoaded && html`<p class="faint">Listing the scheduled jobs requires Read on the queue and its topics.</p>`;
+        return html`<${ScheduledJobs} queue=${name} hasJobs=${hasJobs} query=${query} changed=${live.reload} />`;
     };
     return html`
         <div class="head"><a href="#/queues">Queues</a><span aria-hidden="true">/</span><h1><bdi>${name}</bdi></h1>
@@ -155,7 +174,13 @@ function Detail({ name, deadFrom }) {
                 may.group('read') &&
                 html`<div class="end"><button disabled=${!hasDead} onClick=${() => setConfirming(true)}>Redrive …</button></div>`
             }</div>
-        ${queue ? html`<${Failure} error=${live.error} /><${Problems} of=${queue} /><${HeldBack} partitions=${live.data.held_back} /><${Facts} of=${queue}>${deadRecords(queue)}</${Facts}>` : html`<${Empty} live=${live} />`}
+        ${
+            queue
+                ? html`<${Failure} error=${live.error} /><${Problems} of=${queue} /><${HeldBack} partitions=${live.data.held_back} />
+                    <${QueueCharts} queue=${queue} isStale=${live.error !== null} />
+                    <${Facts} of=${queue}>${scheduledJobs(queue)}${deadRecords(queue)}</${Facts}>`
+                : html`<${Empty} live=${live} />`
+        }
         ${
             isConfirming &&
             html`<${Action} title="Redrive the dead records?" action="Redrive" run=${redrive} disabled=${!hasDead}
@@ -168,5 +193,5 @@ function Detail({ name, deadFrom }) {
 export default function Page({ route }) {
     const name = route.parts[1];
     if (name === undefined) return html`<${List} filter=${route.query.get('filter') ?? ''} />`;
-    return html`<${Detail} key=${name} name=${name} deadFrom=${route.query.get('dead') ?? ''} />`;
+    return html`<${Detail} key=${name} name=${name} query=${route.query} />`;
 }

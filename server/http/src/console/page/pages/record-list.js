@@ -1,6 +1,7 @@
 // @ts-check
 /** Records in a table, each of which opens. */
 
+import { deliveryTime, due } from '../delivery-time.js';
 import { CopyButton, DownloadButton, toJsonLines } from '../export.js';
 import { time } from '../format.js';
 import { html, useState } from '../html.js';
@@ -17,12 +18,18 @@ import { Produce } from './produce.js';
 /** @param {Record} record */
 export const keyOf = (record) => `${record.partition}:${record.offset}`;
 
+/** @param {{ header: Header }} props */
+function HeaderValue({ header }) {
+    const at = deliveryTime(header);
+    return html`${at !== null && html`<div>Local time ${due(at)}</div>`}<${Value} name="header" text=${header.value} encoding=${header.encoding} />`;
+}
+
 function Detail({ topic, record, produce }) {
     const headers = (record.headers ?? []).map(
         (
             /** @type {Header} */ header,
         ) => html`<dt><bdi class="mono">${header.name === '' ? html`<span class="none">empty</span>` : header.name}</bdi></dt>
-            <dd><${Value} name="header" text=${header.value} encoding=${header.encoding} /></dd>`,
+            <dd><${HeaderValue} header=${header} /></dd>`,
     );
     const link = href(['topics', topic, 'records'], { from: record.offset, partition: record.partition, limit: 1 });
     const date = new Date(Number(record.timestamp));

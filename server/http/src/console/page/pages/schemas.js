@@ -1,24 +1,35 @@
 // @ts-check
 /** The subjects of the schema registry, and a schema by its id. */
 
-import { get, path } from '../api.js';
+import { get, mayWrite, path } from '../api.js';
 import { count } from '../format.js';
 import { html, useEffect, useMemo, useState } from '../html.js';
 import { useLive } from '../live.js';
 import { Empty, Failure, Filter } from '../parts.js';
+import { usePermissions } from '../permissions.js';
 import { change } from '../route.js';
 import { Table } from '../table.js';
 import { visible } from '../value.js';
+import { SchemaEditor } from './schema-editor.js';
 import { SchemaText, SubjectLink, typeName, VERSION_COLUMNS } from './schema-text.js';
 import Subject from './subject.js';
 
 const REFRESH_MS = 30_000;
-/** The number of subjects on a page. Each costs one request. */
+/** The number of subjects on a page. Each costs one request, or two if it is deleted. */
 const PAGE_SUBJECTS = 15;
 /** How long a page must stay the same before its details are read, so that typing a filter sends no requests. */
 const SETTLE_MS = 150;
 /** The maximum number of versions that are listed for an id. */
 const USES_MAX = 100;
+
+/** @param {string} subject @param {boolean} isDeleted @param {AbortSignal} signal @returns {Promise<any>} */
+async function latestVersion(subject, isDeleted, signal) {
+    const versions = `subjects/${path(subject)}/versions`;
+    if (!isDeleted) return get(`${versions}/latest`, signal);
+    // `latest` never names a deleted version.
+    const numbers = await get(`${versions}?deleted=true`, signal);
+    return get(`${versions}/${numbers.at(-1)}?deleted=true`, signal);
+}
 
 /** Reads the latest version of each subject. A subject whose request fails has none.
  * @param {string[]} subjects @param {boolean} areDeleted @returns {Map<string, any>} */
@@ -26,8 +37,7 @@ function useLatestVersions(subjects, areDeleted) {
     const [versions, setVersions] = useState(new Map());
     useEffect(() => {
         const ended = new AbortController();
-        const read = (/** @type {string} */ subject) =>
-            get(`subjects/${path(subject)}/versions/latest?deleted=${areDeleted}`, ended.signal).catch(() => null);
+        const read = (/** @type {string} */ subject) => latestVersion(subject, areDeleted, ended.signal).catch(() => null);
         const timer = setTimeout(async () => {
             const found = await Promise.all(subjects.map(read));
             if (!ended.signal.aborted) setVersions(new Map(subjects.map((subject, index) => [subject, found[index]])));
@@ -71,6 +81,8 @@ function Subjects({ query }) {
     const areDeleted = query.has('deleted');
     const all = useLive(`subjects?deletedOnly=${areDeleted}`, REFRESH_MS);
     const subjects = useMemo(() => (all.data ?? []).filter((it) => it.toLowerCase().includes(filter.toLowerCase())), [all.data, filter]);
+    const may = usePermissions();
+    const [isAdding, setAdding] = useState(false);
     const none = areDeleted
         ? 'There are no deleted subjects to show.'
         : html`There are no subjects to show. A serializer adds one, and so does <code>ottla schema register</code>.`;
@@ -79,7 +91,9 @@ function Subjects({ query }) {
             <div class="end">
                 <label class="check"><input type="checkbox" checked=${areDeleted}
                     onChange=${() => change({ deleted: areDeleted ? null : 'true', page: null })} />Only deleted</label>
-                <${Filter} label="Filter subjects" value=${filter} set=${(value) => change({ filter: value, page: null })} /></div></div>
+                <${Filter} label="Filter subjects" value=${filter} set=${(value) => change({ filter: value, page: null })} />
+                ${mayWrite && may.anyTopic('write') && html`<button class="main" onClick=${() => setAdding(true)}>New subject</button>`}</div></div>
+        ${isAdding && html`<${SchemaEditor} close=${() => setAdding(false)} changed=${all.reload} />`}
         ${all.data && html`<${Failure} error=${all.error} />`}
         ${
             subjects.length === 0

@@ -7,19 +7,32 @@ import { html, useState } from '../html.js';
 import { Action, Field } from '../parts.js';
 import { useQueues } from '../queues.js';
 import { Table } from '../table.js';
+import { jobsAtRisk, RiskWarning } from './jobs-at-risk.js';
 import { OrderWarning } from './topic-queues.js';
 
 /** @typedef {{ name: string, value: string, default: string, is_default: boolean, documentation: string }} Setting */
 
-function Change({ url, setting, close, changed }) {
+/** @param {{ url: string, topic?: string, setting: Setting, close: () => void, changed: () => void }} props */
+function Change({ url, topic, setting, close, changed }) {
     const [value, setValue] = useState(setting.value);
-    const set = (/** @type {string | null} */ next) => async () => {
-        await call('PATCH', url, { body: { [setting.name]: next } });
+    const [warned, setWarned] = useState(/** @type {{ value: string, risk: import('./jobs-at-risk.js').Risk } | null} */ (null));
+    // A confirmation holds only for the value that was counted.
+    const risk = warned?.value === value ? warned.risk : null;
+    const run = async () => {
+        const body = { [setting.name]: value === setting.default ? null : value };
+        const found = topic === undefined || risk ? null : await jobsAtRisk(topic, body);
+        if (found) {
+            setWarned({ value, risk: found });
+            return '';
+        }
+        await call('PATCH', url, { body });
         changed();
     };
-    return html`<${Action} title=${setting.name} action=${value === setting.default ? 'Reset' : 'Set'} run=${set(value === setting.default ? null : value)} close=${close}>
+    const action = `${value === setting.default ? 'Reset' : 'Set'}${risk ? ' anyway' : ''}`;
+    return html`<${Action} title=${setting.name} action=${action} danger=${risk !== null} name=${risk ? topic : undefined} run=${run} close=${close}>
         <p>${setting.documentation}</p>
         <${Field} label=${`Value (default: ${setting.default === '' ? 'none' : setting.default})`} value=${value} set=${setValue} autofocus autocomplete="off" />
+        ${risk && html`<${RiskWarning} risk=${risk} />`}
     </${Action}>`;
 }
 
@@ -55,8 +68,9 @@ function meaning({ name, value }) {
     return name.includes('bytes') ? size(number) : '';
 }
 
-/** @param {{ settings: Setting[], url: string, mayAlter: boolean, changed: () => void }} props `url` takes the changes */
-export function SettingsTable({ settings, url, mayAlter, changed }) {
+/** @param {{ settings: Setting[], url: string, topic?: string, mayAlter: boolean, changed: () => void }} props
+ *     `url` takes the changes. `topic` is absent for the settings of the cluster. */
+export function SettingsTable({ settings, url, topic, mayAlter, changed }) {
     const [shown, show] = useState(/** @type {Setting | null} */ (null));
     const value = (/** @type {Setting} */ it) =>
         html`<span class="mono">${it.value === '' ? html`<span class="none">empty</span>` : it.value}</span> <span class="faint">${meaning(it)}</span>${it.is_default ? '' : html` <span class="pill warn">set</span>`}`;
@@ -69,7 +83,7 @@ export function SettingsTable({ settings, url, mayAlter, changed }) {
         ...(mayWrite && mayAlter ? [{ name: 'Actions', of: change }] : []),
     ];
     return html`<${Table} label="Settings" columns=${columns} rows=${settings} keyOf=${(it) => it.name} />
-        ${shown && html`<${Change} url=${url} setting=${shown} close=${() => show(null)} changed=${changed} />`}`;
+        ${shown && html`<${Change} url=${url} topic=${topic} setting=${shown} close=${() => show(null)} changed=${changed} />`}`;
 }
 
 export default function Settings({ topic, may, changed }) {
@@ -79,7 +93,7 @@ export default function Settings({ topic, may, changed }) {
         ${
             topic.config.length === 0
                 ? html`<p class="notice">The settings are hidden: they require DescribeConfigs on the topic.</p>`
-                : html`<${SettingsTable} settings=${topic.config} url=${`v1/topics/${path(topic.name)}/config`} mayAlter=${may.topic('alter-configs')} changed=${changed} />`
+                : html`<${SettingsTable} settings=${topic.config} url=${`v1/topics/${path(topic.name)}/config`} topic=${topic.name} mayAlter=${may.topic('alter-configs')} changed=${changed} />`
         }
         ${isSize && html`<${Size} topic=${topic} close=${() => setSize(false)} changed=${changed} />`}`;
 }

@@ -45,7 +45,10 @@ function Loss({ queue, topic }) {
     const dead = parts.reduce((sum, it) => sum + it.counts.dead, 0);
     const place = isShared && detail === null ? `its ${plural(queue.topics.length, 'topic')}` : 'this topic';
     const records = amountOf(detail ?? queue, unfinished, 'unfinished record');
-    return html`<li>Queue <${QueueLink} name=${queue.name} /> has ${records}${dead > 0 && ` and ${plural(dead, 'dead record')}`} in ${place}.</li>`;
+    // The partitions do not count their scheduled jobs separately.
+    const jobs = queue.scheduled ? amountOf(queue, queue.scheduled, 'scheduled job') : null;
+    const scheduled = isShared ? ` It has ${jobs} in its ${plural(queue.topics.length, 'topic')}.` : ` That includes ${jobs}.`;
+    return html`<li>Queue <${QueueLink} name=${queue.name} /> has ${records}${dead > 0 && ` and ${plural(dead, 'dead record')}`} in ${place}.${jobs && scheduled}</li>`;
 }
 
 /** Lists what the deletion of a topic does to queues.

@@ -10,6 +10,7 @@ import { Action, Empty, Failure, Pill, Tabs } from '../parts.js';
 import { Denied, usePermissions } from '../permissions.js';
 import { readersOf, useQueues } from '../queues.js';
 import { go, href } from '../route.js';
+import { useHasSubject } from '../subjects.js';
 import { Table } from '../table.js';
 import { Produce } from './produce.js';
 import Records from './records.js';
@@ -118,11 +119,10 @@ function Delete({ name, records, isRestricted, close }) {
     </${Action}>`;
 }
 
-/** Links to a subject if it exists. A subject sorts before all others that start with its name.
+/** Links to a subject if it exists.
  * @param {{ subject: string, label: string }} props */
 function SchemaLink({ subject, label }) {
-    const first = useLive(`subjects?subjectPrefix=${path(subject)}&limit=1`, 30_000).data?.[0];
-    return first === subject && html`<a class="pill" href=${href(['schemas', subject])}>${label}</a>`;
+    return useHasSubject(subject) && html`<a class="pill" href=${href(['schemas', subject])}>${label}</a>`;
 }
 
 export default function Topic({ name, route, cluster }) {

@@ -1,0 +1,24 @@
+// @ts-check
+/** How the subjects of the schema registry relate to topics. */
+
+import { path } from './api.js';
+import { useLive } from './live.js';
+import { usePermissions } from './permissions.js';
+
+const REFRESH_MS = 30_000;
+
+/** Returns the topic whose ACLs apply to a subject.
+ * @param {string} subject @returns {string} */
+export const topicOf = (subject) => subject.replace(/-(key|value)$/, '') || subject;
+
+/** Loads the user's permissions on a subject, which are those of `topic` in the result.
+ * @param {string} subject */
+export const useSubjectPermissions = (subject) => usePermissions(subject === '' ? undefined : { topic: topicOf(subject) });
+
+/** Returns whether a subject exists, or null until the registry has responded. A failure counts as a missing subject.
+ * @param {string} subject @returns {boolean | null} */
+export function useHasSubject(subject) {
+    // A subject sorts before all others that start with its name.
+    const { data, error } = useLive(`subjects?subjectPrefix=${path(subject)}&limit=1`, REFRESH_MS);
+    return data === null && error === null ? null : data?.[0] === subject;
+}
