@@ -177,7 +177,7 @@ enum Command {
     #[command(subcommand)]
     Backup(commands::backup::BackupCommand),
     /// Continuously copy topics from another cluster, preserving offsets
-    Mirror(commands::mirror::MirrorArgs),
+    Mirror(Box<commands::mirror::MirrorArgs>),
     /// Recover from a permanent loss of quorum
     #[command(subcommand)]
     Recover(commands::recover::RecoverCommand),
@@ -306,7 +306,7 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
             or_interrupt(commands::partition::run(command, client, output)).await
         }
         Command::Backup(command) => Box::pin(commands::backup::run(command, client, output)).await,
-        Command::Mirror(args) => Box::pin(commands::mirror::run(args, client, output)).await,
+        Command::Mirror(args) => Box::pin(commands::mirror::run(*args, client, output)).await,
         Command::Recover(command) => {
             or_interrupt(commands::recover::run(command, client, output)).await
         }

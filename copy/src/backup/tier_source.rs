@@ -102,7 +102,9 @@ impl TierSource<'_> {
             let saved = snapshot.partition(name, number);
             let saved = saved.filter(|_| snapshot.topic_id(name) == Some(topic.id));
             partition.offsets_end = saved.and_then(|it| it.offsets_end);
-            omissions.into_iter().for_each(|it| snapshot.omit(format!("{name}-{number}: {it}")));
+            for omission in omissions {
+                snapshot.omit(format!("{name}-{number}: {omission}"));
+            }
             partitions.push(partition);
         }
         let declared = TopicDeclaration {

@@ -125,7 +125,8 @@ impl<'a> Account<'a> {
     /// Fails with the losses that are not accepted.
     pub(super) fn check(self) -> Result<(), Error> {
         let refused: Vec<Loss> = self.losses.into_iter().filter(|it| !it.is_accepted).collect();
-        let kinds = Vec::from_iter(BTreeSet::from_iter(refused.iter().map(|it| it.kind.name())));
+        let kinds: BTreeSet<_> = refused.iter().map(|it| it.kind.name()).collect();
+        let kinds = Vec::from_iter(kinds);
         let failures =
             refused.into_iter().map(|it| Error::new(ErrorKind::Conflict, it.description));
         let hint = format!("to go on without them, pass --accept-loss {}", kinds.join(","));

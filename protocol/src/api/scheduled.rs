@@ -80,8 +80,8 @@ pub struct JobResult {
 pub struct JobsAtRisk {
     /// Their number. A record counts once for each queue in which it waits.
     pub jobs: u64,
-    /// False if a partition did not respond, or could not read its backlog in time. There may then
-    /// be more.
+    /// False if there may be more: a partition did not respond, could not read its backlog in time
+    /// or has an open transaction, or the change turns on compaction.
     pub is_complete: bool,
 }
 

@@ -62,7 +62,7 @@ fn escape(mut rest: &str) -> Option<String> {
         match first {
             '"' | '\'' => escape_controls(token, &mut escaped),
             _ if is_in_word(first) && statement.takes_name(token) => {
-                escape_name(token, &mut escaped)
+                escape_name(token, &mut escaped);
             }
             _ => {
                 statement.follow(first);

@@ -1,11 +1,11 @@
 //! `ottla queue alter`.
 
+use super::at_risk;
 use super::settings::SettingArgs;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::commands::topic;
-use client::queue::QueueOffset;
 use client::{Client, TopicName};
 use copy::declaration::parse_setting_name;
 
@@ -55,15 +55,8 @@ pub(super) async fn run(
                 format!("topic {topic} is both added and removed"),
             ));
         }
-        if let Ok(described) = client.describe(topic).await {
-            let whole = described.partitions.iter().map(|it| QueueOffset {
-                topic: topic.to_string(),
-                partition: it.partition,
-                offset: u64::MAX,
-            });
-            let at_risk = queue.at_risk_from_reset(&whole.collect::<Vec<_>>()).await;
-            super::at_risk::warn(at_risk, &format!("leaving topic {topic}"), output);
-        }
+        let jobs = at_risk::in_topics(client, &name, [topic.clone()]).await;
+        at_risk::warn(jobs, &format!("leaving topic {topic}"), output);
         output.confirm(yes, &format!("Forget the progress of {name} in topic {topic}?")).await?;
     }
     if add_topic.is_empty() && remove_topic.is_empty() && changes.overrides.is_empty() {

@@ -2,6 +2,8 @@
 
 use crate::cli::output::Output;
 use crate::cli::size::pluralize;
+use client::queue::QueueOffset;
+use client::{Client, TopicName};
 use protocol::api::JobsAtRisk;
 
 /// Prints how many scheduled jobs `change` removes before their time. Returns whether there may be
@@ -23,11 +25,28 @@ pub(crate) fn warn(
     let jobs = pluralize(count.jobs, "scheduled job");
     match (count.jobs, count.is_complete) {
         (0, true) => return false,
-        (0, false) => output.warn(format!(
-            "{change} may remove scheduled jobs; some partitions could not be searched in time"
-        )),
+        (0, false) => {
+            output.warn(format!("{change} may remove scheduled jobs, which cannot be counted now"));
+        }
         (_, true) => output.warn(format!("{change} removes {jobs} before delivery")),
         (_, false) => output.warn(format!("{change} removes at least {jobs} before delivery")),
     }
     true
+}
+
+/// Counts all scheduled jobs of a queue in some of its topics.
+pub(super) async fn in_topics(
+    client: &Client,
+    queue: &str,
+    topics: impl IntoIterator<Item = TopicName>,
+) -> Result<JobsAtRisk, client::Error> {
+    let mut ends = Vec::new();
+    for topic in topics {
+        ends.extend(client.describe(&topic).await?.partitions.iter().map(|it| QueueOffset {
+            topic: topic.to_string(),
+            partition: it.partition,
+            offset: u64::MAX,
+        }));
+    }
+    client.queue(queue).at_risk_from_reset(&ends).await
 }

@@ -1,10 +1,10 @@
 //! `ottla queue delete`.
 
+use super::at_risk;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::pluralize;
-use client::Client;
+use client::{Client, TopicName};
 use server::security::terminal::escape_line;
 
 /// Flags of `ottla queue delete`.
@@ -25,12 +25,11 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     for name in &args.names {
-        if let Ok(described) = client.queue(name).describe_with_timing().await
-            && described.timing.scheduled > 0
-        {
-            let jobs = pluralize(described.timing.scheduled, "scheduled job");
-            output.warn(format!("queue {} has {jobs}", escape_line(name)));
-        }
+        // The deletion itself reports a missing queue.
+        let Ok(view) = client.queue(name).describe().await else { continue };
+        let topics = view.summary.topics.iter().filter_map(|topic| TopicName::new(topic).ok());
+        let jobs = at_risk::in_topics(client, name, topics.collect::<Vec<_>>()).await;
+        at_risk::warn(jobs, &format!("deleting {}", escape_line(name)), output);
     }
     output
         .confirm(args.yes, &format!("Delete {} with all progress?", args.names.join(", ")))

@@ -68,6 +68,7 @@ pub(super) async fn run(
         "scheduled_lost": at_risk.as_ref().ok(),
     });
     let loses_jobs = super::at_risk::warn(at_risk, "the reset", output);
+    output.note("a reset forgets cancellations, so a cancelled job after its start is delivered");
     if args.execute {
         output.confirm(args.yes || !loses_jobs, "Reset the queue?").await?;
         queue.reset_offsets(&offsets).await?;
@@ -84,7 +85,6 @@ pub(super) async fn run(
             "the queue has {locks} and {dead}; a reset discards those in its partitions"
         ));
     }
-    output.note("a reset forgets cancellations, so a cancelled job after its start is delivered");
     output.note("nothing was changed; pass --execute to apply the reset");
     Ok(Exit::Done)
 }

@@ -122,7 +122,7 @@ pub(super) async fn run_now(
 fn report(results: &[JobResult], wanted: JobStatus, output: &mut Output) -> Result<Exit, Failure> {
     if results.is_empty() {
         return Err(Failure::new(Exit::NotFound, "no waiting job has this key")
-            .hint("it may have been delivered or cancelled already"));
+            .hint("it may have been delivered, cancelled or run early"));
     }
     output.result(&results, |results| format_results(results))?;
     output.flush()?;
@@ -134,7 +134,8 @@ fn report(results: &[JobResult], wanted: JobStatus, output: &mut Output) -> Resu
         0 => Ok(Exit::Done),
         count => {
             let message = format!("{} could not be changed", pluralize(count, "job"));
-            Err(Failure::new(Exit::Conflict, message))
+            let is_missing = results.iter().all(|result| result.status == JobStatus::NotFound);
+            Err(Failure::new(if is_missing { Exit::NotFound } else { Exit::Conflict }, message))
         }
     }
 }

@@ -58,7 +58,9 @@ impl World {
             _ if write.is_hastened && action == "run" => vec!["ready"],
             Job::Delayed if write.deliveries == 0 => vec![success],
             Job::Ready if write.deliveries == 0 => vec![success, "too_late"],
-            _ => vec!["too_late"],
+            Job::Ready | Job::Delayed | Job::Locked { .. } | Job::Acknowledged | Job::Dead => {
+                vec!["too_late"]
+            }
         };
         assert!(
             expected.contains(&status) || (may_be_removed && status == "not_found"),

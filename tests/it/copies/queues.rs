@@ -158,6 +158,18 @@ async fn a_backup_has_the_whole_progress_of_a_queue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_job_is_cancelled_in_the_source_of_a_mirror_and_not_in_its_copy() {
+    let (source, target) = Site::pair().await;
+    work(&source).await;
+    target.run_ok(&source.mirror_command("--once")).await;
+    target.run_failing("queue cancel q -t t -p 0 -o 100", 5, "is a copy").await;
+    source.run_ok("queue cancel q -t t -p 0 -o 100").await;
+    target.run_ok(&format!("mirror promote --from {}", source.address())).await;
+    assert_eq!(target.get("/v1/queues/q/scheduled").await["jobs"], json!([]));
+    target.run_failing("queue run q -t t -p 0 -o 100", 5, "could not be changed").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_finished_job_runs_again_after_a_failover_or_a_failback() {
     let (source, target) = Site::pair().await;
     work(&source).await;

@@ -4,6 +4,7 @@
 use super::worker::{HOUR_MS, Worker, each, start_with_queue};
 use crate::harness::embedded::{Cluster, eventually};
 use crate::harness::records::now_ms;
+use crate::harness::transactions::TransactionalProducer;
 use crate::kafka::{Connection, produce_request};
 use protocol::batch::{Compression, Record, RecordBatch};
 use serde_json::{Value, json};
@@ -81,6 +82,13 @@ async fn a_job_behind_a_backlog_can_be_changed() {
     assert_eq!(change(&worker, "cancel", json!({ "key": "cancelled" })).await[0], "cancelled");
     assert_eq!(change(&worker, "run", json!({ "key": "hastened" })).await[0], "ready");
     worker.wait_for_counts(json!({ "ready": 13_001 })).await;
+    schedule(&worker, &[("endangered", now_ms() + 2 * HOUR)]).await;
+    worker.call("PATCH topics/t/config", json!({ "retention.ms": HOUR.to_string() })).await;
+    eventually("health finds the job behind the backlog", async || {
+        let warnings = worker.0.json("/v1/cluster/health").await["warnings"].to_string();
+        warnings.contains("may remove 1 of").then_some(())
+    })
+    .await;
     for _ in 0..13 {
         worker.settle("ack", &worker.receive(1000).await).await;
     }
@@ -164,6 +172,12 @@ async fn a_change_that_removes_scheduled_jobs_says_how_many() {
     let restored = worker.call("PATCH topics/t/config", json!({ "retention.ms": null })).await;
     assert_eq!(restored.get("scheduled_lost"), None);
 
+    let compact = json!({ "config": { "cleanup.policy": "compact" } });
+    assert_eq!(worker.call(preview, compact).await["is_complete"], false);
+    worker.call("PUT queues/other", json!({ "topics": ["t"] })).await;
+    let changed = worker.call("PATCH queues/other", json!({ "remove_topics": ["t"] })).await;
+    assert_eq!(changed["scheduled_lost"], count(4));
+
     let trimmed = worker.call("POST topics/t/partitions/0/trim", json!({ "offset": 1 })).await;
     assert_eq!(trimmed["scheduled_lost"], count(1));
     let reset = worker.call("POST queues/q/reset", json!({ "to": "latest" })).await;
@@ -194,6 +208,36 @@ async fn health_warns_before_a_size_limit_reaches_a_job() {
     fill(7).await;
     eventually("health warns", async || warns().await.then_some(())).await;
     assert_eq!(listed_keys(&worker, "").await.0, json!(["a"]));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_dead_letter_of_a_job_that_ran_early_is_not_scheduled() {
+    let (cluster, worker) = start_with_queue(json!({ "dead_letter_topic": "dead" })).await;
+    schedule(&worker, &[("a", now_ms() + HOUR)]).await;
+    change(&worker, "run", at(&[0])).await;
+    worker.settle("reject", &worker.receive(1).await).await;
+    let letter = &worker.dead_letters(1).await[0];
+    assert!(letter["key"] == "a" && !letter.to_string().contains("deliver-at"), "{letter}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_request_overlooks_a_job_behind_an_open_transaction() {
+    let (cluster, worker) = start_with_queue(json!({})).await;
+    let mut producer = TransactionalProducer::start(&cluster, "p").await;
+    producer.produce("t", 0, &["open"]).await;
+    schedule(&worker, &[("a", now_ms() + HOUR)]).await;
+    let trim = json!({ "before": [{ "partition": 0, "offset": 2 }] });
+    assert_eq!(worker.call("POST topics/t/scheduled/at-risk", trim).await["is_complete"], false);
+    for selection in [json!({ "key": "a" }), at(&[1])] {
+        let line = "POST queues/q/scheduled/cancel?timeout_ms=2000";
+        let (status, error) = worker.try_call(line, selection).await;
+        assert!(status >= 500 && error.to_string().contains("open transaction"), "{error}");
+    }
+    let (statuses, ()) =
+        tokio::join!(change(&worker, "cancel", json!({ "key": "a" })), producer.commit());
+    assert_eq!(statuses, json!(["cancelled"]));
     cluster.stop().await;
 }
 

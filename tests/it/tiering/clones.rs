@@ -154,8 +154,8 @@ async fn what_a_snapshot_has_lost_is_not_mixed_with_the_current_history() {
     })
     .await;
     for (topic, partition) in [("plain", 0), ("t", 1)] {
-        let lost = format!("--snapshot {id}.1 --topic {topic} --as lost-{topic}");
-        site.run_ok(&format!("backup restore {location} {lost}")).await;
+        let selection = format!("--snapshot {id}.1 --topic {topic} --as lost-{topic}");
+        site.run_ok(&format!("backup restore {location} {selection}")).await;
         let records = site.partition(&format!("lost-{topic}"), partition).await.records;
         assert_eq!(records[0]["value"], "lost");
     }

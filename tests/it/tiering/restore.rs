@@ -114,13 +114,13 @@ async fn pages_are_read_swept_and_trimmed_like_their_objects() {
     tiered.site.fill_objects(PAGED_OBJECTS).await;
     let pages = || with_extension(&tiered.location, "list");
     let page = eventually("a page is written", async || pages().pop()).await;
-    let paged = offsets_of(&page);
+    let in_page = offsets_of(&page);
     tiered.restart().await;
     let site = &tiered.site;
     assert!(site.offsets_of_t().await.into_iter().eq(0..70));
     assert_eq!(site.get("/v1/topics/t/counts").await["partitions"][0]["records"], 70);
 
-    let lost = paged.start + 5;
+    let lost = in_page.start + 5;
     let object = tiered.objects().into_iter().find(|it| offsets_of(it).start == lost);
     fs::remove_file(object.unwrap()).unwrap();
     tiered.wait_for(|status| status["unreadable"][0]["first_offset"] == lost).await;
@@ -170,7 +170,7 @@ async fn a_restore_names_its_gaps_and_ends_before_an_incomplete_transaction() {
     let partition = &restored.result["tiered_partitions"][0];
     let gaps = partition["gaps"].as_array().unwrap().iter().map(|gap| gap["first_offset"].clone());
     assert_eq!(
-        (Vec::from_iter(gaps), &partition["end_offset"]),
+        (gaps.collect::<Vec<_>>(), &partition["end_offset"]),
         (vec![json!(1), json!(3)], &json!(5))
     );
     assert_eq!(target.offsets_of_t().await, [0, 2, 4]);
@@ -230,7 +230,7 @@ async fn topics_that_were_tiered_or_created_again_after_the_backup_come_from_the
     assert_eq!(target.partition("again", 0).await.records[0]["value"], "new");
     let group = target.get("/v1/groups/g/offsets").await;
     let offsets = group["offsets"].as_array().unwrap().iter().map(|it| it["offset"].clone());
-    assert_eq!(Vec::from_iter(offsets), [0, 1], "{group}");
+    assert_eq!(offsets.collect::<Vec<_>>(), [0, 1], "{group}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

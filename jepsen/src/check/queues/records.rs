@@ -156,7 +156,7 @@ impl<'a> Records<'a> {
             QueueNote::Cancelling(at) => self.all.entry(*at).or_default().may_be_cancelled = true,
             QueueNote::Cancelled(at) => self.all.entry(*at).or_default().cancelled = Some(event),
             QueueNote::NotCancelled(at) => {
-                self.all.entry(*at).or_default().may_be_cancelled = false
+                self.all.entry(*at).or_default().may_be_cancelled = false;
             }
         }
     }

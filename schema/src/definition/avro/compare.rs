@@ -145,23 +145,18 @@ impl Comparison<'_, '_> {
         for (name, field) in reader {
             let mut names = [name].into_iter().chain(&field.aliases);
             names.clone().try_for_each(|name| self.report.spend_on(name))?;
-            match names.find_map(|name| writer.get(name)) {
-                Some(written) => self.enqueue(field.schema, written.schema, path.field(name))?,
-                None => {
-                    let message = match &field.default {
-                        Some(default) if self.fits(field.schema, default, 1)? => continue,
-                        Some(_) => {
-                            "the writer lacks this field, and the reader's default does not fit its type"
-                        }
-                        None => "the writer lacks this field, and the reader has no default for it",
-                    };
-                    self.report.add(
-                        &path.field(name),
-                        "READER_FIELD_MISSING_DEFAULT_VALUE",
-                        message,
-                    );
-                }
+            if let Some(written) = names.find_map(|name| writer.get(name)) {
+                self.enqueue(field.schema, written.schema, path.field(name))?;
+                continue;
             }
+            let message = match &field.default {
+                Some(default) if self.fits(field.schema, default, 1)? => continue,
+                Some(_) => {
+                    "the writer lacks this field, and the reader's default does not fit its type"
+                }
+                None => "the writer lacks this field, and the reader has no default for it",
+            };
+            self.report.add(&path.field(name), "READER_FIELD_MISSING_DEFAULT_VALUE", message);
         }
         Ok(())
     }

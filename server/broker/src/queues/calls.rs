@@ -333,7 +333,7 @@ pub(crate) struct GetSchedules {
 pub(crate) struct ScheduleStatus {
     pub(super) queue: String,
     pub(super) topic: String,
-    pub(super) next_due_ms: i64,
+    pub(super) next_due_ms: Option<i64>,
     /// The number of jobs that retention is about to remove, if it was requested.
     pub(super) at_risk: u64,
 }

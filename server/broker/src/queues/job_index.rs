@@ -7,7 +7,7 @@
 
 use super::Queues;
 use super::leader::QueueLeader;
-use super::reader::{Batches, READ_BYTES, SEARCH_BYTES, arrival_of};
+use super::reader::{LogRead, READ_BYTES, SEARCH_BYTES, arrival_of};
 use crate::replicas::ReadPurpose;
 use crate::routing::NotServed;
 use protocol::batch::RecordRef;
@@ -175,9 +175,9 @@ impl Queues {
         from: u64,
         bytes: u64,
         deadline: Instant,
-    ) -> Result<Option<Batches<'a>>, NotServed> {
+    ) -> Result<Option<LogRead<'a>>, NotServed> {
         let purpose = ReadPurpose::Bookkeeping;
-        match Batches::read(self, &leader.target, from, bytes, purpose, deadline).await {
+        match LogRead::read(self, &leader.target, from, bytes, purpose, deadline).await {
             Err(_) if from < leader.replica.watermark().log_start.get() => Ok(None),
             result => result.map(Some),
         }

@@ -13,11 +13,15 @@ use protocol::levels::JOB_CONTROL_LEVEL;
 use protocol::partitioner::murmur2;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::error::{Error, ErrorKind};
-use server_core::metadata::Queue;
+use server_core::metadata::{Origin, Queue};
 use server_core::queue::{Arrival, Mark, Slot};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use tokio::time::Instant;
+
+/// How long a request waits for an open transaction that may hide its jobs.
+const TRANSACTION_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The scheduled jobs that a request refers to.
 #[doc(hidden)]
@@ -117,6 +121,7 @@ impl Queues {
         let mut calls = Vec::new();
         for (at, offsets) in offsets {
             self.check_reads(queue, &at.topic)?;
+            self.check_is_no_copy(&at.topic)?;
             let target = self.router.partition(&at.topic, at.partition)?;
             calls.push((at, target, MarkJobs { queue: queue.name.clone(), offsets, mark }));
         }
@@ -149,6 +154,18 @@ impl Queues {
     pub(super) fn require_job_control(&self, feature: &str) -> Result<(), Error> {
         let result = self.router.image().require_level(JOB_CONTROL_LEVEL, feature);
         result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
+    }
+
+    /// Refuses a topic whose next copy would replace the queue's progress, and with it the change.
+    fn check_is_no_copy(&self, topic: &TopicName) -> Result<(), Error> {
+        let image = self.router.image();
+        if image.origins().get(image.topic(topic)?.id).is_some_and(Origin::is_guarded) {
+            let message = format!(
+                "topic {topic} is a copy that a mirror or a restore writes; change the job in its source, or promote the copy first"
+            );
+            return Err(Error::new(ErrorKind::IllegalState, message));
+        }
+        Ok(())
     }
 
     fn check_reads(&self, queue: &Queue, topic: &TopicName) -> Result<(), Error> {
@@ -220,6 +237,7 @@ impl Serve<ListJobs> for Queues {
         if call.key.is_some() {
             // A cancellation by key must not miss a job that a newer leader has accepted.
             leader.commit().wait(deadline).await.map_err(|_unconfirmed| NotServed::no_leader())?;
+            await_transactions(&leader, u64::MAX, deadline).await?;
         }
         let max = call.max.clamp(1, QUEUE_RECORDS_MAX + 1);
         let key_hash = call.key.as_deref().map(murmur2);
@@ -263,9 +281,9 @@ impl Serve<MarkJobs> for Queues {
     ) -> Result<BTreeMap<u64, JobStatus>, NotServed> {
         let MarkJobs { queue, offsets, mark } = call;
         let leader = self.leader(&queue, target.group)?;
-        let stable_end = leader.update(|_, end| end);
-        let end = leader.replica.watermark().high_watermark.get();
-        let stable = offsets.range(..stable_end).copied().collect();
+        let committed_end = leader.replica.watermark().high_watermark.get();
+        let stable: BTreeSet<u64> = offsets.range(..committed_end).copied().collect();
+        await_transactions(&leader, stable.last().map_or(0, |last| last + 1), deadline).await?;
         let times = |record: &RecordRef<'_>| {
             let Arrival { key, due_ms, .. } = arrival_of(record);
             Some((key.map(murmur2), due_ms))
@@ -277,8 +295,6 @@ impl Serve<MarkJobs> for Queues {
                     dispatcher.mark(Slot { due_ms: *due_ms, offset }, *key_hash, mark)
                 }
                 Some(_) => JobStatus::NotScheduled,
-                // An open transaction hides the record for now.
-                None if (stable_end..end).contains(&offset) => JobStatus::Unknown,
                 None => JobStatus::NotFound,
             };
             offsets.iter().copied().zip(offsets.iter().copied().map(status)).collect()
@@ -287,4 +303,23 @@ impl Serve<MarkJobs> for Queues {
         leader.commit_decisions().wait(deadline).await?;
         Ok(statuses)
     }
+}
+
+/// Waits for the open transactions that hide records below `end`, or fails.
+async fn await_transactions(
+    leader: &QueueLeader,
+    end: u64,
+    deadline: Instant,
+) -> Result<(), Error> {
+    let now = Instant::now();
+    let wait = TRANSACTION_WAIT_MAX.min(deadline.saturating_duration_since(now) / 2);
+    if leader.await_stable(end, now + wait).await {
+        return Ok(());
+    }
+    let message = format!(
+        "{}: an open transaction hides the jobs from offset {} on; repeat the request once it has ended",
+        leader.target.name,
+        leader.update(|_, stable_end| stable_end)
+    );
+    Err(Error::new(ErrorKind::ReadTimedOut, message))
 }

@@ -226,6 +226,19 @@ impl QueueLeader {
         }
     }
 
+    /// Waits until no open transaction hides a record that is committed now and is below `end`.
+    /// Returns whether that is so by the deadline.
+    pub(super) async fn await_stable(&self, end: u64, deadline: Instant) -> bool {
+        let mut watermarks = self.replica.watch_watermark();
+        let end = end.min(self.replica.watermark().high_watermark.get());
+        while self.update(|_, stable_end| stable_end) < end {
+            if !matches!(timeout_at(deadline, watermarks.changed()).await, Ok(Ok(()))) {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Returns whether a receiver may find a record, if necessary after counting the expired ones
     /// before it.
     pub(super) fn has_records(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use super::reader::LogRecord;
 use protocol::TopicPartition;
-use protocol::batch::{BatchBuilder, Compression, RecordBatch, RecordRef};
+use protocol::batch::{BatchBuilder, Compression, DELIVER_AT_HEADER, RecordBatch, RecordRef};
 use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server_core::metadata::settings::BATCH_BYTES_MAX;
 use server_core::producers::ProducerId;
@@ -74,6 +74,10 @@ impl Letter {
             let suffix = name.strip_prefix(HEADER_PREFIX);
             suffix.is_none_or(|it| has_origin && ORIGIN_HEADERS.contains(&it))
         });
+        // A job that ran early must not wait for its time in a queue that reads the letters.
+        if record.is_some_and(|it| it.arrival().due_ms > Some(self.timestamp)) {
+            headers.retain(|(name, _)| *name != DELIVER_AT_HEADER);
+        }
         let causes = self.cause_headers(has_origin);
         headers.extend(causes.iter().map(|(name, value)| (name.as_str(), Some(value.as_bytes()))));
 

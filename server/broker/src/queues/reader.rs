@@ -56,7 +56,7 @@ pub(super) fn arrival_of<'a>(record: &RecordRef<'a>) -> Arrival<'a> {
 }
 
 /// The result of one read, before it is decoded.
-pub(super) struct Batches<'a> {
+pub(super) struct LogRead<'a> {
     queues: &'a Queues,
     target: &'a Target,
     from: u64,
@@ -66,7 +66,7 @@ pub(super) struct Batches<'a> {
     pub(super) offsets: Range<u64>,
 }
 
-impl<'a> Batches<'a> {
+impl<'a> LogRead<'a> {
     /// Reads about `bytes` from an offset, which must be below the last stable offset.
     pub(super) async fn read(
         queues: &'a Queues,
@@ -163,7 +163,7 @@ impl Chunk {
         purpose: ReadPurpose,
         deadline: Instant,
     ) -> Result<Self, NotServed> {
-        let batches = Batches::read(queues, target, offset, READ_BYTES, purpose, deadline).await?;
+        let batches = LogRead::read(queues, target, offset, READ_BYTES, purpose, deadline).await?;
         Ok(batches.into_chunk(BTreeSet::new()).await?.0)
     }
 

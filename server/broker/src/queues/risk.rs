@@ -18,12 +18,14 @@ use server_core::tasks::blocking;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 /// The time that a count may take. It precedes a change, which must not wait for a long backlog.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that a broker spends on the status of its schedules.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The part of it in which it searches backlogs. The next request continues that search.
+const BACKLOG_TIME: Duration = Duration::from_millis(200);
 /// The time that a reply may take to arrive.
 const REPLY_TIME: Duration = Duration::from_millis(500);
 /// The share of `retention.bytes` after a job at which health warns.
@@ -31,7 +33,7 @@ const WARNING_PERCENT: u64 = 80;
 
 impl Queues {
     /// Counts the jobs that a topic would lose after a change of its settings. A change that leaves
-    /// its retention as it is counts none.
+    /// its retention as it is counts none. Those that compaction will remove are not counted.
     #[doc(hidden)]
     pub async fn at_risk_from_settings(
         &self,
@@ -41,8 +43,15 @@ impl Queues {
         let image = self.router.image();
         let topic = image.topic(name)?;
         let changes = canonical_changes(changes, |level, it| image.require_level(level, it))?;
-        let Retention { ms, bytes } = topic.settings.with(&changes).retention();
+        let planned = topic.settings.with(&changes);
+        let Retention { ms, bytes } = planned.retention();
         let current = topic.settings.retention();
+        if planned.cleaning().is_some() && topic.settings.cleaning().is_none() {
+            let all = self.at_risk_in_topics([name], None).await?;
+            if !all.is_none() {
+                return Ok(counted(0, false));
+            }
+        }
         if (ms, bytes) == (current.ms, current.bytes) {
             return Ok(JobsAtRisk::default());
         }
@@ -66,12 +75,29 @@ impl Queues {
         self.count_at_risk(removals.collect(), queue).await
     }
 
+    /// Counts all jobs in some topics, in one queue or in all.
+    #[doc(hidden)]
+    pub async fn at_risk_in_topics<'a>(
+        &self,
+        topics: impl IntoIterator<Item = &'a TopicName>,
+        queue: Option<&str>,
+    ) -> Result<JobsAtRisk, Error> {
+        let image = self.router.image();
+        let mut offsets = BTreeMap::new();
+        for name in topics {
+            let numbers = (0..image.topic(name)?.partition_count()).map(PartitionId);
+            offsets.extend(numbers.map(|it| (TopicPartition::new(name.clone(), it), u64::MAX)));
+        }
+        self.at_risk_below(offsets, queue).await
+    }
+
     /// Returns the next delivery time of each queue that has one, by the name of the queue.
     #[doc(hidden)]
     pub async fn next_due_times(&self, queue: Option<&str>) -> BTreeMap<String, i64> {
         let call = GetSchedules { queue: queue.map(str::to_owned), counts_risks: false };
         let mut times = BTreeMap::new();
         for ScheduleStatus { queue, next_due_ms, .. } in self.gather_schedules(call).await {
+            let Some(next_due_ms) = next_due_ms else { continue };
             let time = times.entry(queue).or_insert(next_due_ms);
             *time = next_due_ms.min(*time);
         }
@@ -132,50 +158,49 @@ impl Queues {
         Ok(counts.into_iter().sum())
     }
 
-    /// Counts the jobs in one partition that are not due yet and are removed before they are.
+    /// Counts the jobs among `ranges` that are not due yet and are removed before they are.
     async fn count_removed(
         &self,
         leader: &QueueLeader,
+        ranges: Vec<TimedRange>,
         removals: &Removals,
-        includes_unread: bool,
         deadline: Instant,
     ) -> JobsAtRisk {
         let now_ms = leader.wall_ms();
-        let endangered = |(offsets, last_due_ms): (Range<u64>, i64)| {
+        let endangered = |(offsets, last_due_ms): TimedRange| {
             let end = offsets.end.min(removals.end_before(last_due_ms));
             (last_due_ms > now_ms).then_some(offsets.start..end)
         };
-        let ranges = leader.update(|dispatcher, end| {
-            let latest_ms = now_ms.saturating_add_unsigned(SCHEDULE_MS_MAX);
-            let unread = includes_unread.then(|| (dispatcher.unread(end).offsets, latest_ms));
-            dispatcher.scheduled_ranges().chain(unread).filter_map(endangered).collect()
-        });
+        let ranges = ranges.into_iter().filter_map(endangered).collect();
         let mut jobs = 0;
         let visited = self.visit_jobs(leader, ranges, deadline, |dispatcher, job| {
             let is_removed = job.slot.due_ms > now_ms.max(removals.time_of(job.slot.offset));
             jobs += u64::from(is_removed && dispatcher.is_waiting(job.slot));
         });
-        let is_complete = matches!(timeout_at(deadline, visited).await, Ok(Ok(())));
+        let is_complete = visited.await.is_ok();
         counted(jobs, is_complete)
     }
 
-    /// Returns the status of a leader's schedule, unless it is empty.
-    async fn schedule_status(
+    /// Counts the jobs that the retention of a leader's topic is about to remove. Of the backlog,
+    /// it searches only the local part, and only until `backlog_deadline`.
+    async fn count_endangered(
         &self,
         leader: &QueueLeader,
-        counts_risks: bool,
+        backlog_deadline: Instant,
         deadline: Instant,
-    ) -> Option<ScheduleStatus> {
-        let next_due_ms = leader.update(|dispatcher, _| dispatcher.next_due_ms())?;
-        let Retention { ms, bytes } =
-            self.router.image().topic(&leader.partition.topic).ok()?.settings.retention();
-        let early = Retention { ms, bytes: bytes.map(|limit| limit / 100 * WARNING_PERCENT) };
-        let mut at_risk = 0;
-        if counts_risks && let Ok(removals) = removals_of(leader, early).await {
-            at_risk = self.count_removed(leader, &removals, false, deadline).await.jobs;
+    ) -> Result<u64, Error> {
+        let (spans, (mut unread, latest_ms)) = search_ranges(leader);
+        if spans.is_empty() && unread.is_empty() {
+            return Ok(0);
         }
-        let (queue, topic) = (leader.queue_name.clone(), leader.partition.topic.to_string());
-        Some(ScheduleStatus { queue, topic, next_due_ms, at_risk })
+        let Retention { ms, bytes } =
+            self.router.image().topic(&leader.partition.topic)?.settings.retention();
+        let early = Retention { ms, bytes: bytes.map(|limit| limit / 100 * WARNING_PERCENT) };
+        let removals = removals_of(leader, early).await?;
+        unread.start = unread.start.max(leader.log.local_start());
+        let backlog = vec![(unread, latest_ms)];
+        let in_backlog = self.count_removed(leader, backlog, &removals, backlog_deadline).await;
+        Ok(in_backlog.jobs + self.count_removed(leader, spans, &removals, deadline).await.jobs)
     }
 }
 
@@ -193,7 +218,13 @@ impl Serve<CountAtRisk> for Queues {
                 removals_of(&leader, Retention { ms, bytes }).await?
             }
         };
-        Ok(self.count_removed(&leader, &removals, true, deadline - REPLY_TIME).await)
+        let deadline = deadline - REPLY_TIME;
+        let patience = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
+        let is_stable = leader.await_stable(removals.end_before(i64::MAX), patience).await;
+        let (mut ranges, unread) = search_ranges(&leader);
+        ranges.push(unread);
+        let count = self.count_removed(&leader, ranges, &removals, deadline).await;
+        Ok(counted(count.jobs, count.is_complete && is_stable))
     }
 }
 
@@ -208,13 +239,35 @@ impl Serve<GetSchedules> for Queues {
         let queues = image.queues().filter(|it| call.queue.as_ref().is_none_or(|q| *q == it.name));
         let leaders: Vec<_> = queues.flat_map(|queue| self.local_leaders(queue)).collect();
         let deadline = Instant::now() + STATUS_TIMEOUT;
+        let backlog_deadline = Instant::now() + BACKLOG_TIME;
         let mut statuses = Vec::new();
         for leader in leaders {
-            let status = Box::pin(self.schedule_status(&leader, call.counts_risks, deadline));
-            statuses.extend(status.await);
+            let mut at_risk = 0;
+            if call.counts_risks {
+                let count = Box::pin(self.count_endangered(&leader, backlog_deadline, deadline));
+                // Health reports a partition that cannot be read by itself.
+                at_risk = count.await.unwrap_or(0);
+            }
+            let next_due_ms = leader.update(|dispatcher, _| dispatcher.next_due_ms());
+            if next_due_ms.is_some() || at_risk > 0 {
+                let (queue, topic) =
+                    (leader.queue_name.clone(), leader.partition.topic.to_string());
+                statuses.push(ScheduleStatus { queue, topic, next_due_ms, at_risk });
+            }
         }
         Ok(statuses)
     }
+}
+
+/// A range of offsets, and an upper bound on the delivery times in it.
+type TimedRange = (Range<u64>, i64);
+
+/// Returns the ranges of a leader's schedule, and its unread one.
+fn search_ranges(leader: &QueueLeader) -> (Vec<TimedRange>, TimedRange) {
+    let latest_ms = leader.wall_ms().saturating_add_unsigned(SCHEDULE_MS_MAX);
+    leader.update(|dispatcher, end| {
+        (dispatcher.scheduled_ranges().collect(), (dispatcher.unread(end).offsets, latest_ms))
+    })
 }
 
 fn counted(jobs: u64, is_complete: bool) -> JobsAtRisk {

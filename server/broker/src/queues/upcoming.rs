@@ -6,7 +6,7 @@
 
 use super::Queues;
 use super::leader::QueueLeader;
-use super::reader::{Batches, Chunk, READ_BYTES, Reader, SEARCH_BYTES};
+use super::reader::{Chunk, LogRead, READ_BYTES, Reader, SEARCH_BYTES};
 use crate::replicas::ReadPurpose;
 use crate::routing::NotServed;
 use bytes::Bytes;
@@ -24,7 +24,7 @@ pub(super) const NODE_BYTES_MAX: usize = 64 << 20;
 const LEADER_BYTES_MAX: usize = 16 << 20;
 /// The estimated memory of a copy besides its batch.
 const COPY_BYTES: usize = 2 * size_of::<(u64, RecordCopy)>();
-/// The age at which a copy is dropped. It is twice as long as a dispatcher looks ahead.
+/// The age at which a copy is dropped. It is longer than a dispatcher looks ahead.
 const COPY_AGE_MAX: Duration = Duration::from_mins(2);
 /// How long a horizon is used. Finding one takes longer than a small read.
 const HORIZON_AGE_MAX: Duration = Duration::from_millis(100);
@@ -113,7 +113,7 @@ impl Queues {
         let is_evicted = offset < leader.log.local_start();
         let bytes = if is_jump && is_evicted { SEARCH_BYTES } else { READ_BYTES };
         let purpose = ReadPurpose::Delivery;
-        let batches = Batches::read(self, &leader.target, offset, bytes, purpose, deadline).await?;
+        let batches = LogRead::read(self, &leader.target, offset, bytes, purpose, deadline).await?;
         let upcoming = &mut reader.upcoming;
         let mut wanted = BTreeSet::new();
         if is_jump {
@@ -137,7 +137,7 @@ pub(super) fn copy_wanted(
     copies: &mut Vec<RecordBatch>,
 ) -> Result<(), BatchError> {
     let mut bytes: usize = copies.iter().map(|copy| copy.bytes().len()).sum();
-    for record in decoded.iter() {
+    for record in decoded {
         let record = record?;
         if bytes < LEADER_BYTES_MAX && wanted.contains(&record.offset.cast_unsigned()) {
             let alone = batch.excerpt(record.offset, [&EncodedRecord::shared(&record)].into_iter());

@@ -128,8 +128,8 @@ impl Tiering {
             .into());
         }
         partition.find_loss(&partition.tier().snapshot(), offset).await;
-        let (name, first, last) = (&target.name, offsets.start, offsets.end - 1);
-        let text = format!("offsets {first} to {last} of {name} were discarded");
+        let (name, first, highest) = (&target.name, offsets.start, offsets.end - 1);
+        let text = format!("offsets {first} to {highest} of {name} were discarded");
         tracing::warn!(%cause, "{text}");
         self.remote().add_event("offsets-discarded", text);
         Ok(Discarded(offsets))

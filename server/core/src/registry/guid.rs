@@ -57,7 +57,9 @@ fn add(hash: &mut Md5, value: Option<&Value>) {
             let mut items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
             items.sort_unstable();
             items.dedup();
-            items.into_iter().for_each(|item| hash.update(item));
+            for item in items {
+                hash.update(item);
+            }
         }
         Some(Value::Object(members)) => {
             for (key, value) in members {

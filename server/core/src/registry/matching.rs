@@ -30,7 +30,7 @@ impl Catalog {
     pub fn look_up(
         &self,
         subject: &str,
-        content: Content,
+        content: &Content,
         deleted: Deleted,
     ) -> Result<Option<&Version>, RegistryError> {
         let versions: Vec<&Version> = self.versions(subject, deleted).collect();
@@ -42,13 +42,13 @@ impl Catalog {
     pub(super) fn find<'a>(
         &'a self,
         subject: &str,
-        content: Content,
+        content: &Content,
         versions: &[&'a Version],
         tolerance: Tolerance,
     ) -> Result<Result<&'a Version, Candidate<'a>>, RegistryError> {
-        let groups = self.by_extras(subject, &content, versions, tolerance);
+        let groups = self.by_extras(subject, content, versions, tolerance);
         let verbatim = |group: &Vec<&'a Version>| {
-            group.iter().copied().find(|it| has_text(&it.schema.content, &content))
+            group.iter().copied().find(|it| has_text(&it.schema.content, content))
         };
         if let Some(version) = groups.first().and_then(verbatim) {
             return Ok(Ok(version));

@@ -72,7 +72,7 @@ impl Registration {
         let normalize =
             self.normalize || catalog.config(Some(&self.subject)).normalize == Some(true);
         let tolerance = if normalize { Tolerance::Normalized } else { Tolerance::Spelling };
-        catalog.find(&self.subject, self.content.clone(), &versions.collect::<Vec<_>>(), tolerance)
+        catalog.find(&self.subject, &self.content, &versions.collect::<Vec<_>>(), tolerance)
     }
 
     /// Checks that the schema may follow the subject's versions.

@@ -151,7 +151,11 @@ impl NewSchema {
         let json = |value: Value| match value {
             _ if has_content(&value) => Some(value.to_string()),
             Value::Object(_) => Some("{}".to_owned()),
-            _ => None,
+            Value::Null
+            | Value::Bool(_)
+            | Value::Number(_)
+            | Value::String(_)
+            | Value::Array(_) => None,
         };
         let schema_type = self.schema_type.as_deref().filter(|name| !name.is_empty());
         Ok(Content {

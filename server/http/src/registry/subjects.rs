@@ -115,7 +115,7 @@ pub(super) async fn find(request: RegistryRequest, JsonBody(body): JsonBody<NewS
     let content = body.into_content(&request)?;
     let searched = catalog.clone();
     let search = move || {
-        let found = searched.look_up(&subject, content, deleted)?;
+        let found = searched.look_up(&subject, &content, deleted)?;
         found.cloned().ok_or_else(|| RegistryErrorCode::SchemaNotFound.with("Schema not found"))
     };
     let version = request.state.broker.schemas().evaluate(request.deadline, search).await?;

@@ -4,16 +4,28 @@
 use super::admission::SCAN_AHEAD_MS;
 use super::{Dispatcher, count};
 use crate::queue::progress::Status;
+use protocol::partitioner::murmur2;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// How far ahead records count as wanted soon.
 #[derive(Debug, Clone, Copy)]
 pub struct Horizon {
-    /// The latest delivery time.
+    /// The earliest and the latest delivery time.
+    first_due_ms: i64,
     due_ms: i64,
     /// The latest end of a delay.
     delayed_ms: i64,
+}
+
+impl Horizon {
+    /// Returns the latest delivery time for the read that begins at an offset. It is 50 to 150 % as
+    /// far ahead, or else all batches would have to be read again at the same moment.
+    fn due_ms_at(self, offset: u64) -> i64 {
+        let percent = 50 + i64::from(murmur2(&offset.to_be_bytes()) % 101);
+        let ahead_ms = self.due_ms.saturating_sub(self.first_due_ms).max(0);
+        self.first_due_ms.min(self.due_ms).saturating_add(ahead_ms.saturating_mul(percent) / 100)
+    }
 }
 
 impl Dispatcher {
@@ -23,6 +35,7 @@ impl Dispatcher {
         let latest_ms = self.now_ms.saturating_add(SCAN_AHEAD_MS);
         let last_timer = self.timers.iter().nth(records);
         Horizon {
+            first_due_ms: self.schedule.next_due_ms().unwrap_or(self.wall_ms),
             due_ms: self
                 .schedule
                 .time_of(count(records), self.wall_ms.saturating_add(SCAN_AHEAD_MS)),
@@ -41,7 +54,7 @@ impl Dispatcher {
         let redriven = self.redriven.overlapping(offsets);
         let redriven =
             redriven.flat_map(|run| run.start.max(offsets.start)..run.end.min(offsets.end));
-        let due = self.schedule.due_in(offsets, horizon.due_ms);
+        let due = self.schedule.due_in(offsets, horizon.due_ms_at(offsets.start));
         retried.map(|(offset, _)| *offset).chain(redriven).chain(due).collect()
     }
 }

@@ -11,8 +11,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use protocol::TopicName;
-use protocol::api::{QueueConfig, QueueView};
-use serde::Deserialize;
+use protocol::api::{JobsAtRisk, QueueConfig, QueueView};
+use serde::{Deserialize, Serialize};
 use server_broker::{FetchFrom, QueueEdit};
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
@@ -77,6 +77,19 @@ pub(super) struct QueueDefinition {
 /// Reads null as an empty name, so that a `PATCH` can remove the dead-letter topic with either.
 fn null_as_empty<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
     Option::<String>::deserialize(input).map(|name| Some(name.unwrap_or_default()))
+}
+
+/// A queue after a change of its definition.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ChangedQueue {
+    /// The settings, the totals and the partitions.
+    #[serde(flatten)]
+    view: QueueView,
+    /// The scheduled jobs that the queue has lost with a topic or in a reset. Absent if there are
+    /// none.
+    #[serde(skip_serializing_if = "JobsAtRisk::is_none")]
+    #[schema(required = false)]
+    scheduled_lost: JobsAtRisk,
 }
 
 impl QueueDefinition {
@@ -158,8 +171,8 @@ impl QueueDefinition {
     put, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueDefinition,
     responses(
-        (status = 200, description = "The queue existed", body = QueueView),
-        (status = 201, description = "The queue was created", body = QueueView),
+        (status = 200, description = "The queue existed", body = ChangedQueue),
+        (status = 201, description = "The queue was created", body = ChangedQueue),
     )
 )]
 pub(super) async fn declare(
@@ -168,7 +181,7 @@ pub(super) async fn declare(
     QueuePath(name): QueuePath,
     QueryParams(query): QueryParams<TimeParams>,
     JsonBody(definition): JsonBody<QueueDefinition>,
-) -> Result<(StatusCode, Json<QueueView>), Error> {
+) -> Result<(StatusCode, Json<ChangedQueue>), Error> {
     if definition.topics.is_none() {
         let message = "topics is missing; list the topics that the queue reads, or use PATCH to change only settings";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
@@ -183,6 +196,7 @@ pub(super) async fn declare(
         ..definition.authorized_edit(&state, &principal, &name, defaults)?
     };
     let existed = state.broker.cluster().metadata().has_queue(name.as_str());
+    let scheduled_lost = lost_by(&state, name.as_str(), &edit).await;
     let deadline = state.deadline(query.timeout_ms)?;
     let queue = if definition.create_only == Some(true) {
         Box::pin(state.broker.queues().create(&name, edit, deadline)).await?
@@ -190,14 +204,15 @@ pub(super) async fn declare(
         Box::pin(state.broker.queues().edit(&name, edit, deadline)).await?
     };
     let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
-    Ok((status, Json(principal.describe_queue(&state, &queue).await)))
+    let view = principal.describe_queue(&state, &queue).await;
+    Ok((status, Json(ChangedQueue { view, scheduled_lost })))
 }
 
 /// Changes the given fields of a queue.
 #[utoipa::path(
     patch, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueDefinition,
-    responses((status = 200, description = "The changed queue", body = QueueView))
+    responses((status = 200, description = "The changed queue", body = ChangedQueue))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
@@ -205,12 +220,26 @@ pub(super) async fn alter(
     QueuePath(name): QueuePath,
     QueryParams(query): QueryParams<TimeParams>,
     JsonBody(definition): JsonBody<QueueDefinition>,
-) -> Result<Json<QueueView>, Error> {
+) -> Result<Json<ChangedQueue>, Error> {
     if definition.create_only == Some(true) {
         let message = "PATCH changes an existing queue; create_only needs PUT";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let edit = definition.authorized_edit(&state, &principal, &name, SettingChanges::new())?;
+    let scheduled_lost = lost_by(&state, name.as_str(), &edit).await;
     let queue = state.broker.queues().edit(&name, edit, state.deadline(query.timeout_ms)?).await?;
-    Ok(Json(principal.describe_queue(&state, &queue).await))
+    let view = principal.describe_queue(&state, &queue).await;
+    Ok(Json(ChangedQueue { view, scheduled_lost }))
+}
+
+/// Counts the scheduled jobs in the topics that an edit removes, and before the offsets to which it
+/// resets the queue. The edit itself reports an invalid request.
+async fn lost_by(state: &HttpState, name: &str, edit: &QueueEdit) -> JobsAtRisk {
+    let queues = state.broker.queues();
+    let offsets = edit.reset.iter().filter_map(|(at, from)| {
+        if let FetchFrom::Offset(offset) = from { Some((at.clone(), *offset)) } else { None }
+    });
+    let skipped = Box::pin(queues.at_risk_below(offsets.collect(), Some(name))).await;
+    let removed = Box::pin(queues.at_risk_in_topics(&edit.unsubscribe, Some(name))).await;
+    [skipped, removed].into_iter().flatten().sum()
 }
