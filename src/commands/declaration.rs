@@ -12,6 +12,7 @@ mod file;
 mod queues;
 mod validate;
 
+use super::at_risk;
 use super::moves::YesFlag;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -122,6 +123,14 @@ pub(crate) async fn apply(
         (replica_reduction_prompt(&differences, &current), args.dry_run)
     {
         output.confirm(args.sure.yes, &question).await?;
+    }
+    for difference in &differences {
+        if let ApplyStep::Configure(topic, changes) = &difference.step
+            && at_risk::warn_about_settings(client, topic, changes, output).await
+        {
+            let question = format!("Change the settings of {topic}?");
+            output.confirm(args.sure.yes || args.dry_run, &question).await?;
+        }
     }
     let is_resolved = apply_differences(&differences, client, args.dry_run, output).await?;
     if differences.is_empty() {

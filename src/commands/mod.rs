@@ -1,5 +1,6 @@
 //! The subcommands, one module each, and the code that several of them share.
 
+pub(crate) mod at_risk;
 pub(crate) mod backup;
 pub(crate) mod broker;
 pub(crate) mod bundle;

@@ -10,9 +10,9 @@
 //! | a long chain of transactions overlaps, and the target can abort them | at the limit, without the unfinished ones |
 //! | otherwise | before the chain of overlapping transactions |
 
+use super::gap::Gap;
 use super::reader::{FileCheckResult, SavedLog, TransactionBatch};
 use super::safe_offsets::LackingPartition;
-use super::tier_source::Gap;
 use super::verify::check_files;
 use crate::error::Error;
 use crate::report::Reporter;

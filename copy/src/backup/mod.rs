@@ -22,6 +22,7 @@
 
 mod create;
 mod ends;
+mod gap;
 mod merge;
 mod prune;
 mod queues;
@@ -37,6 +38,6 @@ mod writer;
 
 pub use create::{BackupOptions, BackupSummary, create};
 pub use ends::StoredEnd;
+pub use gap::Gap;
 pub use restore::{RestoreDryRun, RestoreOptions, RestoreOutcome, RestoreSummary, restore};
-pub use tier_source::Gap;
 pub use verify::{BackupListEntry, TieredTopicEntry, VerifySummary, list, verify};

@@ -1,7 +1,8 @@
 //! Reads the topics of a backup.
 
+use super::gap::Gap;
 use super::snapshot::{self, SavedFile, SavedPartition, Snapshot};
-use super::tier_source::{Gap, read_object};
+use super::tier_source::read_object;
 use crate::error::{Error, ErrorKind};
 use crate::transfer::batch::{self, span};
 use crate::transfer::log::{History, Log, Page};

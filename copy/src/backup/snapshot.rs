@@ -10,7 +10,7 @@
 //!
 //! Format version 4 leaves the records of tiered topics to the tier location.
 
-use super::tier_source::Gap;
+use super::gap::Gap;
 use crate::declaration::Declaration;
 use crate::error::{Error, ErrorKind};
 use crate::text::first_names;

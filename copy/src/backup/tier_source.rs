@@ -1,6 +1,7 @@
 //! Presents the tiered topics in a location as those of a backup, so that the same restore reads
 //! both. Nothing here writes to the location.
 
+use super::gap::Gap;
 use super::snapshot::{SavedFile, SavedPartition, SavedTopic, SavedTransactions, Snapshot};
 use super::tier_catalog::{CONCURRENT_READS_MAX, Catalog, StoredTopic};
 use crate::declaration::TopicDeclaration;
@@ -8,7 +9,6 @@ use crate::error::{Error, ErrorKind};
 use bucket::Storage;
 use client::TopicName;
 use futures::{StreamExt, TryStreamExt, stream};
-use serde::Serialize;
 use server_core::tasks::blocking;
 use server_core::tier::{CommittedBatches, Manifest, Object, Tier};
 use std::ops::Range;
@@ -23,34 +23,6 @@ pub(super) struct TierSource<'a> {
     pub(super) topics: &'a [TopicName],
     /// Whether damaged blocks become gaps, which takes a further read of every object.
     pub(super) skips_damage: bool,
-}
-
-/// Offsets whose records the location lacks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Gap {
-    /// The first of them.
-    pub first_offset: u64,
-    /// The last of them.
-    pub last_offset: u64,
-    /// Why they are missing.
-    pub reason: String,
-}
-
-impl Gap {
-    fn new(offsets: &Range<u64>, reason: String) -> Self {
-        Self { first_offset: offsets.start, last_offset: offsets.end.saturating_sub(1), reason }
-    }
-
-    pub(super) fn contains(&self, offset: u64) -> bool {
-        (self.first_offset..=self.last_offset).contains(&offset)
-    }
-
-    pub(super) fn describe(&self) -> String {
-        format!(
-            "offsets {} to {} are missing: {}",
-            self.first_offset, self.last_offset, self.reason
-        )
-    }
 }
 
 impl TierSource<'_> {

@@ -5,8 +5,8 @@
 
 use super::activity::{Snapshot, end_offsets};
 use super::engine::{Mode, Options};
+use super::failures::combine_failures;
 use super::losses::Account;
-use super::once::combine_failures;
 use super::queues::plan_share_groups;
 use super::run::run;
 use super::source::Source;

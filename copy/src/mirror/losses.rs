@@ -1,8 +1,8 @@
 //! The account of what a move from Kafka does not carry over. The dry run, the promotion and the
 //! verification all fail on a loss, unless the user has accepted its kind.
 
-use super::once::combine_failures;
-use super::source::Source;
+use super::failures::combine_failures;
+use super::source::{LossKind, Source};
 use crate::acl::format_acl;
 use crate::error::{Error, ErrorKind};
 use crate::kafka::{KafkaCluster, is_denied};
@@ -24,20 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of losses of one kind that are listed.
 const LISTED_MAX: usize = 100;
 
-/// What a user can accept to lose.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum LossKind {
-    /// Kafka has records that readers of the copies will not get.
-    Records,
-    /// A group would resume at another record than in Kafka.
-    Offsets,
-    /// The target allows more than Kafka does.
-    Acls,
-    /// Records cannot be decoded, or the registry decides differently.
-    Schemas,
-}
-
 /// Something that does not carry over.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Loss {
@@ -53,18 +39,6 @@ pub(super) struct Account<'a> {
     pub(super) losses: Vec<Loss>,
     /// The lines of a plan about the differences that lose nothing.
     pub(super) lines: Vec<String>,
-}
-
-impl LossKind {
-    /// Returns its name as a value of `--accept-loss`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Records => "records",
-            Self::Offsets => "offsets",
-            Self::Acls => "acls",
-            Self::Schemas => "schemas",
-        }
-    }
 }
 
 impl<'a> Account<'a> {

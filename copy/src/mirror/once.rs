@@ -2,6 +2,7 @@
 
 use super::display::show_progress;
 use super::engine::Mirror;
+use super::failures::combine_failures;
 use super::offsets::{cuts, describe_waiting, start_offsets};
 use super::progress::Totals;
 use super::queues::copy_queues;
@@ -25,8 +26,6 @@ use tokio::time::Instant;
 
 /// The maximum number of topics that are copied concurrently.
 const CONCURRENT_TOPICS_MAX: usize = 64;
-/// The maximum number of failures that the final error lists.
-const FAILURES_MAX: usize = 20;
 
 /// Copies the source up to its current high watermarks, or up to a transaction that stays open. A
 /// topic that fails does not stop the others.
@@ -127,19 +126,6 @@ async fn copy_offsets(
         committed = start_offsets(committed, topics, &target, &copies);
     }
     sync_offsets(mirror, committed, &mut target).await
-}
-
-/// Fails with the first failures, one on each line.
-pub(super) fn combine_failures(failures: Vec<Error>) -> Result<(), Error> {
-    let unlisted = failures.len().saturating_sub(FAILURES_MAX);
-    let Some(mut combined) = failures.into_iter().take(FAILURES_MAX).reduce(Error::and) else {
-        return Ok(());
-    };
-    if unlisted > 0 {
-        combined.message =
-            format!("{}\nand {}", combined.message, pluralize(unlisted, "more failure"));
-    }
-    Err(combined)
 }
 
 async fn copy_topic(

@@ -1,7 +1,6 @@
 //! The cluster that a mirror reads: another Ottla cluster over HTTP, or any cluster over the Kafka
 //! protocol.
 
-use super::losses::LossKind;
 use super::throttle::Throttle;
 use crate::error::{Error, ErrorKind};
 use crate::kafka::{KafkaCluster, KafkaLog, PendingCommits};
@@ -14,10 +13,37 @@ use crate::transfer::source::{SourceTopic, TopicPattern};
 use client::{PartitionId, TopicName};
 use protocol::api::InventoryTopic;
 use protocol::levels::REGISTRY_LEVEL;
+use serde::Serialize;
 use server_core::registry;
 use server_core::security::NameMapping;
 use std::num::NonZeroU64;
 use uuid::Uuid;
+
+/// What a user can accept to lose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LossKind {
+    /// Kafka has records that readers of the copies will not get.
+    Records,
+    /// A group would resume at another record than in Kafka.
+    Offsets,
+    /// The target allows more than Kafka does.
+    Acls,
+    /// Records cannot be decoded, or the registry decides differently.
+    Schemas,
+}
+
+impl LossKind {
+    /// Returns its name as a value of `--accept-loss`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Records => "records",
+            Self::Offsets => "offsets",
+            Self::Acls => "acls",
+            Self::Schemas => "schemas",
+        }
+    }
+}
 
 /// The source of a mirror.
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! Mirrors consumer group offsets and, with `--include`, users, ACLs, quotas and broker settings.
 
 use super::engine::{Mirror, Mode, TargetView};
-use super::losses::{Account, LossKind};
+use super::losses::Account;
+use super::source::LossKind;
 use crate::error::{Error, ErrorKind};
 use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState, ClusterWideStatePlan};
 use crate::transfer::offsets::{self, CommittedPosition, GroupPartitionKey, Offsets};

@@ -1,10 +1,10 @@
 //! `ottla queue alter`.
 
-use super::at_risk;
 use super::settings::SettingArgs;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use crate::commands::at_risk;
 use crate::commands::topic;
 use client::{Client, TopicName};
 use copy::declaration::parse_setting_name;

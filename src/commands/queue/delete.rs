@@ -1,9 +1,9 @@
 //! `ottla queue delete`.
 
-use super::at_risk;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use crate::commands::at_risk;
 use client::{Client, TopicName};
 use server::security::terminal::escape_line;
 

@@ -1,7 +1,6 @@
 //! `ottla queue`: manages work queues, and receives and finishes their records.
 
 mod alter;
-pub(crate) mod at_risk;
 mod create;
 mod dead;
 mod delete;

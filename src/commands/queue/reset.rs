@@ -6,7 +6,7 @@ use crate::cli::output::Output;
 use crate::cli::position::{Position, parse_partition};
 use crate::cli::size::pluralize;
 use crate::commands::group::{format_reset_rows, warn_if_reset_is_held_back};
-use crate::commands::topic;
+use crate::commands::{at_risk, topic};
 use client::queue::QueueOffset;
 use client::{Client, Isolation, PartitionId, TopicName};
 use copy::transfer::remote::CONCURRENT_REQUESTS_MAX;
@@ -67,7 +67,7 @@ pub(super) async fn run(
         "offsets": rows,
         "scheduled_lost": at_risk.as_ref().ok(),
     });
-    let loses_jobs = super::at_risk::warn(at_risk, "the reset", output);
+    let loses_jobs = at_risk::warn(at_risk, "the reset", output);
     output.note("a reset forgets cancellations, so a cancelled job after its start is delivered");
     if args.execute {
         output.confirm(args.yes || !loses_jobs, "Reset the queue?").await?;

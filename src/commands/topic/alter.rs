@@ -6,8 +6,8 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::pluralize;
 use crate::cli::table::Table;
+use crate::commands::at_risk;
 use crate::commands::moves::{DryRun, YesFlag, await_moves, confirm_replica_reduction, show_plan};
-use crate::commands::queue::at_risk;
 use client::{Client, MovePlan};
 use protocol::TopicName;
 use protocol::api::TopicView;
@@ -65,13 +65,7 @@ pub(super) async fn run(
         let message = "--dry-run requires --replication-factor, and cannot be combined with --set or --delete";
         return Err(Failure::new(Exit::Usage, message));
     }
-    if changes.keys().any(|name| name.starts_with("retention.") || name == "cleanup.policy")
-        && at_risk::warn(
-            client.at_risk_from_settings(&name, &changes).await,
-            "the new retention",
-            output,
-        )
-    {
+    if at_risk::warn_about_settings(client, &name, &changes, output).await {
         output.confirm(sure.yes, &format!("Change the settings of {name}?")).await?;
     }
     if let Some(factor) = replication_factor {

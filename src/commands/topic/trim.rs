@@ -4,8 +4,8 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position::{self, Position};
+use crate::commands::at_risk;
 use crate::commands::held_back;
-use crate::commands::queue::at_risk;
 use client::Client;
 use protocol::{PartitionId, TopicName};
 

@@ -213,7 +213,11 @@ async fn a_script_cancels_jobs_and_is_warned_before_it_loses_one() {
     site.run_failing("queue cancel q -t t -p 0 -o 0,1", 5, "1 job could not be changed").await;
     assert_eq!(site.run_ok("queue describe q").await.result["next_due_at"], due_ms);
 
+    let (_dir, dir) = backup_dir();
+    let declaration = "[topics.t]\npartitions = 1\nreplication_factor = 1\nconfig = { \"retention.ms\" = \"3600000\" }\n";
+    std::fs::write(format!("{dir}/cluster.toml"), declaration).unwrap();
     for command in [
+        &format!("cluster apply {dir}/cluster.toml --dry-run"),
         "queue reset q --to latest",
         "topic alter t --set retention.ms=1h",
         "topic trim t -p 0 --before latest",

@@ -12,6 +12,7 @@ const EXEMPT_LINES: &[&str] = &["\"/proc/", "\"/sys/", "stdin().is_terminal()"];
 
 /// The sources that may read directly, by the start of their path, each with what it reads.
 const EXEMPT_SOURCES: &[(&str, &str)] = &[
+    ("schema/src/avro/resolve.rs", "a text in memory, without its comments"),
     ("server/core/src/process", "the kernel's statistics"),
     ("server/core/src/security/folder/files.rs", "nothing; it syncs a directory"),
     ("src/cli/output.rs", "the answer to a prompt"),

@@ -139,7 +139,10 @@ async fn an_object_that_can_be_neither_read_nor_deleted_is_reported() {
     assert!(site.metric(0, "ottla_tier_undeleted_bytes").await > 0);
     fs::remove_dir_all(&object).unwrap();
     site.cluster.wait_until_healthy().await;
-    assert!(site.run_ok("events").await.result.to_string().contains("were discarded"));
+    eventually("the node collects the event of the discard", async || {
+        site.run_ok("events").await.result.to_string().contains("were discarded").then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

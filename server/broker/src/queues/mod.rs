@@ -12,7 +12,8 @@
 //!   leader       ── a queue in one partition that this node leads
 //!     ├── acquire, reader ── lock records and read them from the log
 //!     ├── upcoming        ── copies the records that are wanted out of order
-//!     ├── job_index       ── finds single scheduled jobs
+//!     ├── job_index       ── remembers single scheduled jobs
+//!     ├── search          ── the reads that fill those two
 //!     ├── driver          ── replicates changes, and ends locks and delays
 //!     ├── expiry          ── counts the unread records that were trimmed
 //!     ├── schedule        ── reads scheduled records in the background
@@ -37,6 +38,7 @@ mod reader;
 mod receive;
 mod risk;
 mod schedule;
+mod search;
 mod settle;
 mod sweep;
 mod transfer;

@@ -4,11 +4,6 @@
 //! each of them would cost the decoding of a whole batch. With them, a batch is decoded about once
 //! for as many deliveries as the cache holds.
 
-use super::Queues;
-use super::leader::QueueLeader;
-use super::reader::{Chunk, LogRead, READ_BYTES, Reader, SEARCH_BYTES};
-use crate::replicas::ReadPurpose;
-use crate::routing::NotServed;
 use bytes::Bytes;
 use protocol::batch::{BatchError, Compression, EncodedRecord, RecordBatch, Records};
 use server_core::queue::{Dispatcher, Horizon};
@@ -87,7 +82,7 @@ impl Upcoming {
     }
 
     /// Returns the horizon within which the wanted records fit into the cache.
-    fn horizon(&mut self, dispatcher: &Dispatcher, budget: &Semaphore) -> Horizon {
+    pub(super) fn horizon(&mut self, dispatcher: &Dispatcher, budget: &Semaphore) -> Horizon {
         if let Some((horizon, _)) = self.horizon.filter(|(_, at)| at.elapsed() < HORIZON_AGE_MAX) {
             return horizon;
         }
@@ -95,36 +90,6 @@ impl Upcoming {
         let horizon = dispatcher.horizon(bytes / self.copy_bytes.max(2 * COPY_BYTES));
         self.horizon = Some((horizon, Instant::now()));
         horizon
-    }
-}
-
-impl Queues {
-    /// Reads the chunk at an offset for a receiver. After a jump back in the log, it also copies
-    /// the upcoming records of the same batches.
-    pub(super) async fn read_to_deliver(
-        &self,
-        leader: &QueueLeader,
-        reader: &mut Reader,
-        offset: u64,
-        deadline: Instant,
-    ) -> Result<Chunk, NotServed> {
-        let is_jump = !reader.continues_at(offset)
-            && leader.update(|dispatcher, end| offset < dispatcher.unread(end).offsets.start);
-        let is_evicted = offset < leader.log.local_start();
-        let bytes = if is_jump && is_evicted { SEARCH_BYTES } else { READ_BYTES };
-        let purpose = ReadPurpose::Delivery;
-        let batches = LogRead::read(self, &leader.target, offset, bytes, purpose, deadline).await?;
-        let upcoming = &mut reader.upcoming;
-        let mut wanted = BTreeSet::new();
-        if is_jump {
-            wanted = leader.update(|dispatcher, _| {
-                dispatcher.wanted_in(&batches.offsets, upcoming.horizon(dispatcher, &self.upcoming))
-            });
-            wanted.retain(|it| *it != offset && upcoming.get(*it).is_none());
-        }
-        let (chunk, copies) = batches.into_chunk(wanted).await?;
-        upcoming.keep(copies, &self.upcoming);
-        Ok(chunk)
     }
 }
 

@@ -10,7 +10,6 @@
 //!   sweep           deletes the objects that a partition has dropped, and finds missing ones
 //!   deleted_topics  deletes the objects of deleted topics
 //!   status          reports sizes, lag and failures
-//!   level5_status   the same for the brokers of feature level 5
 //!   discard         gives up records that are lost
 //!   recovery        finds the records that the bucket has beyond those of a survivor
 //!   error           the failures that stall a partition
@@ -20,7 +19,6 @@ mod deleted_topics;
 mod discard;
 mod error;
 mod leader;
-mod level5_status;
 mod location;
 mod manifests;
 mod ownership;
@@ -30,10 +28,10 @@ mod status;
 mod sweep;
 
 pub(crate) use discard::{DiscardOffsets, ForceDiscard};
-pub(crate) use level5_status::GetLevel5TierStatus;
 pub(crate) use location::CheckLocation;
 pub(crate) use ownership::ChangeLocation;
 pub use recovery::StoredPartition;
+pub(crate) use status::GetLevel5TierStatus;
 pub(crate) use status::GetTierStatus;
 pub use status::{
     DiscardedOffsets, PartitionTierStatus, TierBounds, TierStatus, UnreadableOffsets,

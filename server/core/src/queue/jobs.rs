@@ -8,7 +8,6 @@
 //!   answers a repeated request, and may be forgotten.
 //! - A turn belongs to an unfinished record.
 
-use super::schedule::Slot;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -71,12 +70,12 @@ impl Marks {
         (word.hastened & bit(offset) != 0).then_some(Mark::Hastened)
     }
 
-    pub(super) fn set(&mut self, slot: Slot, mark: Mark) {
-        let word = self.0.entry(word_start(slot.offset)).or_default();
-        word.last_due_ms = word.last_due_ms.max(slot.due_ms);
+    pub(super) fn set(&mut self, offset: u64, due_ms: i64, mark: Mark) {
+        let word = self.0.entry(word_start(offset)).or_default();
+        word.last_due_ms = word.last_due_ms.max(due_ms);
         match mark {
-            Mark::Cancelled => word.cancelled |= bit(slot.offset),
-            Mark::Hastened => word.hastened |= bit(slot.offset),
+            Mark::Cancelled => word.cancelled |= bit(offset),
+            Mark::Hastened => word.hastened |= bit(offset),
         }
     }
 

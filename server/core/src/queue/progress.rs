@@ -457,7 +457,6 @@ mod ranges {
 mod tests {
     use super::*;
     use crate::invariants::testing::assert_detects;
-    use crate::queue::Slot;
     use crate::queue::jobs::Turn;
     use storage::codec::{decode, encode};
 
@@ -514,7 +513,7 @@ mod tests {
                     it.extension.deaths.insert(4, death);
                 }),
                 ("record 5 is unfinished although", |it| {
-                    it.jobs.marks.set(Slot { due_ms: 1, offset: 5 }, Mark::Cancelled);
+                    it.jobs.marks.set(5, 1, Mark::Cancelled);
                 }),
                 ("record 6 has a turn", |it| {
                     it.jobs.turns.insert(6, Turn { position: 7, due_ms: 1 });

@@ -5,12 +5,22 @@ use super::catalog::{Catalog, Deleted, Version, VersionSelector};
 use super::content::{Content, SchemaType};
 use super::error::RegistryError;
 use super::limits::{COMPARED_BYTES_MAX, METADATA_BYTES_MAX, REASONS_MAX, SUBJECT_BYTES_MAX};
-use super::matching::Tolerance;
 use super::policy::Level;
 use crate::error::Error;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use schema::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use schema::{Budget, Definition};
+
+/// How much a version may differ from a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tolerance {
+    /// Only in spelling, and in what the request does not mention.
+    Spelling,
+    /// Also in how it describes the same data.
+    Normalized,
+    /// Also by lacking the rules, which the free edition of Confluent's registry drops.
+    Lookup,
+}
 
 /// A valid schema from a request.
 pub struct Candidate<'a> {

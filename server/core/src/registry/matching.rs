@@ -5,24 +5,13 @@
 //! latest.
 
 use super::catalog::{Catalog, Deleted, Version};
-use super::compatibility::{Candidate, parse};
+use super::compatibility::{Candidate, Tolerance, parse};
 use super::content::{Content, SchemaType, StoredSchema};
 use super::error::RegistryError;
 use super::extras::Extra;
 use super::limits::COMPARED_BYTES_MAX;
 use schema::Format;
 use std::collections::BTreeSet;
-
-/// How much a version may differ from a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Tolerance {
-    /// Only in spelling, and in what the request does not mention.
-    Spelling,
-    /// Also in how it describes the same data.
-    Normalized,
-    /// Also by lacking the rules, which the free edition of Confluent's registry drops.
-    Lookup,
-}
 
 impl Catalog {
     /// Returns the version of a subject that has a schema, or that describes the same data. This

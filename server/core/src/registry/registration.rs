@@ -3,11 +3,11 @@
 use super::catalog::{Catalog, Deleted, Version};
 use super::change::{ChangeOutcome, Decision, Registration, check_subject, check_writable};
 use super::compatibility::Candidate;
+use super::compatibility::Tolerance;
 use super::content::{Content, StoredSchema, derived_guid};
 use super::error::{RegistryError, RegistryErrorCode as Code};
 use super::guid;
 use super::limits::VERSIONS_MAX;
-use super::matching::Tolerance;
 use super::policy::Mode;
 use super::record::Record;
 use schema::SchemaId;

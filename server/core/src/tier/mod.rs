@@ -31,10 +31,11 @@ pub use manifest::{
     DELETED_FILE, MANIFESTS_DIR, MARKER_FILE, Manifest, ManifestListing, ManifestName,
     TopicDefinition, abandoned_file, decode_checked, encode_checked, manifest_directory,
 };
-pub use pages::{PageSize, Paging};
+pub use pages::Paging;
 pub use policy::{PlannedObject, TierPolicy};
 pub use remote::RemoteTier;
 pub use replica::ReplicaTier;
+pub use state::PageSize;
 pub use state::{DISCARDS_MAX, OBJECTS_MAX, Object, ObjectName, Tier, TierChange, TierCommand};
 pub(crate) use state::{Piece, TierExtension};
 pub use store::{MESSAGE_PREFIX, ObjectError, ObjectStore, StoreError, StoreResult, TierReadError};

@@ -5,23 +5,14 @@
 //! when either reaches it. Only readers and sweeps download pages.
 
 use super::format::length;
-use super::state::{Object, ObjectName, Tier, TierChange};
+use super::state::{Object, ObjectName, PageSize, Tier, TierChange};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
 /// The number of objects in the first page. Each further page has one more, so the list grows with
 /// the square root of the number of objects, and a manifest of a small partition stays small.
 const PAGE_OBJECTS_MIN: usize = 32;
 const PAGE_OBJECTS_MAX: usize = 1024;
-
-/// The size of a page.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PageSize {
-    pub objects: u64,
-    /// The size of its encoding, whose checksum is in its name.
-    pub bytes: u64,
-}
 
 /// The next change to the pages of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

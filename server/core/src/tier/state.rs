@@ -20,7 +20,6 @@
 //! [`EPOCHS_MAX`] decides how a command is applied, so **a change needs a new feature level**. Only
 //! the leader enforces [`OBJECTS_MAX`] and [`DISCARDS_MAX`].
 
-use super::pages::PageSize;
 use super::summary::Summary;
 use crate::invariants::{CheckResult, ensure};
 use protocol::api::{EpochStart, RECOVERY_EPOCH_STEP};
@@ -100,6 +99,14 @@ pub struct Object {
     pub appended_ms: Option<i64>,
     #[serde(skip)]
     pub page: Option<PageSize>,
+}
+
+/// The size of a page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PageSize {
+    pub objects: u64,
+    /// The size of its encoding, whose checksum is in its name.
+    pub bytes: u64,
 }
 
 /// A command in a partition's log.

@@ -31,8 +31,9 @@ pub(super) struct Losses {
     reuse_offsets: bool,
 }
 
-/// A recovery, with the records that only the tier location has.
-#[derive(Debug, Serialize, ToSchema)]
+/// A recovery, with the records that only the tier location has. The OpenAPI document calls it a
+/// [`RecoveryView`], because generated clients depend on that name.
+#[derive(Debug, Serialize)]
 pub(super) struct RecoveryReport {
     #[serde(flatten)]
     view: RecoveryView,
@@ -50,7 +51,7 @@ pub(super) struct RecoveryReport {
 /// reused.
 #[utoipa::path(
     post, path = "/v1/cluster/recovery", tag = "cluster", params(TimeParams), request_body = Losses,
-    responses((status = 200, description = "The partitions that were recovered, or would be in a dry run", body = RecoveryReport))
+    responses((status = 200, description = "The partitions that were recovered, or would be in a dry run. `stored` also lists the tiered partitions whose location has later records", body = RecoveryView))
 )]
 pub(super) async fn recover(
     State(state): State<HttpState>,

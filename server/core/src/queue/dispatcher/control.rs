@@ -38,7 +38,7 @@ impl Dispatcher {
             return JobStatus::Cancelled;
         }
 
-        self.progress.jobs.marks.set(slot, mark);
+        self.progress.jobs.marks.set(offset, due_ms, mark);
         self.changes.words.insert(word_start(offset));
         self.leave_source();
         if !is_unread {

@@ -12,8 +12,7 @@ use std::ops::Range;
 #[derive(Debug, Clone, Copy)]
 pub struct Horizon {
     /// The earliest and the latest delivery time.
-    first_due_ms: i64,
-    due_ms: i64,
+    due: (i64, i64),
     /// The latest end of a delay.
     delayed_ms: i64,
 }
@@ -23,8 +22,9 @@ impl Horizon {
     /// far ahead, or else all batches would have to be read again at the same moment.
     fn due_ms_at(self, offset: u64) -> i64 {
         let percent = 50 + i64::from(murmur2(&offset.to_be_bytes()) % 101);
-        let ahead_ms = self.due_ms.saturating_sub(self.first_due_ms).max(0);
-        self.first_due_ms.min(self.due_ms).saturating_add(ahead_ms.saturating_mul(percent) / 100)
+        let (first_ms, last_ms) = self.due;
+        let ahead_ms = last_ms.saturating_sub(first_ms);
+        first_ms.saturating_add(ahead_ms.saturating_mul(percent) / 100)
     }
 }
 
@@ -34,11 +34,10 @@ impl Dispatcher {
     pub fn horizon(&self, records: usize) -> Horizon {
         let latest_ms = self.now_ms.saturating_add(SCAN_AHEAD_MS);
         let last_timer = self.timers.iter().nth(records);
+        let last_ms =
+            self.schedule.time_of(count(records), self.wall_ms.saturating_add(SCAN_AHEAD_MS));
         Horizon {
-            first_due_ms: self.schedule.next_due_ms().unwrap_or(self.wall_ms),
-            due_ms: self
-                .schedule
-                .time_of(count(records), self.wall_ms.saturating_add(SCAN_AHEAD_MS)),
+            due: (self.schedule.next_due_ms().map_or(last_ms, |it| it.min(last_ms)), last_ms),
             delayed_ms: last_timer.map_or(latest_ms, |(at, _)| latest_ms.min(*at)),
         }
     }

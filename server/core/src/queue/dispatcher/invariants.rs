@@ -139,7 +139,7 @@ mod tests {
     use super::*;
     use crate::invariants::testing::assert_detects;
     use crate::queue::settings::tests::settings;
-    use crate::queue::{Arrival, Holder, Mark, Progress, Slot, names};
+    use crate::queue::{Arrival, Holder, Mark, Progress, names};
     use std::sync::Arc;
 
     /// Returns a queue in which record 0 is locked, 1 waits for it, 2 is ready, 3 is dying and 4 is
@@ -174,7 +174,7 @@ mod tests {
                 ("locked: 0", |it| it.locked = 0),
                 ("cause_bytes: 0", |it| it.cause_bytes = 0),
                 ("record 4 is pending although", |it| {
-                    it.progress.jobs.marks.set(Slot { due_ms: 1000, offset: 4 }, Mark::Cancelled);
+                    it.progress.jobs.marks.set(4, 1000, Mark::Cancelled);
                 }),
                 ("redriven", |it| it.redriven.insert(0..1)),
             ],

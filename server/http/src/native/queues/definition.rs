@@ -79,8 +79,9 @@ fn null_as_empty<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<St
     Option::<String>::deserialize(input).map(|name| Some(name.unwrap_or_default()))
 }
 
-/// A queue after a change of its definition.
-#[derive(Debug, Serialize, ToSchema)]
+/// A queue after a change of its definition. The OpenAPI document calls it a [`QueueView`], because
+/// generated clients depend on that name.
+#[derive(Debug, Serialize)]
 pub(super) struct ChangedQueue {
     /// The settings, the totals and the partitions.
     #[serde(flatten)]
@@ -88,7 +89,6 @@ pub(super) struct ChangedQueue {
     /// The scheduled jobs that the queue has lost with a topic or in a reset. Absent if there are
     /// none.
     #[serde(skip_serializing_if = "JobsAtRisk::is_none")]
-    #[schema(required = false)]
     scheduled_lost: JobsAtRisk,
 }
 
@@ -171,8 +171,8 @@ impl QueueDefinition {
     put, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueDefinition,
     responses(
-        (status = 200, description = "The queue existed", body = ChangedQueue),
-        (status = 201, description = "The queue was created", body = ChangedQueue),
+        (status = 200, description = "The queue existed", body = QueueView),
+        (status = 201, description = "The queue was created", body = QueueView),
     )
 )]
 pub(super) async fn declare(
@@ -209,10 +209,13 @@ pub(super) async fn declare(
 }
 
 /// Changes the given fields of a queue.
+///
+/// If the queue loses scheduled jobs with a topic or in a reset, the response also has their number
+/// in `scheduled_lost`. So does that of `PUT`.
 #[utoipa::path(
     patch, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueDefinition,
-    responses((status = 200, description = "The changed queue", body = ChangedQueue))
+    responses((status = 200, description = "The changed queue", body = QueueView))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,

@@ -1,6 +1,10 @@
 //! Reports the sizes, the lag and the failures of tiered partitions.
 
-use super::{GetLevel5TierStatus, Tiering};
+mod level5;
+
+pub(crate) use level5::GetLevel5TierStatus;
+
+use super::Tiering;
 use crate::cluster::has_tiered_topic;
 use crate::replicas::LocalPartition;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};

@@ -5,6 +5,7 @@ use crate::cli::size::pluralize;
 use client::queue::QueueOffset;
 use client::{Client, TopicName};
 use protocol::api::JobsAtRisk;
+use std::collections::BTreeMap;
 
 /// Prints how many scheduled jobs `change` removes before their time. Returns whether there may be
 /// any.
@@ -34,8 +35,22 @@ pub(crate) fn warn(
     true
 }
 
+/// Like [`warn`], for a change of a topic's settings.
+pub(crate) async fn warn_about_settings(
+    client: &Client,
+    topic: &TopicName,
+    changes: &BTreeMap<String, Option<String>>,
+    output: &Output,
+) -> bool {
+    if !changes.keys().any(|name| name.starts_with("retention.") || name == "cleanup.policy") {
+        return false;
+    }
+    let count = client.at_risk_from_settings(topic, changes).await;
+    warn(count, &format!("the change of topic {topic}"), output)
+}
+
 /// Counts all scheduled jobs of a queue in some of its topics.
-pub(super) async fn in_topics(
+pub(crate) async fn in_topics(
     client: &Client,
     queue: &str,
     topics: impl IntoIterator<Item = TopicName>,

@@ -1,7 +1,7 @@
 //! The status call of feature level 5, whose encoding has no room for further fields.
 
-use super::{PartitionTierStatus, TierStatus, Tiering, UnreadableOffsets};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::tiering::{PartitionTierStatus, TierStatus, Tiering, UnreadableOffsets};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
