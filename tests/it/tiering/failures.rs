@@ -140,7 +140,7 @@ async fn an_object_that_can_be_neither_read_nor_deleted_is_reported() {
     fs::remove_dir_all(&object).unwrap();
     site.cluster.wait_until_healthy().await;
     eventually("the node collects the event of the discard", async || {
-        site.run_ok("events").await.result.to_string().contains("were discarded").then_some(())
+        site.get("/v1/events").await.to_string().contains("were discarded").then_some(())
     })
     .await;
 }
