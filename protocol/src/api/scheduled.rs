@@ -35,7 +35,7 @@ pub struct ScheduledJobs {
     pub next: Option<String>,
 }
 
-/// What has become of a job after a request to cancel it or to run it now.
+/// The status of a job after a request to cancel it or to run it now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
@@ -69,7 +69,7 @@ pub struct JobResult {
     pub partition: u32,
     /// The offset of the record.
     pub offset: u64,
-    /// What has become of the job.
+    /// The status of the job.
     pub status: JobStatus,
 }
 

@@ -28,7 +28,7 @@ pub(super) struct PromoteArgs {
     /// The client.properties with the TLS and SASL settings of a Kafka source
     #[arg(long, value_name = "FILE", requires = "from")]
     from_config: Option<PathBuf>,
-    /// What to do with groups whose offsets are later in this cluster than in Kafka, or were
+    /// The action for groups whose offsets are later in this cluster than in Kafka, or were
     /// deleted there
     #[arg(long, value_name = "ACTION", requires = "from")]
     later_offsets: Option<LaterOffsetsAction>,

@@ -13,7 +13,7 @@ pub(super) struct ScopeArgs {
     /// Leave out the groups whose entire name matches
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse, requires = "from")]
     exclude_groups: Option<TopicPattern>,
-    /// Go on although these do not carry over from Kafka
+    /// Continue although data of these kinds is not migrated from Kafka
     #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "from")]
     accept_loss: Vec<AcceptedLoss>,
     /// The --certificate-names of this cluster, which rename the certificate users in Kafka's ACLs

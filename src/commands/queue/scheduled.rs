@@ -99,7 +99,7 @@ pub(super) async fn list(
     Ok(Exit::Done)
 }
 
-/// Cancels jobs, and prints what has become of each.
+/// Cancels jobs, and prints the status of each.
 pub(super) async fn cancel(
     args: JobArgs,
     client: &Client,
@@ -109,7 +109,7 @@ pub(super) async fn cancel(
     report(&results, JobStatus::Cancelled, output)
 }
 
-/// Makes jobs ready, and prints what has become of each.
+/// Makes jobs ready, and prints the status of each.
 pub(super) async fn run_now(
     args: JobArgs,
     client: &Client,

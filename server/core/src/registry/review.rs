@@ -7,7 +7,7 @@ use crate::error::Error;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The fields of a `CONFIG` record that carry over, or that change no answer.
+/// The fields of a `CONFIG` record that are migrated, or that affect no response.
 const KEPT_SETTINGS: [&str; 5] = ["subject", "compatibilityLevel", "normalize", "offset", "ts"];
 
 /// The state of another registry, as far as its topic has been replayed.

@@ -17,7 +17,7 @@ const WORDS_MAX: usize = 32_768;
 const WORDS_MIN: usize = 16;
 
 impl Dispatcher {
-    /// Marks the committed record in a slot, and returns what has become of it. Repeating the call
+    /// Marks the committed record in a slot, and returns its status. Repeating the call
     /// gives the same result.
     pub fn mark(&mut self, slot: Slot, key_hash: Option<u32>, mark: Mark) -> JobStatus {
         let Slot { due_ms, offset } = slot;

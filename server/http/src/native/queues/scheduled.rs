@@ -70,7 +70,7 @@ pub(super) struct JobSelection {
     topic: Option<String>,
 }
 
-/// What has become of the selected jobs.
+/// The statuses of the selected jobs.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct JobResults {
     /// A result for each job, in the order of the request. It is empty if no waiting job has the

@@ -1,5 +1,5 @@
 // @ts-check
-/** A dialog that cancels scheduled jobs or runs them now, and reports what has become of each. */
+/** A dialog that cancels scheduled jobs or runs them now, and reports the status of each. */
 
 import { call, path } from '../api.js';
 import { plural } from '../format.js';
