@@ -42,11 +42,27 @@ pub(crate) struct DeliveryTracker(Arc<DeliveryTrackerState>);
 
 #[derive(Debug)]
 struct DeliveryTrackerState {
-    /// The socket, used to check whether the peer is still connected. The check is skipped in a
-    /// simulation.
-    stream: Weak<TcpStream>,
+    health: Arc<SocketHealth>,
     flushes: AtomicU64,
     receipts: Mutex<Receipts>,
+}
+
+/// Tells a reset connection from one that both sides have closed in order. Neither has a peer any
+/// more, so only the socket's error shows the difference.
+#[derive(Debug)]
+struct SocketHealth {
+    /// The socket, which a simulation does not have.
+    stream: Weak<TcpStream>,
+    /// The kernel reports an error only once, so every call that may receive it holds this lock.
+    has_failed: Mutex<bool>,
+}
+
+impl SocketHealth {
+    fn is_broken(&self) -> bool {
+        let mut has_failed = self.has_failed.lock();
+        *has_failed |= self.stream.upgrade().is_some_and(|it| !matches!(it.take_error(), Ok(None)));
+        *has_failed
+    }
 }
 
 #[derive(Debug, Default)]
@@ -79,7 +95,8 @@ impl DeliveryTracker {
         };
         let flushes = AtomicU64::new(0);
         let receipts = Mutex::default();
-        let tracker = Self(Arc::new(DeliveryTrackerState { stream, flushes, receipts }));
+        let health = Arc::new(SocketHealth { stream, has_failed: Mutex::new(false) });
+        let tracker = Self(Arc::new(DeliveryTrackerState { health, flushes, receipts }));
         (tracker.clone(), TrackedSocket { socket, tracker })
     }
 
@@ -105,8 +122,8 @@ impl DeliveryTracker {
         let mut receipts = self.receipts();
         receipts.guards.clear();
         for receipt in std::mem::take(&mut receipts.buffered) {
-            let stream = Weak::clone(&self.0.stream);
-            receipt.written(move || stream.upgrade().is_some_and(|it| it.peer_addr().is_err()));
+            let health = Arc::clone(&self.0.health);
+            receipt.written(move || health.is_broken());
             if receipts.written.len() >= WRITTEN_MAX {
                 receipts.written.pop_front();
             }
@@ -195,9 +212,17 @@ fn poll_read_shared(
 }
 
 impl TrackedSocket {
-    /// Returns the result of a read or write. On an error, marks the unconfirmed responses as lost.
-    fn observe<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    /// Reads or writes. On an error, marks the unconfirmed responses as lost.
+    fn observe<T>(
+        &mut self,
+        io: impl FnOnce(&mut SharedSocket) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        let mut has_failed = self.tracker.0.health.has_failed.lock();
+        let result = io(&mut self.socket);
         if matches!(result, Poll::Ready(Err(_))) {
+            *has_failed = true;
+            // A receipt holds its own lock while it checks the socket.
+            drop(has_failed);
             self.tracker.on_error();
         }
         result
@@ -210,11 +235,10 @@ impl AsyncRead for TrackedSocket {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let read = match &mut self.socket {
+        self.observe(|socket| match socket {
             SharedSocket::Tcp(stream) => poll_read_shared(stream, cx, buf),
             SharedSocket::Simulated(stream) => Pin::new(stream).poll_read(cx, buf),
-        };
-        self.observe(read)
+        })
     }
 }
 
@@ -224,13 +248,12 @@ impl AsyncWrite for TrackedSocket {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = match &mut self.socket {
+        self.observe(|socket| match socket {
             SharedSocket::Tcp(stream) => {
                 poll_write_shared(stream, cx, |stream| stream.try_write(buf))
             }
             SharedSocket::Simulated(stream) => Pin::new(stream).poll_write(cx, buf),
-        };
-        self.observe(written)
+        })
     }
 
     fn poll_write_vectored(
@@ -238,13 +261,12 @@ impl AsyncWrite for TrackedSocket {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = match &mut self.socket {
+        self.observe(|socket| match socket {
             SharedSocket::Tcp(stream) => {
                 poll_write_shared(stream, cx, |stream| stream.try_write_vectored(bufs))
             }
             SharedSocket::Simulated(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
-        };
-        self.observe(written)
+        })
     }
 
     fn is_write_vectored(&self) -> bool {
