@@ -4,12 +4,10 @@
 use crate::adapter::codec::{
     SnapshotMarker, decode_append, decode_reply, encode_append, encode_reply,
 };
-use crate::adapter::config::{Membership, Types, Vote};
+use crate::adapter::config::{Membership, Vote};
+use crate::adapter::messages::{AppendReply, MarkerReply, TransferMessage, VoteMessage, VoteReply};
 use crate::liveness::claims::QuiescenceClaim;
 use bytes::Bytes;
-use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
 use serde::{Serialize, de::DeserializeOwned};
 use std::io;
 
@@ -21,12 +19,12 @@ pub type Reread = fn(Bytes) -> io::Result<Vec<u8>>;
 /// The decoders for every message between replicas and every value that a replica stores.
 pub const MESSAGES: &[(&str, Reread)] = &[
     ("append entries", |bytes| Ok(encode_append(decode_append(bytes)?).concat())),
-    ("vote request", round_trip_value::<VoteRequest<Types>>),
-    ("transfer of leadership", round_trip_value::<TransferLeaderRequest<Types>>),
+    ("vote request", round_trip_value::<VoteMessage>),
+    ("transfer of leadership", round_trip_value::<TransferMessage>),
     ("marker", round_trip_value::<SnapshotMarker>),
-    ("append reply", round_trip_reply::<AppendEntriesResponse<Types>>),
-    ("vote reply", round_trip_reply::<VoteResponse<Types>>),
-    ("marker reply", round_trip_reply::<SnapshotResponse<Types>>),
+    ("append reply", round_trip_reply::<AppendReply>),
+    ("vote reply", round_trip_reply::<VoteReply>),
+    ("marker reply", round_trip_reply::<MarkerReply>),
     ("stored vote", round_trip_value::<Vote>),
     ("stored membership", round_trip_value::<Membership>),
     ("claims", round_trip_value::<Vec<QuiescenceClaim>>),

@@ -13,6 +13,7 @@ use crate::group::announcer::{self, LeadershipChangeLogger};
 use crate::group::budget::ProposalBudget;
 use crate::group::loss::LostEntries;
 use crate::group::service::{reject, serve};
+use crate::group::stall::PendingAppends;
 use crate::group::state::Inner as GroupInner;
 use crate::group::supervisor::{PREFERRED_LEADER_TIMEOUT, supervise};
 use crate::liveness::heartbeat::Heartbeat;
@@ -369,6 +370,7 @@ impl Node {
         if let Some(message) = lost_entries.describe() {
             tracing::warn!(group = %id, node = %options.id, "{}: {message}", spec.name);
         }
+        let closing = self.inner.closing.child_token();
         let network = Network {
             transport: transport.clone(),
             replica: Arc::clone(&replica),
@@ -376,13 +378,15 @@ impl Node {
             rate_limiters: Arc::clone(&self.inner.rate_limiters),
             links: Arc::clone(&self.inner.links),
             counters: Arc::clone(&self.inner.counters),
+            closing: closing.clone(),
         };
         let config = Arc::new(config(&spec.name, options.timing)?);
         let log_store = LogStore::new(Arc::clone(&replica));
         let raft = Raft::new(member.raft_id(), config, network, log_store, machine)
             .await
             .map_err(io::Error::other)?;
-        let group = self.new_group(&spec, RaftHandle::new(raft), replica, lost_entries, is_new);
+        let raft = RaftHandle::new(raft);
+        let group = self.new_group(&spec, raft, replica, lost_entries, is_new, closing);
         registry.groups.write().expect(UNPOISONED).insert(id, group.clone());
         tasks.spawn(supervise(Arc::clone(&group.inner), spec.voters, is_new));
         Ok(group)
@@ -396,6 +400,7 @@ impl Node {
         replica: Arc<Replica>,
         loss: LostEntries,
         is_new: bool,
+        closing: CancellationToken,
     ) -> Group {
         let Inner {
             options,
@@ -404,7 +409,6 @@ impl Node {
             leadership_logger: announcer,
             rate_limiters: paces,
             tasks,
-            closing,
             ..
         } = &*self.inner;
         let member = Member { node: options.id, incarnation: spec.incarnation };
@@ -415,7 +419,6 @@ impl Node {
             Heartbeat::default()
         };
         let role = watch::Sender::new(Role::Following { term: Term::ZERO, leader: None });
-        let closing = closing.child_token();
         let liveness = Arc::new(ReplicaLiveness {
             id: spec.id,
             member,
@@ -446,6 +449,7 @@ impl Node {
             append_lock: Arc::default(),
             liveness,
             loss,
+            pending_appends: PendingAppends::default(),
             counters: Arc::clone(tally),
             leadership_logger: Arc::clone(announcer),
             rate_limiters: Arc::clone(paces),
@@ -748,12 +752,11 @@ fn config(name: &str, timing: Timing) -> io::Result<Config> {
     let election_min = millis(timing.election_min);
     let config = Config {
         cluster_name: name.to_owned(),
-        // The node's heartbeat rounds decide which election timers run.
+        // The node's ticker triggers heartbeats, and decides which election timers run.
         enable_tick: false,
-        // The node's ticker triggers heartbeats. The interval here only sets the core's tick period
-        // (a fifth of it) and the heartbeat response timeout.
         enable_heartbeat: false,
-        heartbeat_interval: election_min * 5 / 6,
+        enable_elect: false,
+        heartbeat_interval: millis(timing.lease()),
         election_timeout_min: election_min,
         election_timeout_max: millis(timing.election_max),
         enable_pre_vote: Some(true),
@@ -769,11 +772,10 @@ fn config(name: &str, timing: Timing) -> io::Result<Config> {
         max_payload_entries: APPEND_ENTRIES_MAX,
         max_append_entries: Some(APPEND_ENTRIES_MAX),
         api_channel_size: Some(CORE_QUEUE_CAPACITY),
-        api_batch_capacity: CORE_BATCH_MAX,
+        api_batch_capacity: Some(CORE_BATCH_MAX),
         notification_channel_size: Some(NOTIFICATION_QUEUE_CAPACITY),
         state_machine_channel_size: Some(MACHINE_QUEUE_CAPACITY),
-        log_stage_capacity: Some(16),
-        backoff: BACKOFF.to_owned(),
+        backoff: Some(BACKOFF.to_owned()),
         install_snapshot_timeout: 10_000,
         ..Config::default()
     };

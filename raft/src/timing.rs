@@ -19,8 +19,8 @@ impl Timing {
     /// longer than the interval between its heartbeats.
     ///
     /// The lease bounds how stale such a read can be; it does not make the read linearizable. A
-    /// follower normally refuses to vote for [`Timing::election_min`], but a restarted follower has
-    /// forgotten the lease, and a leadership transfer overrides it. Writes and `ReadIndex` do not
+    /// follower normally refuses to vote for [`Timing::election_min`], but a fast failover and a
+    /// leadership transfer override that. Writes and `ReadIndex` do not
     /// depend on the lease for safety.
     pub(crate) fn lease(&self) -> Duration {
         self.election_min * 5 / 6

@@ -48,8 +48,8 @@ impl Checkpoint {
         }
     }
 
-    pub(crate) fn snapshot(&self) -> SnapshotOf<Types, Box<Checkpoint>> {
-        openraft::Snapshot { meta: self.meta(), snapshot: Box::new(self.clone()) }
+    pub(crate) fn snapshot(&self) -> SnapshotOf<Types, Checkpoint> {
+        openraft::Snapshot { meta: self.meta(), snapshot: self.clone() }
     }
 
     /// Returns whether this checkpoint is at the log id `last`.

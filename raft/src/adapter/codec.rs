@@ -294,17 +294,16 @@ fn truncated(error: bytes::TryGetError) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::adapter::config::{Membership, ProposedData};
+    use crate::adapter::config::{Membership, Payload, ProposedData};
     use openraft::EntryPayload;
-    use openraft::impls::EmptyNode;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
-    fn entry(term: u64, index: u64, payload: EntryPayload<ProposedData, u64, EmptyNode>) -> Entry {
+    fn entry(term: u64, index: u64, payload: Payload) -> Entry {
         Entry { log_id: LogId::new_term_index(term, index), payload }
     }
 
-    fn data(kind: EntryKind, payload: &'static [u8]) -> EntryPayload<ProposedData, u64, EmptyNode> {
+    fn data(kind: EntryKind, payload: &'static [u8]) -> Payload {
         let payload = Bytes::from_static(payload);
         EntryPayload::Normal(ProposedData { kind, payload, placed: None, ticket: None })
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use openraft::impls::{BoxedErrorSource, EmptyNode, TokioRuntime, Vote as RaftVote, leader_id_std};
 use openraft::raft::responder::Responder;
 use openraft::vote::RaftLeaderId;
-use openraft::{EntryPayload, OptionalSend};
+use openraft::{ChangeMembers, EntryPayload, OptionalSend};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ pub(crate) type LeaderId = leader_id_std::LeaderId<u64, u64>;
 pub(crate) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub(crate) type Vote = RaftVote<LeaderId>;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
-pub(crate) type Payload = EntryPayload<ProposedData, u64, EmptyNode>;
+pub(crate) type Payload = EntryPayload<ProposedData, Membership>;
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 pub(crate) type Membership = openraft::Membership<u64, EmptyNode>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, EmptyNode>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
 
 impl openraft::RaftTypeConfig for Types {
     type D = ProposedData;
@@ -36,6 +36,8 @@ impl openraft::RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = ChangeMembers<u64, EmptyNode>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = TokioRuntime;

@@ -233,7 +233,7 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<Types> for StateMachine {
-    type SnapshotData = Box<Checkpoint>;
+    type SnapshotData = Checkpoint;
     type SnapshotBuilder = CheckpointSnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -275,9 +275,8 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMetaOf<Types>,
-        snapshot: Box<Checkpoint>,
+        checkpoint: Checkpoint,
     ) -> io::Result<()> {
-        let checkpoint = *snapshot;
         if !checkpoint.is_at(meta.last_log_id.as_ref()) {
             return Err(invalid_data(format!(
                 "{}: snapshot marker is at {:?}, expected {:?}",
@@ -301,9 +300,7 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> io::Result<Option<SnapshotOf<Types, Box<Checkpoint>>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Checkpoint>>> {
         Ok(self.current.lock().expect(UNPOISONED).as_ref().map(|current| current.snapshot()))
     }
 }
@@ -324,9 +321,9 @@ pub(crate) struct CheckpointSnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<Types> for CheckpointSnapshotBuilder {
-    type SnapshotData = Box<Checkpoint>;
+    type SnapshotData = Checkpoint;
 
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Box<Checkpoint>>> {
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Checkpoint>> {
         let checkpoint = match &self.source {
             SnapshotSource::Applied(checkpoint) => {
                 persist_checkpoint(Arc::clone(&self.replica), checkpoint).await?;

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   config      openraft's type configuration: entry data, apply result, responder
-//!   handle      cancellation-safe calls to the core
+//!   handle      calls to the core
 //!   ticket      the progress of one local proposal, as reported by the log
 //!   replica     state shared by the parts of one replica: log, watermark, purge point
 //!   log_store   RaftLogStorage   over storage::Log
@@ -12,6 +12,7 @@
 //!   replay      computes a checkpoint that was not kept
 //!   checkpoint  machine state at a segment boundary; also used as the snapshot
 //!   codec       zero-copy AppendEntries; all other messages use storage::codec
+//!   messages    the control messages and replies on the wire
 //!   append      measures and splits AppendEntries requests
 //!   pipeline    the window of AppendEntries requests to one follower
 //!   full_followers  frees followers whose disks are full
@@ -29,6 +30,7 @@ pub(crate) mod handle;
 mod handle_tests;
 pub(crate) mod log_store;
 pub(crate) mod machine;
+pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod pipeline;
 pub(crate) mod replay;

@@ -6,11 +6,14 @@
 //! is new. Each request has its own deadline: openraft's is too short for a large batch on a slow
 //! disk, and without one a hung peer would block log purging forever.
 
-use crate::adapter::append::{request_bytes, split_first_chunk};
+use crate::adapter::append::{last_log_id, request_bytes, split_first_chunk};
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::{Types, Vote, position};
 use crate::adapter::full_followers::DISK_FULL;
+use crate::adapter::messages::{
+    AppendReply, MarkerReply, TransferMessage, TransferRefusal, VoteMessage, VoteReply,
+};
 use crate::adapter::pipeline::{
     self, AppendResult, Follower, Link, Links, Route, ServiceTime, StreamItem, Window,
 };
@@ -29,8 +32,8 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::impls::EmptyNode;
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use serde::{Serialize, de::DeserializeOwned};
@@ -40,6 +43,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage::{Index, Position, Term};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// The AppendEntries timeout. A follower responds once the entries are on disk, and a disk may
 /// stall for seconds.
@@ -66,6 +70,8 @@ pub(crate) struct Network {
     pub(crate) rate_limiters: Arc<CatchUpRateLimiters>,
     pub(crate) links: Arc<Links>,
     pub(crate) counters: Arc<RaftCounters>,
+    /// Cancelled when the group closes.
+    pub(crate) closing: CancellationToken,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -74,7 +80,12 @@ impl RaftNetworkFactory<Types> for Network {
     async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> PeerClient {
         let target = Member::from_raft_id(target);
         let link = self.links.to(target.node);
-        PeerClient { network: self.clone(), target, link, observed: Mutex::default() }
+        let observed = Mutex::default();
+        PeerClient { network: self.clone(), target, link, observed, sends_heartbeats: false }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &EmptyNode) -> PeerClient {
+        PeerClient { sends_heartbeats: true, ..self.new_client(target, node).await }
     }
 }
 
@@ -84,6 +95,7 @@ pub(crate) struct PeerClient {
     target: Member,
     link: Arc<Link>,
     observed: Mutex<Observed>,
+    sends_heartbeats: bool,
 }
 
 /// What the responses of a follower have shown.
@@ -104,7 +116,11 @@ impl Follower for PeerClient {
     ) -> BoxFuture<'_, AppendResult> {
         // A lagging voter is needed for the quorum, so it catches up without throttling.
         if route.class == ConnectionClass::CatchUp && !self.is_voter() {
-            return self.append_throttled(request, route).boxed();
+            // openraft lets a request finish after its group has closed, which could take minutes.
+            let sent =
+                self.network.closing.run_until_cancelled(self.append_throttled(request, route));
+            let closed = || Err(Unreachable::from_string("the group is closed").into());
+            return sent.map(move |result| result.unwrap_or_else(closed)).boxed();
         }
         self.append(request, route, APPEND_TIMEOUT).boxed()
     }
@@ -171,10 +187,20 @@ impl PeerClient {
         let last_index = entries.as_ref().map(|entries| entries.end().index);
         let previous = previous.map(|previous| Index::new(previous.index));
         self.detect_lost_entries(term, previous, last_index, &response);
-        if matches!(response, AppendEntriesResponse::Success) {
+        if matches!(response, AppendReply::Success) {
             self.record_timing(entries, sent_at, store_time.unwrap_or_default());
         }
         Ok(response)
+    }
+
+    /// Sends a request that follows no other one.
+    async fn append_alone(&self, request: AppendEntriesRequest<Types>) -> StreamItem {
+        let (previous, last) = (request.prev_log_id, last_log_id(&request));
+        let route = Route::of(&request);
+        // openraft sends a follower no heartbeat while the previous one is unanswered.
+        let timeout =
+            if self.sends_heartbeats { self.network.timing.lease() } else { APPEND_TIMEOUT };
+        Ok(self.append(request, route, timeout).await?.into_result(previous, last))
     }
 
     /// Helps a follower that has refused records to free its disk.
@@ -235,16 +261,16 @@ impl PeerClient {
             let chunk = split_first_chunk(&mut request);
             self.network.rate_limiters.sent.acquire(request_bytes(&chunk)).await;
             match self.append(chunk, route, CATCH_UP_TIMEOUT).await? {
-                AppendEntriesResponse::Success if !request.entries.is_empty() => is_first = false,
+                AppendReply::Success if !request.entries.is_empty() => is_first = false,
                 // openraft would misread this as a conflict at the start of the whole request.
-                AppendEntriesResponse::Conflict if !is_first => {
+                AppendReply::Conflict if !is_first => {
                     let reason = "the follower lost entries between two pieces";
                     return Err(RPCError::Network(NetworkError::from_string(reason)));
                 }
-                response @ (AppendEntriesResponse::Success
-                | AppendEntriesResponse::PartialSuccess(_)
-                | AppendEntriesResponse::Conflict
-                | AppendEntriesResponse::HigherVote(_)) => return Ok(response),
+                response @ (AppendReply::Success
+                | AppendReply::PartialSuccess(_)
+                | AppendReply::Conflict
+                | AppendReply::HigherVote(_)) => return Ok(response),
             }
         }
     }
@@ -255,12 +281,12 @@ impl PeerClient {
         term: Term,
         previous: Option<Index>,
         last: Option<Index>,
-        response: &AppendEntriesResponse<Types>,
+        response: &AppendReply,
     ) {
         let shown = match response {
-            AppendEntriesResponse::Success => last.or(previous).map(FollowerLog::Has),
-            AppendEntriesResponse::Conflict => previous.map(FollowerLog::Lacks),
-            AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::HigherVote(_) => None,
+            AppendReply::Success => last.or(previous).map(FollowerLog::Has),
+            AppendReply::Conflict => previous.map(FollowerLog::Lacks),
+            AppendReply::PartialSuccess(_) | AppendReply::HigherVote(_) => None,
         };
         let replica = &self.network.replica;
         let log = replica.log.name();
@@ -325,15 +351,14 @@ impl PeerClient {
 }
 
 impl RaftNetworkV2<Types> for PeerClient {
-    type SnapshotData = Box<Checkpoint>;
+    type SnapshotData = Checkpoint;
 
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let route = Route::of(&request);
-        self.send(request, route).await
+    ) -> StreamItem {
+        self.append_alone(request).await
     }
 
     fn stream_append<S>(
@@ -344,9 +369,14 @@ impl RaftNetworkV2<Types> for PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let Network { replica, counters, .. } = &self.network;
-        let responses = pipeline::run(self, input, replica.log_end.subscribe(), counters);
-        std::future::ready(Ok(responses.boxed())).boxed()
+        let client = &*self;
+        let Network { replica, counters, .. } = &client.network;
+        let responses = if client.sends_heartbeats {
+            input.then(|request| client.append_alone(request)).boxed()
+        } else {
+            pipeline::run(client, input, replica.log_end.subscribe(), counters).boxed()
+        };
+        std::future::ready(Ok(responses)).boxed()
     }
 
     async fn vote(
@@ -354,7 +384,8 @@ impl RaftNetworkV2<Types> for PeerClient {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call_control(RpcKind::Vote, &request).await
+        let message = VoteMessage::new(&request);
+        self.call_control::<VoteReply>(RpcKind::Vote, &message).await.map(Into::into)
     }
 
     async fn pre_vote(
@@ -362,20 +393,23 @@ impl RaftNetworkV2<Types> for PeerClient {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call_control(RpcKind::PreVote, &request).await
+        let message = VoteMessage::new(&request);
+        self.call_control::<VoteReply>(RpcKind::PreVote, &message).await.map(Into::into)
     }
 
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: SnapshotOf<Types, Box<Checkpoint>>,
+        snapshot: SnapshotOf<Types, Checkpoint>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let marker = codec::SnapshotMarker { vote, checkpoint: *snapshot.snapshot };
+        let marker = codec::SnapshotMarker { vote, checkpoint: snapshot.snapshot };
         let body = vec![storage::codec::encode(&marker).into()];
+        let reply =
+            self.call::<MarkerReply>(ConnectionClass::Data, RpcKind::Marker, body, MARKER_TIMEOUT);
         tokio::select! {
-            response = self.call(ConnectionClass::Data, RpcKind::Marker, body, MARKER_TIMEOUT) => Ok(response?),
+            reply = reply => Ok(reply?.into()),
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
     }
@@ -385,6 +419,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         request: TransferLeaderRequest<Types>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        self.call_control(RpcKind::TransferLeader, &request).await
+        let message = TransferMessage::from(request);
+        self.call_control(RpcKind::TransferLeader, &message).await.map(TransferRefusal::decode)
     }
 }

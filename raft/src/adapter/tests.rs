@@ -76,7 +76,7 @@ impl RaftLogStorage<Types> for GapFillingStore<LogStore> {
 }
 
 impl RaftStateMachine<Types> for GapFillingStore<StateMachine> {
-    type SnapshotData = Box<Checkpoint>;
+    type SnapshotData = Checkpoint;
     type SnapshotBuilder = CheckpointSnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -104,13 +104,11 @@ impl RaftStateMachine<Types> for GapFillingStore<StateMachine> {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMetaOf<Types>,
-        snapshot: Box<Checkpoint>,
+        snapshot: Checkpoint,
     ) -> io::Result<()> {
         self.0.install_snapshot(meta, snapshot).await
     }
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> io::Result<Option<SnapshotOf<Types, Box<Checkpoint>>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Checkpoint>>> {
         self.0.get_current_snapshot().await
     }
 }

@@ -83,6 +83,10 @@ impl MessageValidator {
         Self { from, sender, vote, committed }
     }
 
+    pub(crate) fn local_vote(&self) -> Vote {
+        self.vote
+    }
+
     /// Rejects a sender that is neither a current nor a former member.
     pub(crate) fn check_known(&self) -> Result<(), ProtocolViolation> {
         if self.sender == SenderMembership::NonMember {

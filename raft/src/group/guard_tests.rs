@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::adapter::checkpoint::Checkpoint;
-use crate::adapter::config::{ProposedData, StoredMembership};
+use crate::adapter::config::{Payload, ProposedData, StoredMembership};
 use bytes::Bytes;
 use proptest::prelude::*;
 use protocol::batch::{Compression, Record};
@@ -62,7 +62,7 @@ fn term_too_far_ahead_is_rejected() {
     }
 }
 
-fn data(payload: Bytes) -> EntryPayload<ProposedData, u64, openraft::impls::EmptyNode> {
+fn data(payload: Bytes) -> Payload {
     EntryPayload::Normal(ProposedData {
         kind: EntryKind::Data,
         payload,

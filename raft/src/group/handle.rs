@@ -246,7 +246,7 @@ impl Group {
         let membership = metrics.membership_config.membership();
         let node = |id| Member::from_raft_id(id).node;
         let voters = membership.voter_ids().map(node).collect();
-        (voters, membership.learner_ids().map(node).collect())
+        (voters, membership.non_write_voter_ids().map(node).collect())
     }
 
     /// Returns how many times the Raft core has appended to the log since this replica was opened.

@@ -10,7 +10,7 @@
 //! | has the target voters | [`Step::Settle`] until that is committed, then [`Step::Done`] |
 //! | new members are lagging, or the target would have no live quorum | [`Step::CatchUp`]: wait |
 //! | the leader is to be removed and another voter stays | [`Step::HandOver`] to that voter |
-//! | all target members are ready | [`Step::Replace`] the voters in one joint step |
+//! | all target members are ready | [`Step::Replace`] the voters, through joint consensus if more than one changes |
 //!
 //! A voter is removed in the same step that adds its replacement. The group never has fewer voters
 //! than both the old and the new membership, and a failed voter is never removed without a live
@@ -77,7 +77,7 @@ impl Membership {
     pub(crate) fn from_raft(stored: &config::Membership) -> Self {
         Self {
             voters: stored.voter_ids().map(Member::from_raft_id).collect(),
-            learners: stored.learner_ids().map(Member::from_raft_id).collect(),
+            learners: stored.non_write_voter_ids().map(Member::from_raft_id).collect(),
         }
     }
 

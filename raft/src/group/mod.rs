@@ -15,6 +15,7 @@
 //!   purger      purges the log as its records are released
 //!   state       the state that all of the above share
 //!   budget      the limit on in-flight proposal bytes
+//!   stall       detects a follower that cannot flush
 //!   loss        detects committed entries that are missing after a restart
 //!   purge       computes how far the log may be purged
 //!   announcer   logs leadership changes
@@ -33,6 +34,7 @@ pub(crate) mod proposal;
 mod purge;
 mod purger;
 pub(crate) mod service;
+pub(crate) mod stall;
 pub(crate) mod state;
 mod submit;
 pub(crate) mod supervisor;

@@ -9,11 +9,12 @@ use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::Types;
 use crate::adapter::full_followers::DISK_FULL;
 use crate::adapter::log_store::blocking;
+use crate::adapter::messages::{
+    AppendReply, MarkerReply, TransferMessage, TransferRefusal, VoteMessage, VoteReply,
+};
 use crate::transport::{HandlerResult, ProtocolViolation};
 use bytes::Bytes;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
@@ -27,6 +28,8 @@ use tokio::time::{Instant, timeout};
 const THROTTLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The reason with which a replica of a quiescent group rejects a vote request.
 const HAS_LEADER: &str = "the group has a leader";
+/// The reason with which a follower rejects heartbeats while it cannot flush its log.
+const STALLED: &str = "the follower's disk is stalled";
 
 /// Passes a request to the group's core and encodes the response. A rejection makes the peer back
 /// off. A message that no correct member would send is a protocol violation (`ProtocolViolation`)
@@ -61,40 +64,34 @@ pub(crate) async fn serve(
             with_group_name(group, validator.check_append(&request))?;
             append(group, request).await
         }
-        RpcKind::Vote => {
-            let request: VoteRequest<_> = decode_body(group, &body)?;
-            if validator.is_from_removed(&request.vote) {
+        RpcKind::Vote | RpcKind::PreVote => {
+            let message: VoteMessage = decode_body(group, &body)?;
+            if validator.is_from_removed(&message.vote) {
                 return reject_removed();
             }
-            with_group_name(group, validator.check_vote(&request.vote))?;
-            if !request.leadership_transfer && group.liveness.vouches_for_leader() {
+            with_group_name(group, validator.check_vote(&message.vote))?;
+            let request = message.into_request(validator.local_vote());
+            let is_transfer = kind == RpcKind::Vote && request.leadership_transfer_from.is_some();
+            if !is_transfer && group.liveness.vouches_for_leader() {
                 return Ok(reject(HAS_LEADER));
             }
-            encode_result(raft.call(|raft| async move { raft.vote(request).await }).await)
-        }
-        RpcKind::PreVote => {
-            let request: VoteRequest<_> = decode_body(group, &body)?;
-            if validator.is_from_removed(&request.vote) {
-                return reject_removed();
-            }
-            with_group_name(group, validator.check_vote(&request.vote))?;
-            if group.liveness.vouches_for_leader() {
-                return Ok(reject(HAS_LEADER));
-            }
-            encode_result(raft.call(|raft| async move { raft.pre_vote(request).await }).await)
+            let response = if kind == RpcKind::Vote {
+                raft.call(|raft| async move { raft.vote(request).await })
+            } else {
+                raft.call(|raft| async move { raft.pre_vote(request).await })
+            };
+            encode_result(response.await.map(VoteReply::from))
         }
         RpcKind::TransferLeader => {
-            let request: TransferLeaderRequest<Types> = decode_body(group, &body)?;
-            with_group_name(group, validator.check_vote(request.from_leader()))?;
-            if *request.to_node_id() == group.member.raft_id() {
-                group
-                    .liveness
-                    .heartbeat
-                    .record_transfer_request(Term::new(request.from_leader().leader_id().term));
+            let message: TransferMessage = decode_body(group, &body)?;
+            with_group_name(group, validator.check_vote(&message.from))?;
+            if message.to == group.member.raft_id() {
+                let term = Term::new(message.from.leader_id().term);
+                group.liveness.heartbeat.record_transfer_request(term);
             }
-            encode_result(
-                raft.call(|raft| async move { raft.handle_transfer_leader(request).await }).await,
-            )
+            let response =
+                raft.call(|raft| async move { raft.handle_transfer_leader(message.into()).await });
+            encode_result(response.await.map(TransferRefusal::encode))
         }
         RpcKind::Marker => {
             let marker: codec::SnapshotMarker = decode_body(group, &body)?;
@@ -103,7 +100,7 @@ pub(crate) async fn serve(
             let snapshot = marker.checkpoint.snapshot();
             let install =
                 raft.call(|raft| async move { raft.install_full_snapshot(vote, snapshot).await });
-            encode_result(install.await)
+            encode_result(install.await.map(MarkerReply::from))
         }
         RpcKind::Release => {
             let release: codec::Release = decode_body(group, &body)?;
@@ -138,7 +135,10 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
         Some(_) | None => None,
     };
     let started = (!request.entries.is_empty()).then(Instant::now);
+    let storing = started.map(|started| group.pending_appends.begin(started));
     let result = raft.call(|raft| async move { raft.append_entries(request).await }).await;
+    let result = result.map(|result| AppendReply::new(&result));
+    drop(storing);
     // A learner flushes before acknowledging, regardless of the flush policy. Once it becomes a
     // voter, the replica it replaces is deleted, and a power failure must not then lose the whole
     // log.
@@ -152,14 +152,15 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
     if let Some(permit) = permit {
         permit.release();
     }
-    match &result {
+    match result {
         // The sender has an older term, so it is not the current leader.
-        Ok(AppendEntriesResponse::HigherVote(_)) | Err(_) => {}
-        Ok(
-            AppendEntriesResponse::Success
-            | AppendEntriesResponse::PartialSuccess(_)
-            | AppendEntriesResponse::Conflict,
-        ) => group.liveness.heartbeat.record_contact(),
+        Ok(AppendReply::HigherVote(_)) | Err(_) => {}
+        Ok(AppendReply::Success | AppendReply::PartialSuccess(_) | AppendReply::Conflict) => {
+            group.liveness.heartbeat.record_contact();
+            if started.is_none() && group.pending_appends.is_stalled(group.timing.election_min) {
+                return reject(STALLED);
+            }
+        }
     }
     codec::encode_reply(result.map_err(|error| error.to_string()), store_time)
 }

@@ -3,6 +3,7 @@
 use super::announcer::LeadershipChangeLogger;
 use super::budget::ProposalBudget;
 use super::loss::LostEntries;
+use super::stall::PendingAppends;
 use crate::adapter::handle::{RaftHandle, Submission};
 use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
@@ -50,6 +51,7 @@ pub(crate) struct Inner {
     pub(crate) append_lock: Arc<RwLock<()>>,
     pub(crate) liveness: Arc<ReplicaLiveness>,
     pub(crate) loss: LostEntries,
+    pub(crate) pending_appends: PendingAppends,
     pub(crate) counters: Arc<RaftCounters>,
     pub(crate) leadership_logger: Arc<LeadershipChangeLogger>,
     pub(crate) rate_limiters: Arc<CatchUpRateLimiters>,

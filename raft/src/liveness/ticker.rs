@@ -1,7 +1,7 @@
 //! Heartbeat scheduling for all groups of a node: when leaders send heartbeats, and which election
 //! timers run.
 //!
-//! Every heartbeat and every tick of openraft's timer wakes a Raft core, even an idle one, and a
+//! Every heartbeat and every expiry of an election timer wakes a Raft core, even an idle one, and a
 //! node has thousands of cores. Both are therefore kept to a minimum:
 //!
 //! | replica | action in each round |
@@ -130,7 +130,7 @@ fn run_clocks(silent: &[Arc<ReplicaLiveness>], queue: &mut ElectionQueue, now: I
 /// Starts or stops the election timer of a group's core.
 fn run_clock(group: &ReplicaLiveness, runs: bool) {
     if group.heartbeat.set_timer_running(runs) {
-        group.raft.tick(runs);
+        group.raft.run_election_timer(runs);
     }
 }
 

@@ -4,19 +4,12 @@
 //! The operations manual describes each part and the setting that changes its limit.
 
 use super::{Broker, BrokerComponents, Replicas};
-use raft::Group;
 use server_core::producers::ProducerMemoryUsage;
 use storage::MemoryPart;
 
-/// The memory use of a new replica: its Raft core and queues, its tasks, and its log's metadata.
-/// Measured with `ottla bench idle`, from 500 to 3000 partitions.
-const REPLICA_BYTES_MIN: usize = 192 << 10;
-/// The growth of a replica with each append. openraft reserves ring buffers for each core, whose
-/// pages become resident as its commands pass through them. Measured with single records on 48
-/// partitions.
-const APPEND_BYTES: usize = 400;
-/// The memory use of a replica once those buffers are resident.
-const REPLICA_BYTES_MAX: usize = 1 << 20;
+/// The memory use of a replica: its Raft core, its queues and tasks, and its log's metadata. See
+/// `docs/operate/sizing.md` for the measurement.
+const REPLICA_BYTES: usize = 256 << 10;
 
 impl Broker {
     /// Returns the memory use of each cache and queue of this node. It is cheap enough to call on
@@ -24,11 +17,11 @@ impl Broker {
     pub fn memory(&self) -> Vec<MemoryPart> {
         let BrokerComponents { router, replicas, groups, compaction, replicas_max, .. } =
             &*self.components;
-        let used = router.node().groups().iter().map(replica_bytes).sum();
+        let used = router.node().groups().len() * REPLICA_BYTES;
         let mut memory = replicas.store().memory();
         memory.extend(router.node().memory());
         memory.extend([
-            MemoryPart::new("replicas", used, replicas_max.saturating_mul(REPLICA_BYTES_MAX)),
+            MemoryPart::new("replicas", used, replicas_max.saturating_mul(REPLICA_BYTES)),
             replicas.memory(),
             router.image().memory(),
             compaction.usage(),
@@ -41,12 +34,6 @@ impl Broker {
         memory.extend(self.components.tiering.memory());
         memory
     }
-}
-
-fn replica_bytes(group: &Group) -> usize {
-    let appends = usize::try_from(group.append_count()).unwrap_or(usize::MAX);
-    REPLICA_BYTES_MIN
-        + appends.saturating_mul(APPEND_BYTES).min(REPLICA_BYTES_MAX - REPLICA_BYTES_MIN)
 }
 
 /// Returns the memory that the local partitions use for idempotent producer state and idempotency

@@ -11,11 +11,6 @@
 //! - A conflict is reported only if no entries were in flight before the request. Otherwise the
 //!   request may have overtaken them, so the stream ends and openraft starts another after the last
 //!   acknowledged entry.
-//! - A response never confirms leadership for a time after its request was sent. openraft matches
-//!   responses to requests by log id, so it would credit a response to a later commit update, which
-//!   has the same last id. ReadIndex would then pass on a deposed leader. Commit updates are
-//!   therefore left in openraft while requests are in flight, and one that is taken by accident
-//!   *shadows* those requests: their last id is reported only with the next response.
 
 mod link;
 #[cfg(test)]
@@ -27,6 +22,7 @@ pub(crate) use window::{ServiceTime, Window};
 
 use crate::adapter::append::{catch_up_bytes, has_only_records, last_log_id, request_bytes};
 use crate::adapter::config::{LogId, Types};
+use crate::adapter::messages::AppendReply;
 use crate::counters::RaftCounters;
 use crate::transport::ConnectionClass;
 use futures::future::BoxFuture;
@@ -34,7 +30,7 @@ use futures::stream::{self, Fuse, FuturesOrdered};
 use futures::{Stream, StreamExt};
 use link::Reservation;
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::AppendEntriesRequest;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -59,9 +55,9 @@ const LAG_REQUESTS_MAX: usize = 8;
 
 type Request = AppendEntriesRequest<Types>;
 /// The response to one request.
-pub(crate) type AppendResult = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
+pub(crate) type AppendResult = Result<AppendReply, RPCError<Types>>;
 /// A response in the form that openraft expects from a stream.
-pub(crate) type StreamItem = Result<StreamAppendResult<Types>, RPCError<Types>>;
+pub(crate) type StreamItem = Result<openraft::raft::AppendResult<Types>, RPCError<Types>>;
 
 /// The receiver of a pipeline's requests.
 pub(crate) trait Follower: Sync {
@@ -121,13 +117,10 @@ pub(crate) fn run<'a>(
     };
     stream::unfold(Some(Box::new(pipeline)), |pipeline| async move {
         let mut pipeline = pipeline?;
-        loop {
-            let response = pipeline.next_response().await?;
-            match pipeline.report(response) {
-                ControlFlow::Continue(None) => {}
-                ControlFlow::Continue(Some(item)) => return Some((item, Some(pipeline))),
-                ControlFlow::Break(last) => return Some((last?, None)),
-            }
+        let response = pipeline.next_response().await?;
+        match pipeline.report(response) {
+            ControlFlow::Continue(item) => Some((item, Some(pipeline))),
+            ControlFlow::Break(last) => Some((last?, None)),
         }
     })
 }
@@ -152,7 +145,6 @@ struct InFlight<'a> {
     bytes: usize,
     route: Route,
     sent_at: Instant,
-    is_shadowed: bool,
     _reservation: Option<Reservation<'a>>,
 }
 
@@ -231,9 +223,6 @@ impl<'a, S: Stream<Item = Request> + Unpin> Pipeline<'a, S> {
         let now = Instant::now();
         let superseded = self.held.take();
         if request.entries.is_empty() {
-            for earlier in &mut self.in_flight {
-                earlier.is_shadowed |= earlier.last == request.prev_log_id;
-            }
             let is_urgent = !self.in_flight.is_empty() || self.follower.wants_prompt_commits();
             let delayed = superseded.map_or(now + self.commit_delay, |(_, due)| due);
             self.held = Some((request, if is_urgent { now } else { delayed }));
@@ -262,7 +251,6 @@ impl<'a, S: Stream<Item = Request> + Unpin> Pipeline<'a, S> {
             bytes,
             route,
             sent_at: Instant::now(),
-            is_shadowed: false,
             _reservation: route.bytes_ahead.map(|_| self.follower.link().reserve(bytes)),
         });
         self.responses.push_back(self.follower.send(request, route));
@@ -273,32 +261,25 @@ impl<'a, S: Stream<Item = Request> + Unpin> Pipeline<'a, S> {
 
     /// Returns what openraft is told about the response to the oldest request, and whether the
     /// stream continues.
-    fn report(
-        &mut self,
-        response: AppendResult,
-    ) -> ControlFlow<Option<StreamItem>, Option<StreamItem>> {
+    fn report(&mut self, response: AppendResult) -> ControlFlow<Option<StreamItem>, StreamItem> {
         let request = self.in_flight.pop_front().expect("each response has a request");
         match response {
-            Ok(AppendEntriesResponse::Success) if request.is_shadowed => {
-                let matching = request.previous.filter(|_| request.has_entries());
-                ControlFlow::Continue(matching.map(|matching| Ok(Ok(Some(matching)))))
-            }
-            Ok(AppendEntriesResponse::Success) => {
+            Ok(AppendReply::Success) => {
                 if planted!(AckWholeWindow)
                     && let Some(newest) = self.in_flight.back()
                 {
-                    return ControlFlow::Continue(Some(Ok(Ok(newest.last))));
+                    return ControlFlow::Continue(Ok(Ok(newest.last)));
                 }
-                ControlFlow::Continue(Some(Ok(Ok(request.last))))
+                ControlFlow::Continue(Ok(Ok(request.last)))
             }
-            Ok(AppendEntriesResponse::Conflict) if request.route.bytes_ahead.is_some() => {
+            Ok(AppendReply::Conflict) if request.route.bytes_ahead.is_some() => {
                 self.counters.reordered_appends.increment();
                 self.follower.record_reordering();
                 ControlFlow::Break(None)
             }
-            Ok(response) => ControlFlow::Break(Some(Ok(
-                response.into_stream_result(request.previous, request.last)
-            ))),
+            Ok(response) => {
+                ControlFlow::Break(Some(Ok(response.into_result(request.previous, request.last))))
+            }
             Err(error) => ControlFlow::Break(Some(Err(error))),
         }
     }

@@ -10,7 +10,7 @@ use openraft::errors::NetworkError;
 use std::sync::Mutex;
 use tokio::time::advance;
 
-use AppendEntriesResponse::{Conflict, Success};
+use AppendReply::{Conflict, Success};
 
 #[derive(Default)]
 struct ScriptedFollower {
@@ -23,7 +23,7 @@ struct ScriptedFollower {
 
 struct Received {
     route: Route,
-    reply: Option<oneshot::Sender<AppendEntriesResponse<Types>>>,
+    reply: Option<oneshot::Sender<AppendReply>>,
 }
 
 impl Follower for ScriptedFollower {
@@ -62,7 +62,7 @@ impl ScriptedFollower {
     }
 
     /// Responds to the request with the given number, from 0. `None` loses the response.
-    fn respond(&self, number: usize, response: Option<AppendEntriesResponse<Types>>) {
+    fn respond(&self, number: usize, response: Option<AppendReply>) {
         let reply = self.received.lock().unwrap()[number].reply.take().unwrap();
         if let Some(response) = response {
             reply.send(response).unwrap();
@@ -179,7 +179,7 @@ async fn a_failure_ends_the_stream_and_only_the_first_request_can_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_response_is_never_credited_to_a_later_commit_update() {
+async fn a_commit_update_between_entries_is_not_sent() {
     let follower = ScriptedFollower::with_window(3);
     let mut leader = Leader::new(&follower);
     leader.append(&[10]);
@@ -187,9 +187,9 @@ async fn a_response_is_never_credited_to_a_later_commit_update() {
     leader.append(&[10]);
     leader.run_without_reports();
     follower.respond(0, Some(Success));
-    assert_eq!(leader.poll(), "0");
+    assert_eq!(leader.poll(), "1");
     follower.respond(1, Some(Success));
-    assert_eq!(leader.poll(), "2");
+    assert_eq!((leader.poll().as_str(), follower.count()), ("2", 2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -227,7 +227,7 @@ async fn a_commit_update_travels_with_entries_unless_the_follower_wants_it_promp
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_heartbeat_is_sent_at_once() {
+async fn the_only_request_of_a_stream_is_sent_at_once() {
     let follower = ScriptedFollower::default();
     let mut leader = Leader::new(&follower);
     leader.offer(&[]);
