@@ -25,9 +25,9 @@ PER_RECEIVE = {"queue-1": 1, "queue-10": 10}
 UNDER_WAY |= {cell: 2 * 64 * records for cell, records in PER_RECEIVE.items()}
 # The keyed cells, each with its cell of the load program and its partition count.
 KEYED = {f"{load}-{logs}": (load, logs) for load in ("keyed", "keyed-group") for logs in (6, 48, 288)}
-KEYED["keyed-steady-288"] = ("keyed-steady", 288)
-KEYED_STEADY_RATE = 5000
-UNDER_WAY |= dict.fromkeys(KEYED, 8192)
+KEYED |= {"keyed-wide-288": ("keyed-wide", 288), "keyed-steady-288": ("keyed-steady", 288), "keyed-slow-288": ("keyed-steady", 288)}
+KEYED_RATES = {"keyed-steady-288": 5000, "keyed-slow-288": 500}
+UNDER_WAY |= dict.fromkeys(KEYED, 8192) | {"keyed-wide-288": 320_000}
 # At a fixed rate, one sync is taken to cover at most the records of this period.
 FIXED_RATE_SYNC_SECONDS = 0.05
 # Two followers receive each record, but one of them may lag behind.
@@ -114,7 +114,7 @@ def watched(program: Path, cluster: Cluster, cell: str, settings: Settings, coun
     spans = {"window": f"{settings.seconds}s", "tail": f"{tail}s"}
     delayed_before = cluster.delayed_bytes()
     is_queue = cell in PER_RECEIVE
-    logs, rate = (KEYED[cell][1], KEYED_STEADY_RATE) if cell in KEYED else (1 if is_queue else LOGS, settings.rate)
+    logs, rate = (KEYED[cell][1], KEYED_RATES.get(cell, settings.rate)) if cell in KEYED else (1 if is_queue else LOGS, settings.rate)
     with Load(program, cluster, cell, logs=logs, rate=rate, **spans) as load:
         while warm_up.should_continue(load.event()):
             load.tell("continue")

@@ -12,7 +12,7 @@ GAIN_MIN = 1.03
 # A JVM runs at a steady but low speed while methods wait to be compiled, so speed alone would end the warm-up early.
 COMPILER_CORES_MAX = 0.1
 SAMPLES_MIN = 6
-FIXED_RATE_CELLS = ("end-to-end", "keyed-steady-288")
+FIXED_RATE_CELLS = ("end-to-end", "keyed-steady-288", "keyed-slow-288")
 # Limits the disk space of a warm-up to about 20 GB for three replicas.
 WRITTEN_RECORDS_MAX = 60_000_000
 

@@ -6,8 +6,13 @@ FSYNC, CACHE = "majority-fsync", "majority-cache"
 ROUND_TRIP_MS = 20
 BATCHES_IN_FLIGHT = 5
 KEYED_PARTITIONS = (6, 48, 288)
-KEYED_STEADY = "keyed-steady-288"
-KEYED_CELLS = (*(f"{load}-{count}" for load in ("keyed", "keyed-group") for count in KEYED_PARTITIONS), KEYED_STEADY)
+KEYED_WIDE, KEYED_STEADY, KEYED_SLOW = "keyed-wide-288", "keyed-steady-288", "keyed-slow-288"
+KEYED_CELLS = (
+    *(f"{load}-{count}" for load in ("keyed", "keyed-group") for count in KEYED_PARTITIONS),
+    KEYED_WIDE,
+    KEYED_STEADY,
+    KEYED_SLOW,
+)
 ROUNDS = 3
 FULL_TIMING = f"--duration 15 --warm-max 600 --rounds {ROUNDS}"
 # The short plan runs all rounds on one cluster, so only the first needs a long warm-up.

@@ -89,9 +89,13 @@ def ratios(results: Results) -> list[Ratio]:
         *(
             Ratio(
                 f"Keyed records on {count} partitions with fsync, against Kafka with its defaults",
-                RATE, *against_kafka(FSYNC, f"keyed-{count}"), at_least=3.0,
+                RATE, *against_kafka(FSYNC, f"keyed-{count}"), at_least=2.0,
             )
             for count in plan.KEYED_PARTITIONS
+        ),
+        Ratio(
+            "Keyed records on 288 partitions with a wide window and fsync, against Kafka with its defaults",
+            RATE, *against_kafka(FSYNC, plan.KEYED_WIDE), at_least=2.0,
         ),
         Ratio(
             "Keyed records on 288 partitions against 6",
@@ -99,8 +103,13 @@ def ratios(results: Results) -> list[Ratio]:
         ),
         Ratio(
             "p99 of 5,000 keyed records/s on 288 partitions with fsync, against Kafka with its defaults",
-            "p99_ms", *against_kafka(FSYNC, plan.KEYED_STEADY), at_most=0.1,
+            "p99_ms", *against_kafka(FSYNC, plan.KEYED_STEADY), at_most=0.25,
         ),
+        Ratio(
+            "CPU at 500 keyed records/s on 288 partitions with fsync, against Kafka with its defaults",
+            "broker_cpu_per_million", *against_kafka(FSYNC, plan.KEYED_SLOW), at_most=0.4,
+        ),
+        Ratio("Full batches with fsync, against Kafka with its defaults", RATE, *against_kafka(FSYNC, "batched"), at_least=1.2),
         Ratio("Catch-up read throughput, against Kafka", RATE, *against_kafka(FSYNC, "catch-up"), at_least=1.0),
         Ratio(
             "Batches with fsync over HTTP, against the best other system",

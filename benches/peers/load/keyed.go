@@ -17,6 +17,8 @@ const (
 	keyedProducers = 16
 	keyedLinger    = 5 * time.Millisecond
 	groupMembers   = 3
+	// The unacknowledged records of each producer in the cell keyed-wide.
+	wideWindow = 20_000
 )
 
 // keyed measures producers that leave partitioning and batching to their client. With a consumer group, it measures the
@@ -69,8 +71,13 @@ type keyedLoad struct {
 
 // produce runs one producer, and returns once all its records are acknowledged.
 func (l *keyedLoad) produce(producer int) error {
+	window := outstandingMax / keyedProducers
+	if l.plan.Cell == KeyedWide {
+		window = wideWindow
+	}
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(l.plan.Nodes...),
+		kgo.MaxBufferedRecords(2*wideWindow),
 		kgo.DefaultProduceTopic(l.plan.Name),
 		kgo.ProducerLinger(keyedLinger),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
@@ -81,7 +88,7 @@ func (l *keyedLoad) produce(producer int) error {
 	defer client.Close()
 	values := payloads(uint64(producer))
 	// The client's own limit would make it stop lingering whenever the limit is reached.
-	room := make(chan struct{}, outstandingMax/keyedProducers)
+	room := make(chan struct{}, window)
 	for number := producer; !l.stop.Load(); number += keyedProducers {
 		room <- struct{}{}
 		due := time.Now()

@@ -28,7 +28,7 @@ func main() {
 	system := flag.String("system", "", "ottla, ottla-kafka, kafka, nats, rabbitmq or etcd")
 	addresses := flag.String("addresses", "", "host:port of each node, in the nodes' order")
 	tier := flag.String("tier", string(MajorityFsync), "leader-cache, majority-cache or majority-fsync")
-	cell := flag.String("cell", "single", "single, batched, transactional, small-transactions, live, catch-up, end-to-end, keyed, keyed-group, keyed-steady, queue-1, queue-10 or failover")
+	cell := flag.String("cell", "single", "single, batched, transactional, small-transactions, live, catch-up, end-to-end, keyed, keyed-group, keyed-steady, keyed-wide, queue-1, queue-10 or failover")
 	name := flag.String("name", "peers", "what the logs are called")
 	logs := flag.Int("logs", 6, "partitions, streams or queues")
 	rate := flag.Int("rate", 1000, "records per second in the cells with a fixed rate")
@@ -84,7 +84,7 @@ func measure(system System, plan Plan, spans Spans) (result Result, err error) {
 		return transactions(system, plan, spans)
 	case Live, CatchUp, EndToEnd:
 		return consume(system, plan, spans)
-	case Keyed, KeyedGroup, KeyedSteady:
+	case Keyed, KeyedGroup, KeyedSteady, KeyedWide:
 		return keyed(system, plan, spans)
 	case QueueOne, QueueTen:
 		return processQueue(system, perReceive[plan.Cell], spans)

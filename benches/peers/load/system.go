@@ -36,11 +36,12 @@ const (
 	CatchUp Cell = "catch-up"
 	// EndToEnd: records are written at a fixed rate while consumers read them.
 	EndToEnd Cell = "end-to-end"
-	// Keyed: 16 producers write records with distinct keys at full speed. KeyedGroup adds a consumer group, and
-	// KeyedSteady writes at a fixed rate.
+	// Keyed: 16 producers write records with distinct keys at full speed. KeyedGroup adds a consumer group,
+	// KeyedSteady writes at a fixed rate, and KeyedWide allows far more unacknowledged records.
 	Keyed       Cell = "keyed"
 	KeyedGroup  Cell = "keyed-group"
 	KeyedSteady Cell = "keyed-steady"
+	KeyedWide   Cell = "keyed-wide"
 	// QueueOne and QueueTen: workers process a backlog, with one or ten records per receive.
 	QueueOne Cell = "queue-1"
 	QueueTen Cell = "queue-10"
