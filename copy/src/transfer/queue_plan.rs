@@ -262,6 +262,13 @@ impl QueuePlanner {
                 QueueCopyMode::ShareGroup | QueueCopyMode::Cutover => false,
             };
             if !is_replaced {
+                if self.mode == QueueCopyMode::Restore && status.is_used {
+                    let ProgressKey { queue, topic, .. } = &key;
+                    plan.notes.insert(format!(
+                        "! queue {queue} was used in partitions of {topic} in the target, so jobs that are finished or \
+                         cancelled only in the backup can be delivered there; pass --rewind-groups to take the backup's progress"
+                    ));
+                }
                 return false;
             }
             rewinds = status.is_used;
@@ -493,6 +500,35 @@ mod tests {
         ] {
             let action = mode.action(start, end, &view(50, counts).partitions[0]);
             assert_eq!(action, expected, "{mode:?} {start} {end} {counts:?}");
+        }
+    }
+
+    #[test]
+    fn a_restore_warns_if_it_skips_the_progress_of_a_used_partition() {
+        let key = ProgressKey { queue: "q".to_owned(), topic: "t".to_owned(), partition: 0 };
+        let saved = SourceProgress {
+            cluster_id: uuid::Uuid::nil(),
+            topic_id: uuid::Uuid::nil(),
+            version: "1".to_owned(),
+            finished: 0,
+            saved: None,
+        };
+        let planner = QueuePlanner {
+            mode: Restore,
+            is_whole_cluster: true,
+            ends: BTreeMap::new(),
+            target_topics: BTreeSet::new(),
+            progress: [(key.clone(), saved)].into(),
+        };
+        let current = view(0, QueueCounts::default());
+        for is_used in [false, true] {
+            let mut status = ProgressStatus::default();
+            status.is_used = is_used;
+            let mut plan = QueuePlan::default();
+            let row = current.partitions.first();
+            let is_copied = planner.plan_progress(key.clone(), 0, row, Some(&status), &mut plan);
+            let warns = plan.lines().iter().any(|line| line.contains("--rewind-groups"));
+            assert_eq!((is_copied, warns), (!is_used, is_used));
         }
     }
 
