@@ -1,12 +1,13 @@
 //! Listing, cancelling and hastening scheduled jobs, their order, and the warnings before their
 //! loss.
 
-use super::worker::{HOUR_MS, Worker, each, start_with_queue};
+use super::worker::{HOUR_MS, Worker, each, start_with_maintenance, start_with_queue};
 use crate::harness::embedded::{Cluster, eventually};
 use crate::harness::records::now_ms;
 use crate::harness::transactions::TransactionalProducer;
 use crate::kafka::{Connection, produce_request};
 use protocol::batch::{Compression, Record, RecordBatch};
+use protocol::kafka::{ErrorCode, delete_records, incremental_alter_configs};
 use serde_json::{Value, json};
 
 const HOUR: i64 = HOUR_MS.cast_signed();
@@ -248,5 +249,55 @@ async fn changes_of_jobs_wait_for_their_feature_level() {
     worker.create(json!({})).await;
     schedule(&worker, &[("a", now_ms() + HOUR)]).await;
     worker.assert_rejected("POST queues/q/scheduled/cancel", at(&[0]), "feature level 6").await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_compaction_has_removed_is_no_longer_counted() {
+    let (cluster, worker) = start_with_maintenance(json!({})).await;
+    let later = now_ms() + HOUR;
+    schedule(&worker, &[("a", later), ("b", later + 1), ("a", later + 2)]).await;
+    assert_eq!(worker.describe().await["scheduled"], 3);
+    let compact = json!({ "cleanup.policy": "compact", "max.compaction.lag.ms": "200" });
+    worker.call("PATCH topics/t/config", compact).await;
+    let queue = eventually("the first job is gone", async || {
+        Some(worker.describe().await).filter(|queue| queue["scheduled"] == 2)
+    })
+    .await;
+    assert_eq!(queue["next_due_at"], later + 1);
+    assert_eq!(queue["counts"]["expired_total"], 0);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_requests_that_would_remove_scheduled_jobs_are_refused() {
+    let (cluster, worker) = start_with_queue(json!({})).await;
+    worker.enqueue(&["plain"]).await;
+    schedule(&worker, &[("a", now_ms() + 3 * HOUR)]).await;
+    let mut connection = Connection::to_node(&cluster, 0).await;
+    for (hours, offset, expected) in [(2, 2, ErrorCode::POLICY_VIOLATION), (4, 1, ErrorCode::NONE)]
+    {
+        let config = incremental_alter_configs::AlterableConfig {
+            name: "retention.ms".into(),
+            config_operation: 0,
+            value: Some((hours * HOUR).to_string()),
+        };
+        let resources = vec![incremental_alter_configs::AlterConfigsResource {
+            resource_type: 2,
+            resource_name: "t".into(),
+            configs: vec![config],
+        }];
+        let alter = incremental_alter_configs::Request { resources, validate_only: false };
+        assert_eq!(connection.call(1, &alter).await.responses[0].error_code, expected.0);
+
+        let partitions = vec![delete_records::Partition { partition_index: 0, offset }];
+        let topics = vec![delete_records::Topic { name: "t".into(), partitions }];
+        let delete = delete_records::Request { topics, timeout_ms: 30_000 };
+        assert_eq!(
+            connection.call(2, &delete).await.topics[0].partitions[0].error_code,
+            expected.0
+        );
+    }
+    assert_eq!(worker.describe().await["scheduled"], 1);
     cluster.stop().await;
 }

@@ -10,7 +10,7 @@ use protocol::levels::{JOB_CONTROL_LEVEL, QUEUE_EXTENSIONS_LEVEL};
 use raft::{Group, GroupId, NodeId, Offset, Term};
 use server_core::metadata::{Image, Queue, Topic};
 use server_core::partition::{
-    Partition, PartitionReadError, PartitionState, PartitionTransactions,
+    CompactionDecisions, Partition, PartitionReadError, PartitionState, PartitionTransactions,
 };
 use server_core::queue::{Dispatcher, Disposition, Holder, PartitionQueues};
 use std::collections::BTreeMap;
@@ -35,6 +35,7 @@ pub struct QueueLeader {
     transactions: Arc<PartitionTransactions>,
     queues: Arc<PartitionQueues>,
     pub(super) log: Partition,
+    pub(super) compactions: CompactionDecisions,
     /// The clock of the locks. It is never set again, so a step of the wall clock ends no lock.
     lock_clock: SteadyClock,
     pub(super) state: Mutex<State>,
@@ -151,6 +152,7 @@ impl QueueLeader {
             partition: TopicPartition::new(name.clone(), partition),
             target: Target::from_placement(replica.name().to_owned(), placement),
             log: Partition::new(replica.clone(), node, Arc::clone(replicated)),
+            compactions: replicated.compactions.clone(),
             replica,
             term,
             transactions,

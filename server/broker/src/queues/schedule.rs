@@ -18,13 +18,25 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 impl Queues {
     /// Keeps the schedule of a leader current. It never returns.
     pub(super) async fn keep_schedule(&self, leader: &QueueLeader) {
+        let mut compaction = leader.compactions.watch_progress();
+        // A previous leader may not have seen what this replica has removed.
+        let mut is_compacted = true;
         loop {
+            if is_compacted {
+                let progress = *compaction.borrow_and_update();
+                let end = progress.clean.max(progress.reached.upto).get();
+                leader.update(|dispatcher, _| dispatcher.compacted_below(end));
+            }
             // A read fails when the log is trimmed or the leader changes, and the next attempt
             // takes that into account.
             if Box::pin(self.update_schedule(leader)).await.is_err() {
                 sleep(RETRY_BACKOFF).await;
             }
-            leader.should_scan.notified().await;
+            is_compacted = tokio::select! {
+                biased;
+                Ok(()) = compaction.changed() => true,
+                () = leader.should_scan.notified() => false,
+            };
         }
     }
 

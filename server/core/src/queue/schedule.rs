@@ -53,7 +53,7 @@ pub struct Span {
     recount: Option<Recount>,
 }
 
-/// What has become of the records that a span no longer covers.
+/// Why a span may have fewer records than its count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Recount {
     /// Compaction has removed them, or a copy does not have them.
@@ -341,6 +341,15 @@ impl Schedule {
             self.put(span, cache);
         }
         removed
+    }
+
+    /// Asks for a recount of the spans that start below `end`, because compaction may have removed
+    /// some of their records.
+    pub(super) fn compacted_below(&mut self, end: u64) {
+        for (start, span) in self.stored.spans.range_mut(..end) {
+            span.recount = span.recount.max(Some(Recount::Absent));
+            self.changed.insert(*start);
+        }
     }
 
     /// Returns the lowest offset that may be pending.

@@ -245,8 +245,13 @@ async fn trim(
         LATEST => replicas.local_log_ends(&handle).await.map_err(to_code)?.high_watermark,
         offset => u64::try_from(offset).map_err(|_negative| ErrorCode::OFFSET_OUT_OF_RANGE)?,
     };
-    let TopicPartition { topic, partition } =
-        TopicPartition::new(resolved.name.clone(), lookup::partition(partition));
+    let at = TopicPartition::new(resolved.name.clone(), lookup::partition(partition));
+    // Kafka's response has no field for a warning.
+    let at_risk = client.broker().queues().at_risk_below([(at.clone(), offset)].into(), None).await;
+    if at_risk.map_err(|error| errors::of_partition(&error))?.jobs > 0 {
+        return Err(ErrorCode::POLICY_VIOLATION);
+    }
+    let TopicPartition { topic, partition } = at;
     let bounds = replicas.trim(&topic, partition, offset, deadline).await;
     bounds
         .map(|bounds| lookup::offset(bounds.log_start))

@@ -281,6 +281,12 @@ impl Dispatcher {
         self.progress.totals.expired += if is_loss { lost } else { 0 };
     }
 
+    /// Records that compaction may have removed scheduled records below `end`.
+    #[doc(hidden)]
+    pub fn compacted_below(&mut self, end: u64) {
+        self.schedule.compacted_below(end);
+    }
+
     /// Returns a part of the log whose scheduled records have to be read again, if there is one.
     pub fn begin_scan(&self) -> Option<SpanScan> {
         let horizon_ms = self.wall_ms.saturating_add(SCAN_AHEAD_MS);
