@@ -45,8 +45,8 @@ def install(name: str, cache: Path) -> str:
 def ottla(_: str, __: Path) -> str:
     if "PEERS_OTTLA" in os.environ:
         return f"({os.environ['PEERS_OTTLA']})"
-    run("cargo", "build", "--profile", "release-lto", "--bin", "ottla", cwd=REPOSITORY)
-    os.environ["PEERS_OTTLA"] = str(REPOSITORY / "target" / "release-lto" / "ottla")
+    run("cargo", "build", "--release", "--bin", "ottla", cwd=REPOSITORY)
+    os.environ["PEERS_OTTLA"] = str(REPOSITORY / "target" / "release" / "ottla")
     return run("git", "rev-parse", "--short", "HEAD", cwd=REPOSITORY).strip()
 
 

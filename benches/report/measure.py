@@ -16,7 +16,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 
 def build() -> Path:
     """Builds the binary with the profile of published ones, and returns its path."""
-    command = ["cargo", "build", "--profile", "release-lto", "--bin", "ottla", "--message-format", "json-render-diagnostics"]
+    command = ["cargo", "build", "--release", "--bin", "ottla", "--message-format", "json-render-diagnostics"]
     output = subprocess.check_output(command, cwd=REPOSITORY, text=True)
     return Path(next(path for line in output.splitlines() if (path := json.loads(line).get("executable"))))
 
