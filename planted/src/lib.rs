@@ -60,6 +60,7 @@ bugs! {
     DropRecord          = "drop-record"           "the third record of a batch is acknowledged and dropped";
     BatchInPieces       = "batch-in-pieces"       "a batch is appended record by record";
     MergedOffsets       = "merged-offsets"        "all merged batches are acknowledged with the offset of the first";
+    InboxReordered      = "inbox-reordered"       "the proposals of a round enter the log in reverse order";
     WrongPartition      = "wrong-partition"       "a record is occasionally written to the next partition";
     UnknownAsFailed     = "unknown-as-failed"     "an unknown outcome is reported as a definite failure";
     RetryUnknown        = "retry-unknown"         "a write whose outcome is unknown is sent again";

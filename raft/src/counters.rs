@@ -13,6 +13,7 @@ pub(crate) struct RaftCounters {
     pub(crate) full_windows: Counter,
     pub(crate) reordered_appends: Counter,
     pub(crate) paced_proposals: Counter,
+    pub(crate) replica_polls: Counter,
 }
 
 /// A monotonic counter.
@@ -53,8 +54,10 @@ pub struct PipelineCounters {
     pub full_windows: u64,
     /// Pipelined requests that arrived before an earlier one and had to be sent again.
     pub reordered_appends: u64,
-    /// Proposals that waited for the replication rounds of other groups.
+    /// Proposals that waited for an earlier replication round.
     pub paced_proposals: u64,
+    /// The times that the task of a replica has run.
+    pub replica_polls: u64,
 }
 
 impl RaftCounters {
@@ -64,6 +67,7 @@ impl RaftCounters {
             full_windows: self.full_windows.get(),
             reordered_appends: self.reordered_appends.get(),
             paced_proposals: self.paced_proposals.get(),
+            replica_polls: self.replica_polls.get(),
         }
     }
 

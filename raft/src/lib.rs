@@ -7,7 +7,7 @@
 //!     │     ├── Role ── Following → Electing → Taking → Leading
 //!     │     ├── Watermark ── log start ≤ high watermark ≤ end
 //!     │     └── Machine ── the upper layer's state machine, which applies committed commands
-//!     ├── group ── proposals, merging of small batches, membership changes, supervision
+//!     ├── group ── the inbox and its rounds, membership changes, supervision
 //!     ├── pacer ── replication rounds in waves, while many groups are busy
 //!     ├── liveness ── heartbeats, quiescence of idle groups, failover
 //!     ├── offline ── access to a group's log while the group is closed
@@ -35,14 +35,14 @@ mod timing;
 pub mod transport;
 mod watermark;
 
-pub use adapter::ticket::{ProposalObserver, Timeline};
 pub use counters::{GroupCounters, PipelineCounters};
 pub use followers::{FollowerObserver, StoredBy};
 pub use group::handle::{Group, GroupSpec, ReplicaProgress};
 pub use group::membership::{Membership, Step};
 pub use group::outcome::{Acks, Appended, NotAppended, Outcome, ReadRefused};
-pub use group::proposal::{Ordered, Payload, Proposal, ProposalProgress};
+pub use group::proposal::{Ordered, Payload, Proposal};
 pub use group::state::GroupHealth;
+pub use group::ticket::{ProposalObserver, ProposalProgress, Queued, Timeline};
 pub use machine::{Machine, NoCommands};
 pub use member::Member;
 pub use node::{Node, NodeOptions};

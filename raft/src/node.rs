@@ -8,20 +8,22 @@ use crate::adapter::machine::{Raft, StateMachine};
 use crate::adapter::network::Network;
 use crate::adapter::pipeline::Links;
 use crate::adapter::replica::Replica;
+use crate::adapter::runtime::ReplicaTask;
 use crate::counters::{GroupCounters, PipelineCounters, RaftCounters};
 use crate::group::announcer::{self, LeadershipChangeLogger};
 use crate::group::budget::ProposalBudget;
 use crate::group::loss::LostEntries;
+use crate::group::round;
 use crate::group::service::{reject, serve};
 use crate::group::stall::PendingAppends;
-use crate::group::state::Inner as GroupInner;
+use crate::group::state::{ForcedPacing, Inner as GroupInner};
 use crate::group::supervisor::{PREFERRED_LEADER_TIMEOUT, supervise};
 use crate::liveness::heartbeat::Heartbeat;
 use crate::liveness::quiescence::Quiescence;
 use crate::liveness::replica::ReplicaLiveness;
 use crate::liveness::{claims, failover, ticker};
 use crate::offline::{bootstrap, take_over};
-use crate::pacer::{PacedQueue, Pacer};
+use crate::pacer::Pacer;
 use crate::throttle::CatchUpRateLimiters;
 use crate::transport::{
     ClusterSecret, ConnectionClass, Endpoint, HEARTBEAT_INTERVAL, Handler, HandlerResult,
@@ -51,8 +53,6 @@ const SUCCESSOR_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The capacity of a core's message queue. When it is full, proposers wait.
 const CORE_QUEUE_CAPACITY: u64 = 1024;
-/// The maximum number of proposals that the core appends at once.
-const CORE_BATCH_MAX: u64 = 256;
 /// The capacity of a core's notification queue (votes, flushes, responses).
 const NOTIFICATION_QUEUE_CAPACITY: u64 = 4096;
 /// The capacity of a state machine's command queue.
@@ -107,7 +107,8 @@ struct Inner {
     leadership_logger: Arc<LeadershipChangeLogger>,
     rate_limiters: Arc<CatchUpRateLimiters>,
     links: Arc<Links>,
-    pacer: Arc<Pacer>,
+    pacer: Arc<Pacer<Weak<GroupInner>>>,
+    forced_pacing: Arc<ForcedPacing>,
     tasks: TaskTracker,
     closing: CancellationToken,
 }
@@ -185,8 +186,12 @@ impl Handler for GroupRegistry {
                 return claims::handle_claims(request.from, &request.body, |id| self.liveness(id));
             }
             if request.kind == RpcKind::PROMPT_COMMITS {
-                if let Some(group) = self.group(request.group) {
-                    group.inner.replica.prompt_commits.subscribe(request.from);
+                if let Some(group) = self.group(request.group)
+                    && group.inner.replica.prompt_commits.subscribe(request.from)
+                    && !group.is_quiescent()
+                {
+                    // It carries the commit index that the follower may have been waiting for.
+                    group.inner.liveness.send_heartbeat();
                 }
                 return Ok(Vec::new());
             }
@@ -257,6 +262,7 @@ impl Node {
                 counters: Arc::default(),
                 links: Arc::default(),
                 pacer: Arc::default(),
+                forced_pacing: Arc::default(),
                 leadership_logger: Arc::default(),
                 tasks: TaskTracker::new(),
                 closing: CancellationToken::new(),
@@ -278,7 +284,7 @@ impl Node {
             node.inner.tasks.clone(),
             node.inner.closing.clone(),
         ));
-        let pacing = Arc::clone(&node.inner.pacer).run();
+        let pacing = Arc::clone(&node.inner.pacer).run(|group| round::release(&group));
         node.inner.tasks.spawn(node.inner.closing.clone().run_until_cancelled_owned(pacing));
         let logger = Arc::clone(&node.inner.leadership_logger);
         let id = node.id();
@@ -292,11 +298,10 @@ impl Node {
         self.inner.rate_limiters.set_rate(bytes_per_second);
     }
 
-    /// Paces some small batches even while the node is not busy, so that tests with few partitions
-    /// cover the pacer.
+    /// Delays every other round, so that tests find proposals in the inbox even without load.
     #[doc(hidden)]
     pub fn force_pacing(&self) {
-        self.inner.pacer.force();
+        self.inner.forced_pacing.enable();
     }
 
     /// Returns this node's id.
@@ -382,13 +387,14 @@ impl Node {
         };
         let config = Arc::new(config(&spec.name, options.timing)?);
         let log_store = LogStore::new(Arc::clone(&replica));
-        let raft = Raft::new(member.raft_id(), config, network, log_store, machine)
-            .await
-            .map_err(io::Error::other)?;
+        let task = ReplicaTask::default();
+        let raft = Raft::new(member.raft_id(), config, network, log_store, machine);
+        let raft = task.scope(raft).await.map_err(io::Error::other)?;
         let raft = RaftHandle::new(raft);
         let group = self.new_group(&spec, raft, replica, lost_entries, is_new, closing);
         registry.groups.write().expect(UNPOISONED).insert(id, group.clone());
-        tasks.spawn(supervise(Arc::clone(&group.inner), spec.voters, is_new));
+        let supervisor = supervise(Arc::clone(&group.inner), spec.voters, is_new);
+        task.start(Arc::clone(&self.inner.counters), tasks.track_future(supervisor));
         Ok(group)
     }
 
@@ -445,7 +451,9 @@ impl Node {
             role,
             failure: Mutex::default(),
             proposal_budget: budget.clone(),
-            paced: PacedQueue::new(Arc::clone(&self.inner.pacer)),
+            inbox: parking_lot::Mutex::default(),
+            pacer: Arc::clone(&self.inner.pacer),
+            forced_pacing: Arc::clone(&self.inner.forced_pacing),
             append_lock: Arc::default(),
             liveness,
             loss,
@@ -772,7 +780,8 @@ fn config(name: &str, timing: Timing) -> io::Result<Config> {
         max_payload_entries: APPEND_ENTRIES_MAX,
         max_append_entries: Some(APPEND_ENTRIES_MAX),
         api_channel_size: Some(CORE_QUEUE_CAPACITY),
-        api_batch_capacity: Some(CORE_BATCH_MAX),
+        // The inbox has batched the proposals already.
+        api_batch_capacity: Some(1),
         notification_channel_size: Some(NOTIFICATION_QUEUE_CAPACITY),
         state_machine_channel_size: Some(MACHINE_QUEUE_CAPACITY),
         backoff: Some(BACKOFF.to_owned()),

@@ -1,9 +1,9 @@
 //! Tracks the followers that want to learn of commits without delay, because consumers read from
 //! them.
 //!
-//! A leader normally lets the commit index travel with the next entries. A follower that serves
-//! reads subscribes to prompt updates, and renews the subscription while the reads continue. A lost
-//! subscription only adds latency.
+//! A leader normally lets the commit index travel with the next entries or heartbeat. A follower
+//! that serves reads subscribes to prompt updates, and renews the subscription while the reads
+//! continue. A lost subscription only adds latency.
 
 use crate::NodeId;
 use std::collections::BTreeMap;
@@ -40,11 +40,12 @@ impl PromptCommits {
         is_due
     }
 
-    pub(crate) fn subscribe(&self, follower: NodeId) {
+    /// Starts or renews a subscription, and returns whether it is new.
+    pub(crate) fn subscribe(&self, follower: NodeId) -> bool {
         let subscribers = &mut self.lock().subscribers;
         let now = Instant::now();
         subscribers.retain(|_, end| now < *end);
-        subscribers.insert(follower, now + SUBSCRIPTION_TIME);
+        subscribers.insert(follower, now + SUBSCRIPTION_TIME).is_none()
     }
 
     pub(crate) fn is_subscribed(&self, follower: NodeId) -> bool {
@@ -66,7 +67,7 @@ mod tests {
         let follower = NodeId(2);
         let renewals = [1, 1, 2].map(|term| commits.begin_renewal(Term::new(term)));
         assert_eq!(renewals, [true, false, true]);
-        commits.subscribe(follower);
+        assert!(commits.subscribe(follower) && !commits.subscribe(follower));
         tokio::time::advance(RENEWAL_INTERVAL).await;
         assert!(commits.is_subscribed(follower) && commits.begin_renewal(Term::new(2)));
         tokio::time::advance(SUBSCRIPTION_TIME).await;

@@ -51,7 +51,7 @@ pub(crate) struct ServerArgs {
     /// Stop when standard input is closed, which happens when the parent process exits
     #[arg(long, hide = true)]
     exit_with_parent: bool,
-    /// Pace some small batches even while the node is not busy; use it only in tests
+    /// Delay some rounds, so that small batches share them on an idle node; use it only in tests
     #[arg(long, hide = true)]
     force_pacing: bool,
     /// Also accept HTTP connections on this loopback address

@@ -1,12 +1,22 @@
-//! Checks the work that the nodes do per request against a budget. `counted_work.toml` explains
-//! what is counted and how to raise a budget.
+//! Checks the work that the nodes do per request and per batch against a budget.
+//! `counted_work.toml` explains what is counted and how to raise a budget.
 
 use crate::harness::cli::ottla;
-use serde_json::Value;
+use crate::harness::embedded::{Cluster, stable_leaders};
+use crate::kafka::inbox::KeyedProducer;
+use serde_json::{Value, json};
+use server::process;
+use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
+use std::alloc::System;
 use std::fmt::Write as _;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 const BUDGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/counted_work.toml");
+/// Set in the process that runs only the test which counts in its own process.
+const IS_ALONE: &str = "COUNTED_WORK_ALONE";
+
+#[global_allocator]
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 #[test]
 fn work_per_request_stays_within_its_budget() {
@@ -21,9 +31,83 @@ fn work_per_request_stays_within_its_budget() {
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let cases = report["cases"].as_array().unwrap();
+    check("request", report["cases"].as_array().unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn work_per_batch_stays_within_its_budget() {
+    if std::env::var_os(IS_ALONE).is_none() {
+        let output = Command::new(std::env::current_exe().unwrap())
+            .args([
+                "--exact",
+                "counted_work::work_per_batch_stays_within_its_budget",
+                "--nocapture",
+            ])
+            .env(IS_ALONE, "1")
+            .output()
+            .unwrap();
+        eprint!("{}", String::from_utf8_lossy(&output.stderr));
+        assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"));
+        return;
+    }
+    let cluster = Cluster::start_with(3, stable_leaders).await;
+    let mut producer = KeyedProducer::start(&cluster, 12).await;
+    let mut cases = Vec::new();
+    for (name, batches) in [("a batch with a round of its own", 1), ("a batch among 64", 64)] {
+        let requests: Vec<_> = (0..40).map(|_| producer.request(batches)).collect();
+        let reported_before = reported_counts(&cluster).await;
+        let own_before = own_counts();
+        for request in requests.chunks(1) {
+            producer.pipeline(request).await;
+        }
+        let after = own_counts().into_iter().chain(reported_counts(&cluster).await);
+        let total =
+            f64::from(batches * i32::try_from(requests.len() * producer.partitions.len()).unwrap());
+        let mut case = json!({ "name": name });
+        for ((counter, before), (_, after)) in
+            own_before.into_iter().chain(reported_before).zip(after)
+        {
+            case[counter] = json!(f64::from(u32::try_from(after - before).unwrap()) / total);
+        }
+        eprintln!("{case}");
+        cases.push(case);
+    }
+    check("batch", &cases);
+    cluster.stop().await;
+}
+
+/// Returns the counts of this process, which has all three nodes and their client.
+fn own_counts() -> [(&'static str, u64); 2] {
+    let stats = ALLOCATOR.stats();
+    let id = std::process::id();
+    [
+        ("allocations", (stats.allocations + stats.reallocations) as u64),
+        ("system_calls", process::reads(id) + process::writes(id)),
+    ]
+}
+
+/// Returns the sums of some metrics over all nodes.
+async fn reported_counts(cluster: &Cluster) -> [(&'static str, u64); 3] {
+    let mut metrics = String::new();
+    for node in 0..3 {
+        metrics += &cluster.client(node).metrics().await;
+    }
+    let sum = |name| {
+        let lines = metrics.lines().filter(|line| line.starts_with(name));
+        lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+    };
+    [
+        ("polls", sum("ottla_raft_replica_polls_total")),
+        ("messages", sum("ottla_transport_messages_sent_total")),
+        ("frames", sum("ottla_transport_frames_sent_total")),
+    ]
+}
+
+/// Compares `cases` with their table of the budget.
+fn check(table: &str, cases: &[Value]) {
     let budget: toml::Table = std::fs::read_to_string(BUDGET).unwrap().parse().unwrap();
-    assert_eq!(budget.len(), cases.len(), "each case needs a budget: {report}");
+    let budget = budget[table].as_table().unwrap();
+    assert_eq!(budget.len(), cases.len(), "each case needs a budget: {cases:?}");
     let mut violations = String::new();
     for case in cases {
         let name = case["name"].as_str().unwrap();
@@ -36,5 +120,5 @@ fn work_per_request_stays_within_its_budget() {
             }
         }
     }
-    assert!(violations.is_empty(), "a request exceeds its work budget:\n{violations}{report:#}");
+    assert!(violations.is_empty(), "a {table} exceeds its work budget:\n{violations}{cases:#?}");
 }

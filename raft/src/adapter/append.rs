@@ -85,7 +85,8 @@ pub(super) mod tests {
     pub(crate) fn batches(previous: u64, sizes: &[usize]) -> AppendEntriesRequest<Types> {
         let entry = |(bytes, index): (&usize, u64)| {
             let payload = vec![0; *bytes].into();
-            let data = ProposedData { kind: EntryKind::Data, payload, placed: None, ticket: None };
+            let data =
+                ProposedData { kind: EntryKind::Data, payload, placed: None, observer: None };
             Entry { log_id: id(index), payload: EntryPayload::Normal(data) }
         };
         AppendEntriesRequest {

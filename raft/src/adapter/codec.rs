@@ -117,7 +117,7 @@ pub(crate) fn encode_append(request: AppendEntriesRequest<Types>) -> Vec<Bytes> 
     header.put_u32_le(u32::try_from(request.entries.len()).expect("openraft caps the entry count"));
     let mut payloads = Vec::with_capacity(request.entries.len());
     for entry in request.entries {
-        let (stored, _ticket) = to_stored(entry);
+        let (stored, _observer) = to_stored(entry);
         header.put_u64_le(stored.position.term.get());
         header.put_u64_le(stored.position.index.get());
         header.put_u8(kind_byte(stored.kind));
@@ -305,7 +305,7 @@ mod tests {
 
     fn data(kind: EntryKind, payload: &'static [u8]) -> Payload {
         let payload = Bytes::from_static(payload);
-        EntryPayload::Normal(ProposedData { kind, payload, placed: None, ticket: None })
+        EntryPayload::Normal(ProposedData { kind, payload, placed: None, observer: None })
     }
 
     fn request() -> AppendEntriesRequest<Types> {

@@ -3,9 +3,10 @@
 //! One leader per term (`leader_id_std`), so a log id is (term, index) and a partition's leader
 //! epoch is the term.
 
-use crate::adapter::ticket::{Completion, ProposalTracker};
+use crate::adapter::local_write::{AppendObserver, Completion};
+use crate::adapter::runtime::Runtime;
 use bytes::Bytes;
-use openraft::impls::{BoxedErrorSource, EmptyNode, TokioRuntime, Vote as RaftVote, leader_id_std};
+use openraft::impls::{BoxedErrorSource, EmptyNode, Vote as RaftVote, leader_id_std};
 use openraft::raft::responder::Responder;
 use openraft::vote::RaftLeaderId;
 use openraft::{ChangeMembers, EntryPayload, OptionalSend};
@@ -40,7 +41,7 @@ impl openraft::RaftTypeConfig for Types {
     type MembershipEdit = ChangeMembers<u64, EmptyNode>;
     type Payload = Payload;
     type Entry = Entry;
-    type AsyncRuntime = TokioRuntime;
+    type AsyncRuntime = Runtime;
     type Responder<T>
         = Completion<T>
     where
@@ -54,7 +55,7 @@ impl openraft::RaftTypeConfig for Types {
 
 impl<T: OptionalSend + 'static> Responder<Types, T> for Completion<T> {
     fn on_complete(self, result: T) {
-        self.complete(result);
+        self.observer.completed(self.entry, result);
     }
 }
 
@@ -76,10 +77,9 @@ pub(crate) struct ProposedData {
     pub(crate) payload: Bytes,
     /// The entry's offsets, once the log has assigned them.
     pub(crate) placed: Option<AssignedOffsets>,
-    /// The ticket of the originating proposal. Set only on the proposing node, until the entry is
-    /// appended.
+    /// Set only on the proposing node, until the entry is appended.
     #[serde(skip)]
-    pub(crate) ticket: Option<Arc<ProposalTracker>>,
+    pub(crate) observer: Option<Arc<dyn AppendObserver>>,
 }
 
 impl fmt::Debug for ProposedData {

@@ -1,9 +1,10 @@
-//! The handle to a group's Raft core. All calls to openraft go through it, and are boxed so that the
-//! crates which await them do not compile openraft again.
+//! The handle to a group's Raft core. All calls to openraft go through it, and are boxed so that
+//! the crates which await them do not compile openraft again.
 
 use crate::adapter::config::{ProposedData, Types};
+use crate::adapter::local_write::Completion;
 use crate::adapter::machine::Raft;
-use crate::adapter::ticket::Completion;
+use crate::adapter::runtime::JoinError;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::errors::Fatal;
@@ -12,14 +13,9 @@ use openraft::raft::ClientWriteResult;
 use openraft::type_config::alias::WatchReceiverOf;
 use std::sync::Arc;
 use storage::Term;
-use tokio::task::JoinError;
 
-/// A proposal as the core receives it. The core accepts it only while it leads in `term`.
-pub(crate) struct Submission {
-    pub(crate) data: ProposedData,
-    pub(crate) term: Term,
-    pub(crate) completion: Completion<ClientWriteResult<Types>>,
-}
+/// An entry as the core receives it.
+pub(crate) type Write = (ProposedData, Option<Completion<ClientWriteResult<Types>>>);
 
 /// A handle to a running or stopped Raft core.
 #[derive(Clone)]
@@ -51,15 +47,10 @@ impl RaftHandle {
         call(Arc::clone(&self.0)).boxed()
     }
 
-    /// Adds a proposal to the core's queue.
-    pub(crate) fn submit(
-        &self,
-        submission: Submission,
-    ) -> BoxFuture<'static, Result<(), Fatal<Types>>> {
-        let Submission { data, term, completion } = submission;
-        self.call(|raft| async move {
-            raft.write(data).with_leader(term.get()).responder(completion).await
-        })
+    /// Adds entries to the core's queue. The core accepts all of them or none, and only while it
+    /// leads in `term`. If it has stopped, they are dropped.
+    pub(crate) fn submit(&self, writes: Vec<Write>, term: Term) -> BoxFuture<'static, ()> {
+        self.call(|raft| async move { drop(raft.write_many(writes).with_leader(term.get()).await) })
     }
 
     /// Starts an election, optionally preceded by a pre-vote.

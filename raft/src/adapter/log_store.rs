@@ -8,8 +8,8 @@
 use crate::adapter::config::{
     AssignedOffsets, Entry, LogId, Membership, ProposedData, Types, Vote, log_id, position,
 };
+use crate::adapter::local_write::AppendObserver;
 use crate::adapter::replica::Replica;
-use crate::adapter::ticket::{AssignedPosition, ProposalTracker};
 use bytes::Bytes;
 use futures::Stream;
 use openraft::entry::RaftEntry;
@@ -182,41 +182,33 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut batch = Vec::new();
-        let mut tickets: Vec<(usize, Arc<ProposalTracker>)> = Vec::new();
+        let entries = entries.into_iter();
+        let mut batch = Vec::with_capacity(entries.size_hint().0);
+        let mut observers = Vec::new();
+        let mut on_flush = Vec::new();
         for entry in entries {
-            let (stored, ticket) = to_stored(entry);
-            if let Some(ticket) = ticket {
-                // Mark the ticket before calling the log: from this point on, the entry may be in
-                // the log.
-                ticket.mark_submitted();
-                if let Some(observer) = ticket.follower_observer() {
-                    self.replica.observe_followers(stored.position.index, observer);
-                }
-                tickets.push((batch.len(), ticket));
+            let (stored, observer) = to_stored(entry);
+            if let Some(observer) = observer {
+                on_flush.push(observer.submitting(stored.position.index));
+                observers.push((batch.len(), observer));
             }
             batch.push(stored);
         }
-        if planted!(TruncateNothing) && tickets.is_empty() {
+        if planted!(TruncateNothing) && observers.is_empty() {
             let next = self.replica.log.state().last.map_or(Index::ZERO, |last| last.index.next());
             batch.retain(|entry| entry.position.index >= next);
         }
-        let flushed: Vec<_> = tickets.iter().map(|(_, ticket)| Arc::clone(ticket)).collect();
         let done = Box::new(move |result: io::Result<()>| {
             if result.is_ok() {
-                for ticket in &flushed {
-                    ticket.mark_flushed();
+                for flushed in on_flush {
+                    flushed();
                 }
             }
             callback.io_completed(result);
         });
         let headers = self.replica.log.append(batch, done)?;
-        for (index, ticket) in tickets {
-            let header = headers.get(index).expect("the log gives one header per entry");
-            ticket.mark_appended(AssignedPosition {
-                position: header.position,
-                base_offset: header.base_offset,
-            });
+        for (first, observer) in observers {
+            observer.placed(headers.get(first..).expect("the log gives one header per entry"));
         }
         if let Some(last) = headers.last() {
             self.replica.appends.increment();
@@ -296,17 +288,17 @@ fn last_of_each_term(terms: &[(storage::Term, Index)], first: LogId, last: LogId
     ids
 }
 
-/// Converts an openraft entry to a storage entry and the ticket of its proposal.
-pub(crate) fn to_stored(entry: Entry) -> (storage::Entry, Option<Arc<ProposalTracker>>) {
+/// Converts an openraft entry to a storage entry and its observer.
+pub(crate) fn to_stored(entry: Entry) -> (storage::Entry, Option<Arc<dyn AppendObserver>>) {
     let position = position(&entry.log_id());
-    let (kind, payload, ticket) = match entry.payload {
+    let (kind, payload, observer) = match entry.payload {
         EntryPayload::Blank => (EntryKind::Blank, Bytes::new(), None),
-        EntryPayload::Normal(data) => (data.kind, data.payload, data.ticket),
+        EntryPayload::Normal(data) => (data.kind, data.payload, data.observer),
         EntryPayload::Membership(membership) => {
             (EntryKind::Membership, storage::codec::encode(&membership).into(), None)
         }
     };
-    (storage::Entry { position, kind, payload }, ticket)
+    (storage::Entry { position, kind, payload }, observer)
 }
 
 /// Converts an entry read from the log to an openraft entry.
@@ -330,7 +322,7 @@ pub(crate) fn from_parts(
             EntryPayload::Membership(storage::codec::decode::<Membership>(&payload)?)
         }
         EntryKind::Data | EntryKind::Trim | EntryKind::Command => {
-            EntryPayload::Normal(ProposedData { kind, payload, placed: offsets, ticket: None })
+            EntryPayload::Normal(ProposedData { kind, payload, placed: offsets, observer: None })
         }
     };
     Ok(Entry { log_id, payload })

@@ -246,7 +246,12 @@ impl RaftStateMachine<Types> for StateMachine {
     {
         let mut chunks = entries.ready_chunks(APPLY_MAX);
         while let Some(chunk) = chunks.next().await {
+            let is_backlog = chunk.len() == APPLY_MAX;
             self.apply_chunk(chunk).await?;
+            if is_backlog {
+                // The core runs in the same task.
+                tokio::task::yield_now().await;
+            }
         }
         Ok(())
     }

@@ -3,8 +3,9 @@
 //!
 //! ```text
 //!   config      openraft's type configuration: entry data, apply result, responder
+//!   runtime     the tasks and channels that openraft runs on
 //!   handle      calls to the core
-//!   ticket      the progress of one local proposal, as reported by the log
+//!   local_write the progress of local proposals, as reported by the log
 //!   replica     state shared by the parts of one replica: log, watermark, purge point
 //!   log_store   RaftLogStorage   over storage::Log
 //!   machine     RaftStateMachine over Machine: applies headers, advances watermarks
@@ -28,6 +29,7 @@ pub(crate) mod full_followers;
 pub(crate) mod handle;
 #[cfg(test)]
 mod handle_tests;
+pub(crate) mod local_write;
 pub(crate) mod log_store;
 pub(crate) mod machine;
 pub(crate) mod messages;
@@ -35,6 +37,6 @@ pub(crate) mod network;
 pub(crate) mod pipeline;
 pub(crate) mod replay;
 pub(crate) mod replica;
+pub(crate) mod runtime;
 #[cfg(test)]
 mod tests;
-pub(crate) mod ticket;

@@ -1,6 +1,6 @@
 //! The limit on the bytes that a node's proposals may hold while they await commit.
 
-use crate::NotAppended;
+use super::outcome::NotAppended;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::MemoryPart;
@@ -9,6 +9,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// How long a proposal waits for the byte budget before it fails with `Busy`.
 const BUDGET_TIMEOUT: Duration = Duration::from_millis(100);
+/// The least that a proposal counts for, so that the budget also limits the length of the inboxes.
+const PROPOSAL_BYTES_MIN: usize = 256;
 
 /// The byte budget for in-flight proposals, shared by all groups of a node.
 #[derive(Debug, Clone)]
@@ -37,9 +39,14 @@ impl ProposalBudget {
         len: usize,
         deadline: Instant,
     ) -> Result<OwnedSemaphorePermit, NotAppended> {
-        let len = u32::try_from(len).unwrap_or(u32::MAX).min(self.bytes_max);
+        let len =
+            u32::try_from(len.max(PROPOSAL_BYTES_MIN)).unwrap_or(u32::MAX).min(self.bytes_max);
+        if let Ok(permit) = Arc::clone(&self.bytes).try_acquire_many_owned(len) {
+            return Ok(permit);
+        }
         let wait_deadline = deadline.min(Instant::now() + BUDGET_TIMEOUT);
-        match timeout_at(wait_deadline, Arc::clone(&self.bytes).acquire_many_owned(len)).await {
+        let permit = Arc::clone(&self.bytes).acquire_many_owned(len);
+        match Box::pin(timeout_at(wait_deadline, permit)).await {
             Ok(Ok(permit)) => Ok(permit),
             Ok(Err(_closed)) => Err(NotAppended::ShuttingDown),
             Err(_elapsed) => Err(NotAppended::Busy),

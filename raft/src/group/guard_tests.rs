@@ -67,7 +67,7 @@ fn data(payload: Bytes) -> Payload {
         kind: EntryKind::Data,
         payload,
         placed: None,
-        ticket: None,
+        observer: None,
     })
 }
 
@@ -128,7 +128,7 @@ fn append_with_a_malformed_payload_is_rejected() {
         kind: EntryKind::Trim,
         payload,
         placed: None,
-        ticket: None,
+        observer: None,
     });
     assert!(
         rejection(validator().check_append(&append)).contains("invalid trim payload of 5 bytes")

@@ -1,15 +1,16 @@
 //! A handle to one Raft group on this node.
 
-use super::merge::{MergeableProposal, Merger};
 use super::proposal::{
-    Ordered, Payload, Proposal, ProposalProgress, leading_term, propose_alone, propose_packed,
-    propose_sequence,
+    Ordered, Payload, Proposal, Request, enqueue, leading_term, propose_sequence,
 };
 use super::state::{GroupHealth, Inner};
+use super::ticket::{ProposalProgress, Queued};
 use crate::adapter::codec::RpcKind;
 use crate::adapter::log_store::blocking;
+use crate::followers::FollowerObserver;
 use crate::transport::ConnectionClass;
 use crate::{Member, NodeId, NotAppended, Outcome, ReadRefused, Role, Watermark};
+use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::{Instant as _, ReadPolicy};
@@ -79,12 +80,11 @@ pub struct ReplicaProgress {
 #[derive(Clone)]
 pub struct Group {
     pub(crate) inner: Arc<Inner>,
-    merger: Arc<Merger>,
 }
 
 impl Group {
     pub(crate) fn new(inner: Inner) -> Self {
-        Self { inner: Arc::new(inner), merger: Arc::default() }
+        Self { inner: Arc::new(inner) }
     }
 
     /// Returns the id of the group.
@@ -285,12 +285,26 @@ impl Group {
         deadline: Instant,
         progress: &ProposalProgress,
     ) -> Outcome {
-        // Observers track whole entries, so a proposal with an observer is never merged.
-        let is_observed = ordered.is_some() || progress.has_follower_observer();
-        match MergeableProposal::try_new(&proposal, deadline).filter(|_| !is_observed) {
-            Some(small) => small.propose(&self.inner, &self.merger, progress).await,
-            None => propose_alone(&self.inner, proposal, ordered, deadline, progress).await,
+        match self.enqueue(proposal, ordered, progress.follower_observer.clone(), deadline).await {
+            Ok(queued) => {
+                progress.follow(&queued);
+                queued.wait(deadline).await
+            }
+            Err(reason) => Outcome::NotAppended(reason),
         }
+    }
+
+    /// Gives a proposal its place in the order of the log, without waiting for its outcome. It
+    /// usually completes at once. A later proposal enters the log in the same term only after it.
+    #[doc(hidden)]
+    pub fn enqueue(
+        &self,
+        proposal: Proposal,
+        ordered: Option<Ordered>,
+        follower_observer: Option<Arc<dyn FollowerObserver>>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Queued, NotAppended>> {
+        enqueue(&self.inner, Request::new(proposal, ordered, follower_observer), deadline)
     }
 
     /// Appends `batches` contiguously, starting at exactly the offset `base_offset`. Returns once
@@ -328,7 +342,7 @@ impl Group {
         term: Term,
         deadline: Instant,
     ) -> Outcome {
-        propose_packed(&self.inner, pack::encode(batches), term, deadline).await
+        self.propose_packed(pack::encode(batches), term, deadline).await
     }
 
     /// Makes every replica read the offsets of `index` from its packs, and purge the entries that
@@ -339,7 +353,14 @@ impl Group {
         term: Term,
         deadline: Instant,
     ) -> Outcome {
-        propose_packed(&self.inner, index.encode(), term, deadline).await
+        self.propose_packed(index.encode(), term, deadline).await
+    }
+
+    async fn propose_packed(&self, payload: Bytes, term: Term, deadline: Instant) -> Outcome {
+        match enqueue(&self.inner, Request::packed(payload, term), deadline).await {
+            Ok(queued) => queued.wait(deadline).await,
+            Err(reason) => Outcome::NotAppended(reason),
+        }
     }
 
     /// Returns whether this replica has every record from the group's log start offset on. After a

@@ -6,14 +6,16 @@
 //! ```text
 //!   membership  the steps of a membership change
 //!   handle      `Group`: propose, read, watch
-//!   merge       combines concurrent small batches into one entry
-//!   proposal    admits a proposal, submits it to the core and determines its outcome
-//!   submit      holds small batches back while the node is busy
+//!   proposal    admits a proposal to the inbox
+//!   round       passes the inbox to the core and determines the outcomes
+//!   merge       combines consecutive small batches into one entry
 //!   service     passes a peer's request to the core
 //!   guard       validates a peer's message
 //!   supervisor  publishes the role and bootstraps the group
 //!   purger      purges the log as its records are released
 //!   state       the state that all of the above share
+//!   inbox       the order of proposals, and when they start a round
+//!   ticket      the progress of one proposal
 //!   budget      the limit on in-flight proposal bytes
 //!   stall       detects a follower that cannot flush
 //!   loss        detects committed entries that are missing after a restart
@@ -26,6 +28,7 @@ pub(crate) mod announcer;
 pub(crate) mod budget;
 mod guard;
 pub(crate) mod handle;
+mod inbox;
 pub(crate) mod loss;
 pub(crate) mod membership;
 mod merge;
@@ -33,8 +36,9 @@ pub(crate) mod outcome;
 pub(crate) mod proposal;
 mod purge;
 mod purger;
+pub(crate) mod round;
 pub(crate) mod service;
 pub(crate) mod stall;
 pub(crate) mod state;
-mod submit;
 pub(crate) mod supervisor;
+pub(crate) mod ticket;

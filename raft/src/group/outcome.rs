@@ -5,24 +5,22 @@
 //! - openraft's response. `ForwardToLeader` is returned before a proposal gets an index, so it is
 //!   definite. `LogEntryDiscarded` is returned when the local entry is truncated, and another
 //!   leader may have committed it.
-//! - The proposal's ticket, which the log store marks just before it appends the entry. A stopping
-//!   core silently drops its responders; the mark shows whether the log may contain the entry.
-//! - The deadline. A proposal in the core's queue cannot be withdrawn, and the core appends it even
-//!   if the proposer is gone, so an expired deadline yields `Unknown` regardless of the ticket. It
-//!   is definite only while the core does not hold the proposal (while waiting for the byte budget,
-//!   the append lock or the lease).
+//! - Whether the log store was about to append the entry. A stopping core silently drops its
+//!   responders, and this shows whether the log may contain the entry.
+//! - The deadline. A proposal in the inbox cannot be withdrawn, and is appended even if the
+//!   proposer is gone, so an expired deadline yields `Unknown`. It is definite only before the
+//!   inbox (while waiting for the byte budget, the append lock or the lease).
 //!
-//! | cause | held by the core | submitted to the log | outcome |
+//! | cause | in the inbox or the core | submitted to the log | outcome |
 //! |---|---|---|---|
 //! | not leader, broken, closing, busy, conflict | no | no | `NotAppended` |
-//! | deadline, before reaching the core | no | no | `NotAppended(Busy)`, or `NotLeader` if waiting for the lease |
-//! | rejected: expired lease | no longer | no | retried, then `NotAppended(NotLeader)` |
+//! | deadline, before the inbox | no | no | `NotAppended(Busy)`, or `NotLeader` if waiting for the lease |
+//! | rejected: the lease has expired since | yes | no | retried until the term ends |
 //! | rejected: different term, or leadership transfer in progress | no longer | no | `NotAppended(NotLeader)` |
 //! | core stopped | no longer | no | `NotAppended(Broken or ShuttingDown)` |
 //! | core stopped | no longer | yes | `Unknown` |
 //! | entry discarded | no longer | yes | `Unknown` |
 //! | deadline | yes | either | `Unknown` |
-//! | deadline, as part of a merge (see `merge`) | either | either | `Unknown` |
 //! | applied | no longer | yes | `Appended` |
 
 use crate::NodeId;

@@ -1,32 +1,31 @@
-//! The path of a proposal from its proposer to the log and back. See `outcome` for the meaning of
-//! each result.
+//! Admits proposals to the inbox of their group. The usual proposal finds everything available and
+//! never waits here. Any failure here is definite; `outcome` has the meaning of each result.
 
+use super::inbox::{Admitted, AppendLockGuard, Content};
+use super::outcome::{Acks, NotAppended, Outcome};
+use super::round;
 use super::state::{GroupHealth, Inner};
-use super::submit::submit;
+use super::ticket::{ProposalObserver, Queued, Ticket};
+use crate::Role;
 use crate::adapter::applied::trim_payload;
-use crate::adapter::config::{ApplyResult, ProposedData, Types};
-use crate::adapter::handle::Submission;
-use crate::adapter::ticket::{
-    AppendLockGuard, AssignedPosition, Completion, EarlyAckStage, ProposalObserver,
-    ProposalResources, ProposalTracker, Timeline,
-};
 use crate::followers::FollowerObserver;
-use crate::{Acks, Appended, Member, NodeId, NotAppended, Outcome, Role};
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
-use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
-use openraft::raft::ClientWriteResult;
 use protocol::batch::RecordBatch;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use storage::{EntryKind, Offset, Term, planted};
-use tokio::sync::{OwnedRwLockWriteGuard, OwnedSemaphorePermit, oneshot};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::sync::OwnedRwLockWriteGuard;
+use tokio::time::{Instant, timeout_at};
 
-/// The maximum delay between attempts while the leader's lease is expired (its group was quiescent,
-/// it was just elected, or its disk stalled).
+/// The maximum delay between heartbeats while a proposal waits for the leader's lease (its group
+/// was quiescent, or its followers have stalled).
 const LEASE_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// The largest batch that waits for a round in flight. A producer with a backlog has only a few
+/// such batches in flight, and they should overlap.
+const HELD_BATCH_BYTES_MAX: usize = 32 << 10;
+/// The largest replication window that the queues of an overloaded node can cause on a fast
+/// network.
+const OVERLOAD_WINDOW_MAX: u32 = 4;
 
 /// The content of a proposal.
 #[derive(Debug, Clone)]
@@ -64,546 +63,227 @@ impl Proposal {
     }
 }
 
-impl Payload {
-    /// Returns the kind and payload of the log entry.
-    fn into_entry(self) -> (EntryKind, Bytes) {
-        match self {
-            Self::Batch(batch) => (EntryKind::Data, batch.into_bytes()),
-            Self::Command(command) => (EntryKind::Command, command),
-            Self::Trim(offset) => (EntryKind::Trim, trim_payload(offset)),
-        }
-    }
-}
-
 /// The constraints that order a proposal relative to other proposals of the upper layer.
 pub struct Ordered {
     /// Append only in this term, because the state from which the order was derived is valid only
     /// within it.
     pub term: Term,
     /// The observer of the proposal. The next proposal in the order may be made only after this one
-    /// is placed in the log. Until then, openraft may still reject it, for example because the
-    /// lease expired, and accept a later one.
+    /// is queued or placed. Until then, it may still be rejected while a later one is accepted.
     pub observer: Arc<dyn ProposalObserver>,
 }
 
-/// The progress of a proposal, which remains available after the proposer stops waiting.
-#[derive(Default)]
-pub struct ProposalProgress {
+/// A proposal before its admission.
+pub(super) struct Request {
+    content: Content,
+    acks: Acks,
+    expected_end: Option<Offset>,
+    term: Option<Term>,
+    observer: Option<Arc<dyn ProposalObserver>>,
     follower_observer: Option<Arc<dyn FollowerObserver>>,
-    /// The ticket of the latest attempt.
-    ticket: Mutex<Option<Arc<ProposalTracker>>>,
-    /// The progress of the merge that the proposal joined, used until the proposal has its own
-    /// ticket.
-    merge: OnceLock<Arc<Self>>,
 }
 
-impl ProposalProgress {
-    /// Creates the progress for a future proposal. The observer `follower_observer` is notified as
-    /// followers store it.
-    pub fn new(follower_observer: Option<Arc<dyn FollowerObserver>>) -> Self {
-        Self { follower_observer, ..Self::default() }
+impl Request {
+    pub(super) fn new(
+        proposal: Proposal,
+        ordered: Option<Ordered>,
+        follower_observer: Option<Arc<dyn FollowerObserver>>,
+    ) -> Self {
+        let Proposal { payload, acks, expected_end, merged_bytes_max } = proposal;
+        // Observers follow whole entries.
+        let is_observed = ordered.is_some() || follower_observer.is_some();
+        let may_merge = !is_observed && expected_end.is_none() && acks == Acks::Quorum;
+        let content = match payload {
+            Payload::Batch(batch) => {
+                Content::Batch(batch, if may_merge { merged_bytes_max } else { 0 })
+            }
+            Payload::Command(command) => Content::Other(EntryKind::Command, command),
+            Payload::Trim(offset) => Content::Other(EntryKind::Trim, trim_payload(offset)),
+        };
+        let (term, observer) = ordered.map(|ordered| (ordered.term, ordered.observer)).unzip();
+        Self { content, acks, expected_end, term, observer, follower_observer }
     }
 
-    /// Returns the times at which the proposal reached each stage.
-    pub fn timeline(&self) -> Timeline {
-        let ticket = self.ticket.lock().expect("nothing panics under this lock");
-        match (&*ticket, self.merge.get()) {
-            (Some(ticket), _) => ticket.timeline(),
-            (None, Some(merge)) => merge.timeline(),
-            (None, None) => Timeline::default(),
+    /// Creates the request for a [pack or an index of packs](storage::pack) in `term`.
+    pub(super) fn packed(payload: Bytes, term: Term) -> Self {
+        Self {
+            content: Content::Other(EntryKind::Trim, payload),
+            acks: Acks::Quorum,
+            expected_end: None,
+            term: Some(term),
+            observer: None,
+            follower_observer: None,
         }
     }
-
-    pub(super) fn has_follower_observer(&self) -> bool {
-        self.follower_observer.is_some()
-    }
-
-    pub(crate) fn link_merge(&self, merge: &Arc<Self>) {
-        self.merge.get_or_init(|| Arc::clone(merge));
-    }
-
-    fn start_attempt(&self, ticket: ProposalTracker) -> Arc<ProposalTracker> {
-        let ticket = Arc::new(ticket.with_follower_observer(self.follower_observer.clone()));
-        *self.ticket.lock().expect("nothing panics under this lock") = Some(Arc::clone(&ticket));
-        ticket
-    }
 }
 
-/// A rejection after which the proposal is definitely not in the log.
-struct ProposalRejection(NotAppended);
-
-impl From<ProposalRejection> for Outcome {
-    fn from(ProposalRejection(reason): ProposalRejection) -> Self {
-        Self::NotAppended(reason)
-    }
-}
-
-/// The result of one attempt to submit a proposal to openraft.
-enum SubmitOutcome {
-    Done(Outcome),
-    /// The lease had expired. The proposal's resources are returned for another attempt.
-    LeaseExpired(ProposalResources),
-}
-
-type ProposalCompletion = (ClientWriteResult<Types>, ProposalResources);
-
-/// Proposes an entry without merging it with others.
-pub(crate) async fn propose_alone(
+/// Admits a proposal and adds it to the inbox.
+pub(super) async fn enqueue(
     group: &Arc<Inner>,
-    proposal: Proposal,
-    ordered: Option<Ordered>,
+    request: Request,
     deadline: Instant,
-    progress: &ProposalProgress,
-) -> Outcome {
-    let Proposal { payload, acks, expected_end, .. } = proposal;
-    let (kind, payload) = payload.into_entry();
-    // Batches without an order share rounds through `merge` instead.
-    let may_be_paced = kind == EntryKind::Data && ordered.is_some();
-    let write = PreparedProposal { kind, payload, acks, may_be_paced, progress };
-    let admitted = match admit(group, &write, expected_end, deadline).await {
-        Ok(admitted) => admitted,
-        Err(rejection) => return rejection.into(),
-    };
-    let AdmittedProposal { term, bytes_permit, append_lock } = admitted;
-    let observer = match ordered {
-        Some(ordered) if ordered.term != term => return not_leader(None).into(),
-        Some(ordered) => Some(ordered.observer),
-        None => None,
-    };
-    append(group, write, term, ProposalResources { bytes_permit, append_lock, observer }, deadline)
-        .await
-}
-
-/// Proposes a [pack or an index of packs](storage::pack) in `term`, and waits until it is applied.
-pub(crate) async fn propose_packed(
-    group: &Arc<Inner>,
-    payload: Bytes,
-    term: Term,
-    deadline: Instant,
-) -> Outcome {
-    let progress = &ProposalProgress::default();
-    let write = PreparedProposal {
-        kind: EntryKind::Trim,
-        payload,
-        acks: Acks::Quorum,
-        may_be_paced: false,
-        progress,
-    };
-    let AdmittedProposal { bytes_permit, append_lock, .. } =
-        match admit(group, &write, None, deadline).await {
-            Ok(admitted) if admitted.term == term => admitted,
-            Ok(_) => return not_leader(None).into(),
-            Err(rejection) => return rejection.into(),
-        };
-    let resources = ProposalResources { bytes_permit, append_lock, observer: None };
-    append(group, write, term, resources, deadline).await
-}
-
-/// Submits a batch to the core without retrying. It must be admitted by `admit_by`, and its commit
-/// is awaited until `deadline`.
-pub(crate) async fn propose_once(
-    group: &Arc<Inner>,
-    batch: RecordBatch,
-    admit_by: Instant,
-    deadline: Instant,
-    progress: &ProposalProgress,
-) -> Outcome {
-    let (kind, payload) = Payload::Batch(batch).into_entry();
-    let write =
-        PreparedProposal { kind, payload, acks: Acks::Quorum, may_be_paced: false, progress };
-    let AdmittedProposal { term, bytes_permit, append_lock } =
-        match admit(group, &write, None, admit_by).await {
-            Ok(admitted) => admitted,
-            Err(rejection) => return rejection.into(),
-        };
-    group.liveness.quiescence.mark_active();
-    match attempt(
-        group,
-        &write,
-        term,
-        ProposalResources { bytes_permit, append_lock, observer: None },
-        deadline,
-    )
-    .await
-    {
-        SubmitOutcome::Done(outcome) => outcome,
-        SubmitOutcome::LeaseExpired(_) => not_leader(None).into(),
-    }
-}
-
-/// A proposal in the form in which it is written to the log.
-struct PreparedProposal<'a> {
-    kind: EntryKind,
-    payload: Bytes,
-    acks: Acks,
-    may_be_paced: bool,
-    progress: &'a ProposalProgress,
-}
-
-/// The term and resources of a proposal that has passed admission.
-struct AdmittedProposal {
-    term: Term,
-    bytes_permit: OwnedSemaphorePermit,
-    append_lock: Option<AppendLockGuard>,
-}
-
-/// Performs all checks and reservations that precede submission to the core. Any failure here is
-/// definite.
-async fn admit(
-    group: &Arc<Inner>,
-    write: &PreparedProposal<'_>,
-    expected_end: Option<Offset>,
-    deadline: Instant,
-) -> Result<AdmittedProposal, ProposalRejection> {
-    wait_until_leading(group, deadline).await?;
-    let bytes_permit = group
-        .proposal_budget
-        .take(write.payload.len(), deadline)
-        .await
-        .map_err(ProposalRejection)?;
-    let append_lock = match (write.kind, expected_end) {
-        (_, Some(_)) => Some(AppendLockGuard::Exclusive(lock_exclusive(group, deadline).await?)),
-        (EntryKind::Data, None) => Some(lock_shared(group, deadline).await?),
-        (_, None) => None,
+) -> Result<Queued, NotAppended> {
+    let Request { content, mut acks, expected_end, term: required, observer, follower_observer } =
+        request;
+    leading_term(group, deadline).await?;
+    let budget = group.proposal_budget.take(content.payload().len(), deadline).await?;
+    let lock = match (&content, expected_end) {
+        (_, Some(_)) => {
+            Some(AppendLockGuard::Exclusive(Box::pin(lock_exclusive(group, deadline)).await?))
+        }
+        (Content::Batch(..), None) => Some(lock_shared(group, deadline).await?),
+        (Content::Other(..), None) => None,
     };
     // Read the term before checking the log end offset. If another leader appends after the check,
     // the term changes and the core rejects the proposal.
-    let term = wait_until_leading(group, deadline).await?;
+    let term = leading_term(group, deadline).await?;
     if let Some(expected) = expected_end {
         check_log_end(group, expected)?;
     }
-    Ok(AdmittedProposal { term, bytes_permit, append_lock })
-}
-
-/// Returns the term in which this replica is leader. Waits while it is elected but not ready to
-/// serve.
-pub(crate) async fn leading_term(
-    group: &Arc<Inner>,
-    deadline: Instant,
-) -> Result<Term, NotAppended> {
-    wait_until_leading(group, deadline).await.map_err(|ProposalRejection(reason)| reason)
-}
-
-async fn wait_until_leading(
-    group: &Arc<Inner>,
-    deadline: Instant,
-) -> Result<Term, ProposalRejection> {
-    if let GroupHealth::Broken(reason) = group.health() {
-        return Err(ProposalRejection(NotAppended::Broken(reason)));
+    if required.is_some_and(|required| required != term) {
+        return Err(NotAppended::NotLeader { leader: None });
     }
-    if group.closing.is_cancelled() {
-        return Err(ProposalRejection(NotAppended::ShuttingDown));
+    require_lease(group, term, deadline).await?;
+    let may_be_held = acks == Acks::Quorum && may_be_held(group, &content);
+    if planted!(AckOnLeaderAlone) && content.kind() == EntryKind::Data {
+        acks = Acks::Leader;
     }
-    if let Role::Leading { term } = *group.role.borrow() {
-        return Ok(term);
-    }
-    let mut roles = group.role.subscribe();
-    let settled = roles.wait_for(|role| !matches!(role, Role::Taking { .. }));
-    let role = match timeout_at(deadline, settled).await {
-        Ok(Ok(role)) => *role,
-        Ok(Err(_)) => return Err(ProposalRejection(NotAppended::ShuttingDown)),
-        Err(_elapsed) => return Err(not_leader(None)),
+    let admitted = Admitted {
+        content,
+        may_be_held,
+        ticket: Arc::new(Ticket::new(acks)),
+        observer,
+        follower_observer,
+        _budget: budget,
+        _lock: lock,
     };
-    match role {
-        Role::Leading { term } => Ok(term),
-        Role::Following { leader, .. } => Err(not_leader(leader)),
-        Role::Electing { .. } | Role::Taking { .. } => Err(not_leader(None)),
-    }
+    Ok(round::enqueue(group, term, admitted))
 }
 
-fn not_leader(leader: Option<NodeId>) -> ProposalRejection {
-    ProposalRejection(NotAppended::NotLeader { leader })
-}
-
-async fn lock_shared(
-    group: &Arc<Inner>,
-    deadline: Instant,
-) -> Result<AppendLockGuard, ProposalRejection> {
-    match timeout_at(deadline, Arc::clone(&group.append_lock).read_owned()).await {
-        Ok(guard) => Ok(AppendLockGuard::Shared(guard)),
-        Err(_elapsed) => Err(ProposalRejection(NotAppended::Busy)),
+/// Returns whether a proposal gains more from sharing a round than it loses by waiting for one.
+fn may_be_held(group: &Inner, content: &Content) -> bool {
+    let Content::Batch(batch, _) = content else { return false };
+    if batch.is_control() || batch.bytes().len() > HELD_BATCH_BYTES_MAX {
+        return false;
     }
-}
-
-/// Acquires the append lock exclusively, so that no data is in flight and the log end offset is
-/// stable.
-async fn lock_exclusive(
-    group: &Arc<Inner>,
-    deadline: Instant,
-) -> Result<OwnedRwLockWriteGuard<()>, ProposalRejection> {
-    match timeout_at(deadline, Arc::clone(&group.append_lock).write_owned()).await {
-        Ok(guard) => Ok(guard),
-        Err(_elapsed) => Err(ProposalRejection(NotAppended::Busy)),
-    }
+    // With a larger window, rounds spend their time on the network, and the next need not wait.
+    let window = group.replica.window().requests;
+    window == 1 || (window <= OVERLOAD_WINDOW_MAX && group.pacer.is_busy())
 }
 
 /// Proposes `batches` contiguously, starting at exactly the offset `base_offset`. Returns once all
 /// are committed, or returns the outcome of the first batch that was not. Batches before that one
 /// may have been appended.
-pub(crate) async fn propose_sequence(
+pub(super) async fn propose_sequence(
     group: &Arc<Inner>,
     batches: Vec<RecordBatch>,
     base_offset: Offset,
     deadline: Instant,
 ) -> Outcome {
-    let admitted = async {
-        wait_until_leading(group, deadline).await?;
-        let guard = lock_exclusive(group, deadline).await?;
-        let term = wait_until_leading(group, deadline).await?;
-        if planted!(CopyUnchecked) {
-            return Ok((Arc::new(guard), term));
+    let mut queued = Vec::with_capacity(batches.len());
+    let admission = async {
+        leading_term(group, deadline).await?;
+        let lock = lock_exclusive(group, deadline).await?;
+        let term = leading_term(group, deadline).await?;
+        if !planted!(CopyUnchecked) {
+            check_log_end(group, base_offset)?;
         }
-        check_log_end(group, base_offset)?;
-        Ok((Arc::new(guard), term))
+        require_lease(group, term, deadline).await?;
+        for batch in batches {
+            let budget = group.proposal_budget.take(batch.bytes().len(), deadline).await?;
+            let admitted = Admitted {
+                content: Content::Batch(batch, 0),
+                may_be_held: false,
+                ticket: Arc::new(Ticket::new(Acks::Quorum)),
+                observer: None,
+                follower_observer: None,
+                _budget: budget,
+                _lock: Some(AppendLockGuard::Exclusive(Arc::clone(&lock))),
+            };
+            queued.push(round::enqueue(group, term, admitted));
+        }
+        Ok(())
     };
-    let (guard, term) = match admitted.await {
-        Ok(admitted) => admitted,
-        Err(ProposalRejection(reason)) => return Outcome::NotAppended(reason),
-    };
-    let mut outcomes = SequenceOutcomes::default();
-    let mut in_flight = FuturesUnordered::new();
-    for batch in batches {
-        let (observer, appended) = AppendNotifier::new();
-        in_flight.push(append_next(group, batch, term, Arc::clone(&guard), observer, deadline));
-        // The next batch may be proposed only once this one is in the log. Keep polling earlier
-        // batches so that they release their budget.
-        tokio::pin!(appended);
-        let is_appended = loop {
-            tokio::select! {
-                biased;
-                result = &mut appended => break result.is_ok(),
-                Some(outcome) = in_flight.next() => outcomes.record(outcome),
-            }
-            if outcomes.failed.is_some() {
-                break false;
-            }
-        };
-        if !is_appended {
-            break;
+    let mut result = admission.await.err().map(Outcome::NotAppended);
+    let is_admitted = result.is_none();
+    for batch in queued {
+        match batch.wait(deadline).await {
+            appended @ Outcome::Appended(_) if is_admitted => result = Some(appended),
+            Outcome::Appended(_) => {}
+            failure @ (Outcome::NotAppended(_) | Outcome::Unknown(_)) => return failure,
         }
     }
-    while let Some(outcome) = in_flight.next().await {
-        outcomes.record(outcome);
+    result.expect("a sequence has a batch")
+}
+
+/// Returns the term in which this replica is leader. Waits while it is elected but not ready to
+/// serve.
+pub(super) async fn leading_term(group: &Inner, deadline: Instant) -> Result<Term, NotAppended> {
+    if let GroupHealth::Broken(reason) = group.health() {
+        return Err(NotAppended::Broken(reason));
     }
-    outcomes.failed.or(outcomes.last.map(Outcome::Appended)).expect("a sequence has a batch")
-}
-
-/// Proposes the next batch of a sequence.
-async fn append_next(
-    group: &Arc<Inner>,
-    batch: RecordBatch,
-    term: Term,
-    guard: Arc<OwnedRwLockWriteGuard<()>>,
-    observer: AppendNotifier,
-    deadline: Instant,
-) -> Outcome {
-    let progress = &ProposalProgress::default();
-    let kind = EntryKind::Data;
-    let payload = batch.into_bytes();
-    let write =
-        PreparedProposal { kind, payload, acks: Acks::Quorum, may_be_paced: false, progress };
-    let bytes_permit = match group.proposal_budget.take(write.payload.len(), deadline).await {
-        Ok(bytes_permit) => bytes_permit,
-        Err(reason) => return reason.into_outcome(),
-    };
-    let observer: Option<Arc<dyn ProposalObserver>> = Some(Arc::new(observer));
-    let resources = ProposalResources {
-        bytes_permit,
-        append_lock: Some(AppendLockGuard::Sequence(guard)),
-        observer,
-    };
-    append(group, write, term, resources, deadline).await
-}
-
-/// The combined outcomes of the batches of a sequence.
-#[derive(Default)]
-struct SequenceOutcomes {
-    /// The last batch that was appended.
-    last: Option<Appended>,
-    /// The first outcome that was a failure or unknown.
-    failed: Option<Outcome>,
-}
-
-impl SequenceOutcomes {
-    fn record(&mut self, outcome: Outcome) {
-        match outcome {
-            Outcome::Appended(appended) => {
-                let is_later = |last: &Appended| last.position.index < appended.position.index;
-                if self.last.as_ref().is_none_or(is_later) {
-                    self.last = Some(appended);
-                }
-            }
-            Outcome::NotAppended(_) | Outcome::Unknown(_) => {
-                self.failed.get_or_insert(outcome);
-            }
-        }
+    if group.closing.is_cancelled() {
+        return Err(NotAppended::ShuttingDown);
+    }
+    let mut role = *group.role.borrow();
+    if matches!(role, Role::Taking { .. }) {
+        role = Box::pin(settled_role(group, deadline)).await?;
+    }
+    match role {
+        Role::Leading { term } => Ok(term),
+        Role::Following { leader, .. } => Err(NotAppended::NotLeader { leader }),
+        Role::Electing { .. } | Role::Taking { .. } => Err(NotAppended::NotLeader { leader: None }),
     }
 }
 
-/// An observer that signals when a proposal has been placed in the log.
-struct AppendNotifier(Mutex<Option<oneshot::Sender<()>>>);
-
-impl AppendNotifier {
-    fn new() -> (Self, oneshot::Receiver<()>) {
-        let (sender, receiver) = oneshot::channel();
-        (Self(Mutex::new(Some(sender))), receiver)
+async fn settled_role(group: &Inner, deadline: Instant) -> Result<Role, NotAppended> {
+    let mut roles = group.role.subscribe();
+    let settled = roles.wait_for(|role| !matches!(role, Role::Taking { .. }));
+    match timeout_at(deadline, settled).await {
+        Ok(Ok(role)) => Ok(*role),
+        Ok(Err(_closed)) => Err(NotAppended::ShuttingDown),
+        Err(_elapsed) => Err(NotAppended::NotLeader { leader: None }),
     }
 }
 
-impl ProposalObserver for AppendNotifier {
-    fn submitted(&self) {}
-
-    fn placed(&self, _base_offset: Offset) {
-        let sender = self.0.lock().expect("nothing panics under this lock").take();
-        // The proposer may have given up.
-        sender.and_then(|sender| sender.send(()).ok());
-    }
-}
-
-fn check_log_end(group: &Inner, expected: Offset) -> Result<(), ProposalRejection> {
-    let end = group.log.state().next_offset;
-    if end == expected { Ok(()) } else { Err(ProposalRejection(NotAppended::Conflict { end })) }
-}
-
-/// Submits the proposal to the core, retrying while the lease is expired, until the deadline.
-async fn append(
-    group: &Arc<Inner>,
-    write: PreparedProposal<'_>,
-    term: Term,
-    mut resources: ProposalResources,
-    deadline: Instant,
-) -> Outcome {
+/// Waits until the core would accept a write. A proposal cannot leave the inbox again, so this is
+/// the last point at which a leader without a quorum can give a definite answer.
+async fn require_lease(group: &Inner, term: Term, deadline: Instant) -> Result<(), NotAppended> {
     group.liveness.quiescence.mark_active();
-    loop {
-        match attempt(group, &write, term, resources, deadline).await {
-            SubmitOutcome::Done(outcome) => return outcome,
-            SubmitOutcome::LeaseExpired(returned) => resources = returned,
+    while !group.is_writable() {
+        if let Some(reason) = group.inbox.lock().refusal(term) {
+            return Err(reason);
         }
-        // A heartbeat acknowledged by a quorum renews the lease. Send one now rather than wait for
-        // the next round.
+        if leading_term(group, deadline).await? != term || Instant::now() >= deadline {
+            return Err(NotAppended::NotLeader { leader: None });
+        }
+        // A heartbeat that a quorum acknowledges renews the lease.
         group.liveness.send_heartbeat();
-        group.wait_for_lease(deadline.min(Instant::now() + LEASE_RETRY_INTERVAL)).await;
-        if Instant::now() >= deadline {
-            return not_leader(None).into();
-        }
+        Box::pin(group.wait_for_lease(deadline.min(Instant::now() + LEASE_RETRY_INTERVAL))).await;
     }
+    Ok(())
 }
 
-async fn attempt(
-    group: &Arc<Inner>,
-    write: &PreparedProposal<'_>,
-    term: Term,
-    resources: ProposalResources,
+async fn lock_shared(group: &Inner, deadline: Instant) -> Result<AppendLockGuard, NotAppended> {
+    let lock = || Arc::clone(&group.append_lock);
+    let guard = match lock().try_read_owned() {
+        Ok(guard) => Ok(guard),
+        Err(_locked) => Box::pin(timeout_at(deadline, lock().read_owned())).await,
+    };
+    guard.map(AppendLockGuard::Shared).map_err(|_elapsed| NotAppended::Busy)
+}
+
+/// Acquires the append lock exclusively, so that no data is in flight and the log end offset is
+/// stable.
+async fn lock_exclusive(
+    group: &Inner,
     deadline: Instant,
-) -> SubmitOutcome {
-    let mut acks = write.acks;
-    if planted!(AckOnLeaderAlone) && write.kind == EntryKind::Data {
-        acks = Acks::Leader;
-    }
-    let early_stage = match acks {
-        Acks::Quorum => None,
-        Acks::Leader => Some(EarlyAckStage::Flushed),
-        Acks::None => Some(EarlyAckStage::Appended),
-    };
-    let (ticket, ack) = match early_stage.map(ProposalTracker::with_early_ack) {
-        Some((ticket, ack)) => (ticket, Some(ack)),
-        None => (ProposalTracker::new(), None),
-    };
-    let ticket = write.progress.start_attempt(ticket.with_observer(resources.observer.clone()));
-    let (completion, completed) = Completion::new(resources);
-    let data = ProposedData {
-        kind: write.kind,
-        payload: write.payload.clone(),
-        placed: None,
-        ticket: Some(Arc::clone(&ticket)),
-    };
-    let submission = Submission { data, term, completion };
-    if let Err(reason) = submit(group, submission, write.may_be_paced, deadline).await {
-        return SubmitOutcome::Done(reason.into_outcome());
-    }
-    let deadline_passed = sleep_until(deadline);
-    tokio::select! {
-        biased;
-        completed = completed => resolve_outcome(group, completed, &ticket),
-        assigned = wait_for_early_ack(ack) => SubmitOutcome::Done(Outcome::Appended(appended(assigned, Vec::new()))),
-        () = deadline_passed => {
-            if planted!(AckTruncated)
-                && let Some(assigned) = ticket.assigned_position()
-            {
-                return SubmitOutcome::Done(Outcome::Appended(appended(assigned, Vec::new())));
-            }
-            SubmitOutcome::Done(Outcome::Unknown("the deadline passed".into()))
-        }
-    }
+) -> Result<Arc<OwnedRwLockWriteGuard<()>>, NotAppended> {
+    let guard = timeout_at(deadline, Arc::clone(&group.append_lock).write_owned()).await;
+    guard.map(Arc::new).map_err(|_elapsed| NotAppended::Busy)
 }
 
-/// Waits for the early acknowledgement. Never completes if none was requested or the ticket was
-/// dropped; `ended` then provides the outcome.
-async fn wait_for_early_ack(ack: Option<oneshot::Receiver<AssignedPosition>>) -> AssignedPosition {
-    match ack {
-        Some(ack) => match ack.await {
-            Ok(assigned) => assigned,
-            Err(_dropped) => std::future::pending().await,
-        },
-        None => std::future::pending().await,
-    }
-}
-
-fn appended(assigned: AssignedPosition, response: Vec<u8>) -> Appended {
-    Appended { position: assigned.position, base_offset: assigned.base_offset, answer: response }
-}
-
-/// Combines openraft's result with the ticket to determine the outcome.
-fn resolve_outcome(
-    group: &Arc<Inner>,
-    completed: Result<ProposalCompletion, oneshot::error::RecvError>,
-    ticket: &ProposalTracker,
-) -> SubmitOutcome {
-    let outcome = match completed {
-        Ok((Ok(response), _)) => {
-            let position = crate::adapter::config::position(&response.log_id);
-            let ApplyResult { base_offset, reply, committed } = response.data;
-            ticket.mark_committed(committed, group.replica.followers.first_to_store(position));
-            Outcome::Appended(appended(AssignedPosition { position, base_offset }, reply))
-        }
-        // openraft returns this only for a proposal without an index. If it ever did so for one
-        // submitted to the log, neither reporting "not appended" nor retrying would be correct.
-        Ok((Err(ClientWriteError::ForwardToLeader(forward)), resources))
-            if !ticket.is_submitted() =>
-        {
-            return handle_rejection(&forward, resources);
-        }
-        Ok((Err(error), _)) => {
-            if planted!(AckTruncated)
-                && let Some(assigned) = ticket.assigned_position()
-            {
-                return SubmitOutcome::Done(Outcome::Appended(appended(assigned, Vec::new())));
-            }
-            Outcome::Unknown(error.to_string())
-        }
-        Err(_dropped) if ticket.is_submitted() => {
-            Outcome::Unknown("the group stopped before the entry was committed".into())
-        }
-        Err(_dropped) => group.stop_reason().into_outcome(),
-    };
-    SubmitOutcome::Done(outcome)
-}
-
-/// Handles a proposal that openraft rejected before assigning it an index.
-fn handle_rejection(
-    forward: &ForwardToLeader<Types>,
-    resources: ProposalResources,
-) -> SubmitOutcome {
-    match forward.reason {
-        ForwardReason::LeaseExpired => SubmitOutcome::LeaseExpired(resources),
-        ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => SubmitOutcome::Done(
-            not_leader(forward.leader_id.map(|id| Member::from_raft_id(id).node)).into(),
-        ),
-    }
-}
-
-impl NotAppended {
-    fn into_outcome(self) -> Outcome {
-        Outcome::NotAppended(self)
-    }
+fn check_log_end(group: &Inner, expected: Offset) -> Result<(), NotAppended> {
+    let end = group.log.state().next_offset;
+    if end == expected { Ok(()) } else { Err(NotAppended::Conflict { end }) }
 }

@@ -2,19 +2,22 @@
 
 use super::announcer::LeadershipChangeLogger;
 use super::budget::ProposalBudget;
+use super::inbox::Inbox;
 use super::loss::LostEntries;
 use super::stall::PendingAppends;
-use crate::adapter::handle::{RaftHandle, Submission};
+use crate::adapter::handle::RaftHandle;
 use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
 use crate::liveness::replica::ReplicaLiveness;
-use crate::pacer::PacedQueue;
+use crate::pacer::Pacer;
 use crate::throttle::CatchUpRateLimiters;
 use crate::transport::Transport;
 use crate::{Member, NodeId, NotAppended, Role, Timing};
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use std::sync::{Arc, Mutex};
-use storage::{GroupId, Log};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use storage::{GroupId, Log, Term};
 use tokio::sync::{RwLock, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -27,6 +30,23 @@ pub enum GroupHealth {
     Running,
     /// The group has stopped for the given reason. The process keeps running for its other groups.
     Broken(String),
+}
+
+/// Delays every other round of a node, for tests; see [`crate::Node::force_pacing`].
+#[derive(Default)]
+pub(crate) struct ForcedPacing {
+    is_enabled: AtomicBool,
+    was_delayed: AtomicBool,
+}
+
+impl ForcedPacing {
+    pub(crate) fn enable(&self) {
+        self.is_enabled.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn delays_next(&self) -> bool {
+        self.is_enabled.load(Ordering::Relaxed) && !self.was_delayed.fetch_not(Ordering::Relaxed)
+    }
 }
 
 /// The state shared by all handles to a group.
@@ -45,7 +65,9 @@ pub(crate) struct Inner {
     pub(crate) failure: Mutex<Option<String>>,
     /// The budget of in-flight proposal bytes, shared by all groups.
     pub(crate) proposal_budget: ProposalBudget,
-    pub(crate) paced: PacedQueue<Submission>,
+    pub(crate) inbox: parking_lot::Mutex<Inbox>,
+    pub(crate) pacer: Arc<Pacer<Weak<Inner>>>,
+    pub(crate) forced_pacing: Arc<ForcedPacing>,
     /// The append lock: shared for ordinary appends, exclusive for appends that expect a specific
     /// log end offset.
     pub(crate) append_lock: Arc<RwLock<()>>,
@@ -84,6 +106,35 @@ impl Inner {
             }
         }
         true
+    }
+
+    /// Returns whether openraft's own lease, which is longer, allows writes.
+    pub(super) fn is_writable(&self) -> bool {
+        self.liveness.is_quorum_acked_within(self.timing.election_max)
+    }
+
+    /// Waits until the core accepts writes, no longer leads in `term`, or has stopped.
+    pub(super) async fn wait_until_writable_or_deposed(&self, term: Term) {
+        let mut metrics = self.raft.metrics();
+        loop {
+            let is_leading = {
+                let metrics = metrics.borrow_and_update();
+                metrics.state == ServerState::Leader && metrics.current_term == term.get()
+            };
+            if !is_leading || self.is_writable() || metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Rejects the proposals that wait in the inbox, because this replica no longer leads.
+    pub(super) fn close_inbox(&self, reason: NotAppended) {
+        let rejected = {
+            let mut inbox = self.inbox.lock();
+            let term = inbox.term();
+            inbox.close(term, reason)
+        };
+        rejected.report();
     }
 
     /// Records why the group stopped. Only the first reason is kept.

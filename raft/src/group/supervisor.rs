@@ -1,11 +1,11 @@
-//! The supervisor task of each group. It watches openraft's state, publishes the role, purges the
+//! The supervisor of each group. It watches openraft's state, publishes the role, purges the
 //! log, bootstraps a new group, and detects when the core stops.
 
 use super::purger::purge_continually;
 use super::state::Inner;
 use crate::adapter::config::Types;
 use crate::role::RoleEvent;
-use crate::{Member, NodeId, Role};
+use crate::{Member, NodeId, NotAppended, Role};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
@@ -63,6 +63,7 @@ pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bo
     if !group.closing.is_cancelled() {
         mark_broken(&group);
     }
+    group.close_inbox(group.stop_reason());
 }
 
 /// The first election of a new group, at its preferred leader.
@@ -145,6 +146,10 @@ fn apply_event(group: &Inner, event: RoleEvent) {
         return;
     }
     let current = *group.role.borrow();
+    if !matches!(current, Role::Leading { .. }) {
+        let leader = group.liveness.leader().filter(|leader| *leader != group.node);
+        group.close_inbox(NotAppended::NotLeader { leader });
+    }
     // Any claims referred to the previous leader.
     group.liveness.quiescence.interrupt();
     group.liveness.heartbeat.retract();

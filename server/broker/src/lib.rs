@@ -85,7 +85,7 @@ pub use replicas::ReadSource;
 pub use replicas::{
     Append, AppendOptions, AppendResult, Durability, Fetch, Fetched, Idempotence,
     LocalAppendResult, LocalPartition, LocalProduce, LocalRead, NewRecord, Produce, Produced,
-    ReadLimits, RecordResult, Replicas,
+    ReadLimits, RecordResult, Replicas, StartedAppend,
 };
 pub use routing::{LeaderRequirement, Leaders, NotServed};
 pub use schemas::{SchemaTopicOwner, Schemas};

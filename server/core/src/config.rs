@@ -347,8 +347,7 @@ pub struct Config {
     #[arg(long = "election-max-ms", env = "OTTLA_ELECTION_MAX_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "1000", hide_short_help = true)]
     pub election_max: Duration,
-    /// Maximum replicas per broker, each of which uses up to about 1 MiB of memory; set the same
-    /// value on all nodes
+    /// Maximum replicas per broker, which bounds their memory use; set the same value on all nodes
     #[arg(long, env = "OTTLA_REPLICAS_MAX", value_name = "N", default_value = "4000")]
     #[arg(hide_short_help = true)]
     pub replicas_max: usize,

@@ -36,7 +36,7 @@ mod transactional_append;
 mod transactions;
 
 pub use crate::transaction::AbortedTransaction;
-pub use append::{BatchAppend, Receipt};
+pub use append::{BatchAppend, Receipt, Started, Submitter};
 pub use copied::COPIED_SEQUENCE;
 pub use follower::{FollowerLease, FollowerState};
 pub use isolation::ReadView;

@@ -1,8 +1,8 @@
 //! Dispatch of a request to its handler, by the API key and version in its header.
 
 use super::api::{
-    acls, cluster, config_resources, configs, fetch, groups, metadata, offsets, produce, quotas,
-    reassignments, sasl, share, topics, transactions, versions,
+    acls, cluster, config_resources, configs, fetch, groups, metadata, offsets, produce, producers,
+    quotas, reassignments, sasl, share, topics, transactions, versions,
 };
 use super::close_reason::CloseReason;
 use super::frames::Frame;
@@ -143,8 +143,8 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture
         list_offsets => offsets::list_offsets,
         offset_for_leader_epoch => offsets::epoch_end_offsets,
         delete_records => offsets::delete_records,
-        init_producer_id => produce::init_producer,
-        describe_producers => produce::describe_producers,
+        init_producer_id => producers::init_producer,
+        describe_producers => producers::describe_producers,
         add_partitions_to_txn => transactions::producer::add_partitions,
         add_offsets_to_txn => transactions::producer::add_offsets,
         end_txn => transactions::producer::end,

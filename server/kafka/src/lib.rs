@@ -40,7 +40,6 @@ mod metrics;
 mod operations;
 mod output;
 mod pending_retries;
-mod produce_order;
 mod share_sessions;
 mod shared_lookups;
 mod state;

@@ -6,7 +6,6 @@ use super::login::Login;
 use super::memory::{REQUESTS_BYTES_MAX, RESPONSES_BYTES_MAX};
 use super::metrics::{ConnectionGaugeGuard, KafkaMetrics};
 use super::pending_retries::PendingRetries;
-use super::produce_order::ProduceOrder;
 use super::share_sessions::{SessionTable, ShareSessions};
 use super::shared_lookups::SharedLookups;
 use parking_lot::Mutex;
@@ -102,7 +101,6 @@ pub(super) struct Client {
     pub(super) connection: Connection,
     /// The idempotent batches that failed on this connection and that the client will send again.
     pub(super) retries: PendingRetries,
-    pub(super) produce_order: ProduceOrder,
     pub(super) fetch_session: Mutex<Option<FetchSession>>,
     pub(super) share_sessions: ShareSessions,
     /// The client id from the connection's first request.

@@ -3,6 +3,7 @@
 
 pub mod fetch_sessions;
 pub mod filtering;
+pub mod inbox;
 pub mod quotas;
 pub mod semantics;
 mod share;

@@ -70,14 +70,14 @@ async fn each_memory_component_has_a_metric_a_limit_and_documentation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_memory_of_a_replica_grows_with_its_appends() {
+async fn each_replica_counts_toward_memory_use() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.create_topic("t", json!({ "partitions": 1 })).await;
     let mut sizes = Vec::new();
-    for _ in 0..3 {
-        let post =
-            client.post("/v1/topics/t/partitions/0/records", "application/octet-stream", "x");
+    for topic in ["a", "b", "c"] {
+        client.create_topic(topic, json!({ "partitions": 1 })).await;
+        let path = format!("/v1/topics/{topic}/partitions/0/records");
+        let post = client.post(&path, "application/octet-stream", "x");
         assert_eq!(post.send().await.unwrap().status(), StatusCode::OK);
         sizes.push(values_by_part(&client.metrics().await, "ottla_memory_bytes")["replicas"]);
     }

@@ -27,11 +27,14 @@ async fn slow_request_line(cluster: &Cluster, node: usize, request: &str) -> (St
     (line, longest)
 }
 
-async fn entries_written(cluster: &Cluster, node: usize) -> Option<u64> {
+/// Returns the number of entries that a node has written, plus the proposals that it has held back.
+async fn writes_accepted(cluster: &Cluster, node: usize) -> Option<u64> {
     let metrics = cluster.client.get(cluster.url(node, "/metrics")).send().await.ok()?;
     let metrics = metrics.text().await.ok()?;
-    let mut lines = metrics.lines();
-    lines.find_map(|line| line.strip_prefix("ottla_storage_entries_written_total "))?.parse().ok()
+    let counters = ["ottla_storage_entries_written_total ", "ottla_raft_proposals_paced_total "];
+    let value =
+        |name| metrics.lines().find_map(|line| line.strip_prefix(name))?.parse::<u64>().ok();
+    counters.into_iter().map(value).sum()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,7 +56,7 @@ async fn a_write_blocked_on_stopped_followers_reports_the_cause() {
         settings.contains("\"200\"").then_some(())
     })
     .await;
-    let entries = entries_written(&cluster, leader).await.unwrap();
+    let writes = writes_accepted(&cluster, leader).await.unwrap();
     let started = Instant::now();
     let followers = (0..cluster.nodes.len()).filter(|node| *node != leader);
     for node in followers.clone() {
@@ -71,7 +74,7 @@ async fn a_write_blocked_on_stopped_followers_reports_the_cause() {
     };
     let resume = async {
         eventually("the leader has the three writes", async || {
-            entries_written(&cluster, leader).await.filter(|now| *now >= entries + 3)
+            writes_accepted(&cluster, leader).await.filter(|now| *now >= writes + 3)
         })
         .await;
         let slow_after = 2 * started.elapsed() + Duration::from_millis(500);

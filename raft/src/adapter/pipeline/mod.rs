@@ -42,9 +42,6 @@ use window::{WINDOW_BYTES_MAX, WINDOW_REQUESTS_MAX};
 /// How long a commit index update waits to be piggybacked on the next entries before it is sent on
 /// its own.
 const COMMIT_DELAY: Duration = Duration::from_millis(10);
-/// The same delay after record batches. Nothing on a follower waits for their commit, unless it
-/// serves consumers.
-const RECORDS_COMMIT_DELAY: Duration = Duration::from_millis(100);
 /// The payload from which a request counts only towards the window's fixed limits. Waiting for more
 /// entries would not make such a request cheaper, and the follower can receive the next one while
 /// it flushes this one.
@@ -113,7 +110,7 @@ pub(crate) fn run<'a>(
         held: None,
         in_flight: VecDeque::new(),
         responses: FuturesOrdered::new(),
-        commit_delay: COMMIT_DELAY,
+        follows_records: false,
     };
     stream::unfold(Some(Box::new(pipeline)), |pipeline| async move {
         let mut pipeline = pipeline?;
@@ -135,7 +132,8 @@ struct Pipeline<'a, S> {
     in_flight: VecDeque<InFlight<'a>>,
     /// The responses to `in_flight`.
     responses: FuturesOrdered<BoxFuture<'a, AppendResult>>,
-    commit_delay: Duration,
+    /// Whether the last request had only record batches.
+    follows_records: bool,
 }
 
 /// A request that awaits its response.
@@ -217,15 +215,19 @@ impl<'a, S: Stream<Item = Request> + Unpin> Pipeline<'a, S> {
         has_room.then(|| if small < window.burst() { sent_at } else { sent_at + window.interval })
     }
 
-    /// Sends or holds a request. It supersedes a held commit update, because it carries a later
-    /// commit index.
+    /// Sends, holds or drops a request. It supersedes a held commit update, because it carries a
+    /// later commit index.
     fn accept(&mut self, request: Request) {
         let now = Instant::now();
         let superseded = self.held.take();
         if request.entries.is_empty() {
             let is_urgent = !self.in_flight.is_empty() || self.follower.wants_prompt_commits();
-            let delayed = superseded.map_or(now + self.commit_delay, |(_, due)| due);
-            self.held = Some((request, if is_urgent { now } else { delayed }));
+            let delayed = superseded.map_or(now + COMMIT_DELAY, |(_, due)| due);
+            // Nothing on a follower waits for the commit of records, unless it serves consumers.
+            // The next heartbeat tells it, in a frame that many groups share.
+            if is_urgent || !self.follows_records {
+                self.held = Some((request, if is_urgent { now } else { delayed }));
+            }
         } else if self.class_in_use().is_some_and(|class| leaves_connection(class, &request)) {
             // On the other connection, this request could overtake those in flight.
             self.held = Some((request, now));
@@ -243,8 +245,7 @@ impl<'a, S: Stream<Item = Request> + Unpin> Pipeline<'a, S> {
             }
             None => Route::of(&request),
         };
-        self.commit_delay =
-            if has_only_records(&request) { RECORDS_COMMIT_DELAY } else { COMMIT_DELAY };
+        self.follows_records = has_only_records(&request);
         self.in_flight.push_back(InFlight {
             previous: request.prev_log_id,
             last: last_log_id(&request),

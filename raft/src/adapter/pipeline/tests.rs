@@ -201,16 +201,25 @@ async fn a_commit_update_delays_neither_a_response_nor_entries() {
     leader.run_without_reports();
     follower.respond(0, Some(Success));
     assert_eq!(leader.poll(), "1");
-    advance(COMMIT_DELAY).await;
-    leader.run_without_reports();
-    assert_eq!(follower.count(), 1, "the delay is longer after records");
-    advance(RECORDS_COMMIT_DELAY).await;
-    leader.run_without_reports();
     leader.append(&[10, 10]);
     leader.run_without_reports();
-    let data = ConnectionClass::Data;
-    let control = ConnectionClass::Control;
-    assert_eq!(follower.classes(), [data, control, data, data]);
+    assert_eq!(follower.classes(), [ConnectionClass::Data; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_update_after_records_is_left_to_the_next_heartbeat() {
+    for (sizes, updates) in [(&[10][..], 0), (&[], 1)] {
+        let follower = ScriptedFollower::default();
+        let mut leader = Leader::new(&follower);
+        leader.append(sizes);
+        leader.offer(&[]);
+        leader.run_without_reports();
+        (0..sizes.len()).for_each(|number| follower.respond(number, Some(Success)));
+        leader.poll();
+        advance(100 * COMMIT_DELAY).await;
+        leader.run_without_reports();
+        assert_eq!(follower.count(), sizes.len() + updates);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -14,8 +14,8 @@
 
 use super::Replicas;
 use super::copied_batches::{check_with_transaction, match_markers};
+use super::leader_append::await_in_sync;
 use super::normalize::validate_copies;
-use super::serve::await_in_sync;
 use crate::routing::{Call, Message, NotServed, RetrySafety, Serve, Target};
 use bytes::Bytes;
 use protocol::batch::RecordBatch;

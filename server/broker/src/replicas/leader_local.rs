@@ -2,11 +2,11 @@
 //! request for another node's partition is not forwarded, but fails with an error that names the
 //! leader. Followers also serve the readers in their own rack.
 
+use super::leader_append::{LocalAppendResult, StartedAppend};
 use super::normalize::validate_batch;
 use super::request::Writer;
 use super::{
-    AppendBatch, FetchBatches, Fetched, GetStableEnds, GetTail, Produced, READ_TIMEOUT, ReadSource,
-    Replicas,
+    AppendBatch, FetchBatches, Fetched, GetStableEnds, GetTail, READ_TIMEOUT, ReadSource, Replicas,
 };
 use crate::routing::{LeaderRequirement, Leaders, NotServed, Serve, Target};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use server_core::error::Error;
 use server_core::metadata::{Placement, Topic};
 use server_core::partition::{
     Enlistment, EpochEnd, FetchFrom, Freshness, LogEnds, Partition, PartitionRead, ReadView,
-    StableEnds,
+    StableEnds, Submitter,
 };
 use server_core::stages::{self, Stage};
 use std::sync::Arc;
@@ -50,16 +50,6 @@ pub struct LocalProduce {
     pub deadline: Instant,
     /// Notified when the batch is in the log. Anything proposed afterwards is ordered after it.
     pub observer: Option<Arc<dyn ProposalObserver>>,
-}
-
-/// The result of a produce request to a partition that this node leads.
-#[derive(Debug, Clone)]
-pub struct LocalAppendResult {
-    /// The offsets and the durability of the appended batch.
-    pub produced: Produced,
-    /// The timestamp that the leader assigned, in milliseconds since the Unix epoch, if the topic
-    /// uses log append time.
-    pub append_time_ms: Option<i64>,
 }
 
 /// A read of one partition that this node leads.
@@ -105,25 +95,57 @@ impl Replicas {
         partition: &LocalPartition,
         produce: LocalProduce,
     ) -> Result<LocalAppendResult, NotServed> {
-        self.produce_to(&partition.target, produce, None).await
+        let deadline = produce.deadline;
+        let started = self.start_produce(&partition.target, produce, false, None).await?;
+        self.await_append(&partition.target, started, deadline).await
     }
 
-    /// Validates a batch and appends it, within its transaction if `enlistment` names one.
-    pub(crate) async fn produce_to(
+    /// Starts [`Replicas::produce_local`] for a caller that starts its next batch only after this
+    /// has returned.
+    #[doc(hidden)]
+    pub fn start_local<'a>(
+        &'a self,
+        partition: &'a LocalPartition,
+        produce: LocalProduce,
+    ) -> impl Future<Output = Result<StartedAppend, NotServed>> {
+        self.start_produce(&partition.target, produce, true, None)
+    }
+
+    /// Returns the result of a started append. Its outcome is unknown if it is still in flight.
+    #[doc(hidden)]
+    pub fn finish_local(
+        &self,
+        partition: &LocalPartition,
+        append: StartedAppend,
+    ) -> Result<LocalAppendResult, NotServed> {
+        self.finish_append(&partition.target, append)
+    }
+
+    /// Validates a batch and starts to append it, within its transaction if `enlistment` names one.
+    pub(crate) async fn start_produce(
         &self,
         target: &Target,
         produce: LocalProduce,
-        enlistment: Option<Enlistment<'_>>,
-    ) -> Result<LocalAppendResult, NotServed> {
+        is_in_order: bool,
+        enlistment: Option<Box<Enlistment<'_>>>,
+    ) -> Result<StartedAppend, NotServed> {
         let LocalProduce { records, acks, deadline, observer } = produce;
         if let Some((_, _, topic, _)) = self.router.image().group(target.group) {
             super::check_batch_size(&target.name, records.len(), topic.settings.batch_bytes_max())?;
         }
-        let _permit = self.admission.produce(records.len())?;
+        let permit = self.admission.produce(records.len())?;
         let batch = validate_batch(&target.name, records, enlistment.is_some()).await?;
         super::check_acks(&batch, acks)?;
         let append = AppendBatch { batch, acks, expected_end: None };
-        self.append_local(target, append, Writer::Client, observer, enlistment, deadline).await
+        let submitter = match observer {
+            None if is_in_order => Submitter::IN_ORDER,
+            observer => Submitter::observed_by(observer),
+        };
+        let mut started = self
+            .start_append(target, append, Writer::Client, submitter, enlistment, deadline)
+            .await?;
+        started.permit = Some(permit);
+        Ok(started)
     }
 
     /// Reads partitions that this node leads up to their high watermarks, with markers and aborted

@@ -75,7 +75,7 @@ impl Serve<AppendLetter> for Replicas {
         call: AppendLetter,
         deadline: Instant,
     ) -> Result<Produced, NotServed> {
-        Ok(Box::pin(self.append_local(target, call.0, Writer::DeadLetters, None, None, deadline))
+        Ok(Box::pin(self.append_local(target, call.0, Writer::DeadLetters, deadline))
             .await?
             .produced)
     }

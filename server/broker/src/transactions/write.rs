@@ -5,7 +5,7 @@ use super::calls::{AppendInTransaction, CommitInTransaction, Enlist};
 use super::producer::{REQUEST_TIMEOUT, check_not_reserved};
 use super::{Transactions, unexpected};
 use crate::groups::{ClassicError, ClassicSession, NewOffset, TransactionOffsets};
-use crate::replicas::{LocalAppendResult, LocalPartition, LocalProduce, Produced};
+use crate::replicas::{LocalAppendResult, LocalPartition, LocalProduce, Produced, StartedAppend};
 use crate::routing::{NotServed, Serve, Target};
 use futures::FutureExt;
 use protocol::batch::Sequenced;
@@ -54,6 +54,20 @@ impl Transactions {
         self.append(write, partition.target(), produce).await
     }
 
+    /// Starts [`Self::produce_local`] for a caller that starts its next batch only after this has
+    /// returned.
+    #[doc(hidden)]
+    pub async fn start_local(
+        &self,
+        write: &TransactionalWrite,
+        partition: &LocalPartition,
+        produce: LocalProduce,
+    ) -> Result<StartedAppend, NotServed> {
+        self.check_enabled()?;
+        check_not_reserved(&write.id)?;
+        self.start(write, partition.target(), produce, true).await
+    }
+
     /// Stores offsets that take effect if the producer's transaction commits. This node must
     /// coordinate the group. If the session names a member, it must be current.
     pub async fn commit_offsets(
@@ -92,6 +106,18 @@ impl Transactions {
         target: &Target,
         produce: LocalProduce,
     ) -> Result<LocalAppendResult, NotServed> {
+        let deadline = produce.deadline;
+        let started = self.start(write, target, produce, false).await?;
+        self.replicas.await_append(target, started, deadline).await
+    }
+
+    async fn start(
+        &self,
+        write: &TransactionalWrite,
+        target: &Target,
+        produce: LocalProduce,
+        is_in_order: bool,
+    ) -> Result<StartedAppend, NotServed> {
         let TransactionalWrite { id, producer, protocol, tickets, serial } = write;
         let writer = Sequenced::of(&produce.records)
             .map(|it| ProducerEpoch { id: it.producer_id, epoch: it.epoch });
@@ -114,7 +140,7 @@ impl Transactions {
         let serial = async move { serial.get_or_init(enlist).await.clone() }.boxed();
         let enlistment =
             Enlistment { id, protocol: *protocol, ticket, serial, now_ms: self.cluster.now_ms() };
-        self.replicas.produce_to(target, produce, Some(enlistment)).await
+        self.replicas.start_produce(target, produce, is_in_order, Some(Box::new(enlistment))).await
     }
 
     async fn store_offsets(

@@ -7,12 +7,12 @@
 //! | claim result | waits for | result on timeout | result if leadership is lost |
 //! |---|---|---|---|
 //! | `Twin`: the same batch is in flight | the outcome of that batch | unknown | unknown |
-//! | `After`: an earlier batch is not in the log yet | that batch to be appended | not appended | not appended |
+//! | `After`: an earlier batch is not admitted yet | its admission | not appended | not appended |
 //! | `Early`: the preceding batch is missing | its arrival, for [`GAP_TIMEOUT`] | rejected | not appended |
 //!
-//! The wait for a missing batch starts only when all earlier batches that have arrived are in the
-//! log. Time that the leader spends without a quorum therefore never turns a correct sequence into
-//! a gap.
+//! The wait for a missing batch starts only when all earlier batches that have arrived are
+//! admitted. Time that the leader spends without a quorum therefore never turns a correct sequence
+//! into a gap.
 //!
 //! A rejection is definitive, so a replica returns one only after it has confirmed its leadership.
 //! A leader that was deposed without knowing it may lack entries that the new leader has.
@@ -21,7 +21,7 @@ use super::Partition;
 use crate::producers::{
     Claim, ClaimResult, GapWait, ProducerChange, ProducerStateManager, SequenceRejection,
 };
-use crate::stages::{self, Stage, propose};
+use crate::stages::{self, Stage, TimedProposal, enqueue};
 use protocol::batch::{RecordBatch, Sequenced};
 use raft::{
     Acks, NotAppended, Offset, Ordered, Outcome, Payload, Proposal, ProposalObserver, ReadRefused,
@@ -72,6 +72,62 @@ impl From<NotAppended> for Receipt {
     }
 }
 
+/// How a caller orders its batches.
+#[doc(hidden)]
+#[derive(Clone, Default)]
+pub struct Submitter {
+    /// Whether the caller starts a batch only after the previous one has its position. A missing
+    /// batch cannot arrive in the meantime, so a gap is rejected at once. Its batches are not
+    /// merged.
+    is_in_order: bool,
+    pub(super) observer: Option<Arc<dyn ProposalObserver>>,
+}
+
+impl Submitter {
+    /// A caller that waits for each batch to be started.
+    pub const IN_ORDER: Self = Self { is_in_order: true, observer: None };
+
+    /// A caller that holds back its next batch until `observer` is notified, if it has one.
+    pub fn observed_by(observer: Option<Arc<dyn ProposalObserver>>) -> Self {
+        Self { is_in_order: observer.is_some(), observer }
+    }
+
+    pub fn is_in_order(&self) -> bool {
+        self.is_in_order
+    }
+}
+
+/// An append that has its position in the order of the log, or needs none.
+#[doc(hidden)]
+pub enum Started {
+    Queued(TimedProposal),
+    Finished(Receipt),
+}
+
+impl Started {
+    /// Returns the receipt no later than `deadline`.
+    pub async fn wait(self, deadline: Instant) -> Receipt {
+        match self {
+            Self::Queued(proposal) => Receipt::Outcome(proposal.queued().wait(deadline).await),
+            Self::Finished(receipt) => receipt,
+        }
+    }
+
+    /// Returns the receipt now. The outcome of an unfinished proposal is unknown.
+    pub fn into_receipt(self) -> Receipt {
+        match self {
+            Self::Queued(proposal) => Receipt::Outcome(proposal.queued().take_outcome()),
+            Self::Finished(receipt) => receipt,
+        }
+    }
+}
+
+impl From<Result<TimedProposal, NotAppended>> for Started {
+    fn from(admission: Result<TimedProposal, NotAppended>) -> Self {
+        admission.map_or_else(|reason| Self::Finished(reason.into()), Self::Queued)
+    }
+}
+
 impl Partition {
     /// Appends a batch that has no producer id. `observer` is notified when the batch is in the
     /// local log.
@@ -81,16 +137,29 @@ impl Partition {
         observer: Option<Arc<dyn ProposalObserver>>,
     ) -> Outcome {
         let deadline = append.deadline;
-        let Some(observer) = observer else {
-            return propose(&self.group, proposal(append), None, deadline).await;
-        };
-        match self.group.leading(deadline).await {
-            Ok(term) => {
-                let ordered = Ordered { term, observer };
-                propose(&self.group, proposal(append), Some(ordered), deadline).await
-            }
+        match self.start_append(append, Submitter::observed_by(observer)).await {
+            Ok(proposal) => proposal.queued().wait(deadline).await,
             Err(reason) => Outcome::NotAppended(reason),
         }
+    }
+
+    /// Starts [`Partition::append`], and returns once the batch has its position.
+    #[doc(hidden)]
+    pub async fn start_append(
+        &self,
+        append: BatchAppend,
+        submitter: Submitter,
+    ) -> Result<TimedProposal, NotAppended> {
+        let deadline = append.deadline;
+        let ordered = match submitter.observer {
+            Some(observer) => Some(Ordered { term: self.group.leading(deadline).await?, observer }),
+            None => None,
+        };
+        let mut proposal = proposal(append);
+        if submitter.is_in_order {
+            proposal.merged_bytes_max = 0;
+        }
+        enqueue(&self.group, proposal, ordered, deadline).await
     }
 
     /// Appends a batch of an idempotent producer at most once and in sequence order. `producers`
@@ -119,8 +188,57 @@ impl Partition {
         required_term: Option<Term>,
     ) -> Receipt {
         let deadline = append.deadline;
+        let submitter = Submitter::observed_by(connection);
+        let started = self.start_sequenced(append, batch, producers, submitter, required_term);
+        started.await.wait(deadline).await
+    }
+
+    /// Starts [`Partition::append_sequenced`], and returns once the batch has its position.
+    #[doc(hidden)]
+    pub async fn start_sequenced(
+        &self,
+        append: BatchAppend,
+        batch: Sequenced,
+        producers: &Arc<ProducerStateManager>,
+        submitter: Submitter,
+        required_term: Option<Term>,
+    ) -> Started {
+        let deadline = append.deadline;
+        let gap_wait = if submitter.is_in_order { GapWait::Over } else { GapWait::Left };
+        let term =
+            self.leader_term().ok().filter(|term| required_term.is_none_or(|it| it == *term));
+        let claimed = term.map(|term| (term, producers.claim(term, &batch, gap_wait)));
+        let (term, claim) = if let Some((term, ClaimResult::Mine(claim))) = claimed {
+            (term, claim)
+        } else {
+            drop(claimed);
+            // Boxed, because the usual batch is the next of its producer and never gets here.
+            let claimed = self.await_claim(&batch, producers, gap_wait, required_term, deadline);
+            match Box::pin(claimed).await {
+                Ok(claimed) => claimed,
+                Err(receipt) => return Started::Finished(receipt),
+            }
+        };
+        let observer: Arc<dyn ProposalObserver> = match submitter.observer {
+            Some(connection) => Arc::new(ClaimObserver { claim, connection }),
+            None => claim,
+        };
+        enqueue(&self.group, proposal(append), Some(Ordered { term, observer }), deadline)
+            .await
+            .into()
+    }
+
+    /// Waits as the module documentation describes. Returns the receipt if the batch must not be
+    /// proposed.
+    async fn await_claim(
+        &self,
+        batch: &Sequenced,
+        producers: &Arc<ProducerStateManager>,
+        initial: GapWait,
+        required_term: Option<Term>,
+        deadline: Instant,
+    ) -> Result<(Term, Arc<Claim>), Receipt> {
         let mut roles = self.group.watch_role();
-        let initial = if connection.is_some() { GapWait::Over } else { GapWait::Left };
         let mut gap_wait = initial;
         let mut gap_deadline = None;
         let mut confirmed_term = None;
@@ -129,10 +247,10 @@ impl Partition {
             roles.borrow_and_update();
             let term = match self.leading_in(required_term, deadline).await {
                 Ok(term) => term,
-                Err(_) if is_twin => return twin_outcome_unknown(),
-                Err(reason) => return reason.into(),
+                Err(_) if is_twin => return Err(twin_outcome_unknown()),
+                Err(reason) => return Err(reason.into()),
             };
-            let claimed = producers.claim(term, &batch, gap_wait);
+            let claimed = producers.claim(term, batch, gap_wait);
             // The batch stops being a twin once the other copy is released or committed, or once a
             // new term has made the producer state exact.
             is_twin = match claimed {
@@ -145,27 +263,20 @@ impl Partition {
                 | ClaimResult::Refused(_) => false,
             };
             let (mut change, until) = match claimed {
-                ClaimResult::Mine(claim) => {
-                    let observer = Arc::new(ClaimObserver { claim, connection });
-                    let ordered = Ordered { term, observer };
-                    let proposed = propose(&self.group, proposal(append), Some(ordered), deadline);
-                    return Receipt::Outcome(proposed.await);
-                }
+                ClaimResult::Mine(claim) => return Ok((term, claim)),
                 ClaimResult::Duplicate(base_offset) => {
-                    return Receipt::Duplicate { base_offset, term };
+                    return Err(Receipt::Duplicate { base_offset, term });
                 }
                 ClaimResult::Refused(reason) if confirmed_term == Some(term) => {
-                    return Receipt::Refused(reason);
+                    return Err(Receipt::Refused(reason));
                 }
                 ClaimResult::Refused(_) => {
-                    if let Err(reason) = self.confirm_leadership(deadline).await {
-                        return reason;
-                    }
+                    self.confirm_leadership(deadline).await?;
                     confirmed_term = Some(term);
                     continue;
                 }
-                ClaimResult::Deposed if is_twin => return twin_outcome_unknown(),
-                ClaimResult::Deposed => return NotAppended::NotLeader { leader: None }.into(),
+                ClaimResult::Deposed if is_twin => return Err(twin_outcome_unknown()),
+                ClaimResult::Deposed => return Err(NotAppended::NotLeader { leader: None }.into()),
                 ClaimResult::Twin(change) | ClaimResult::After(change) => {
                     gap_wait = initial;
                     gap_deadline = None;
@@ -185,7 +296,7 @@ impl Partition {
                 () = sleep_until(until) => {
                     gap_wait = GapWait::Over;
                     if Instant::now() >= deadline {
-                        return timed_out(is_twin);
+                        return Err(timed_out(is_twin));
                     }
                 }
             }
@@ -232,19 +343,24 @@ impl Partition {
 /// it.
 struct ClaimObserver {
     claim: Arc<Claim>,
-    connection: Option<Arc<dyn ProposalObserver>>,
+    connection: Arc<dyn ProposalObserver>,
 }
 
+// The claim comes first, because notifying the connection starts the next batch.
 impl ProposalObserver for ClaimObserver {
+    fn queued(&self) {
+        self.claim.queued();
+        self.connection.queued();
+    }
+
     fn submitted(&self) {
         self.claim.submitted();
-        self.connection.iter().for_each(|connection| connection.submitted());
+        self.connection.submitted();
     }
 
     fn placed(&self, base_offset: Offset) {
-        // The claim comes first, because notifying the connection starts the next batch.
         self.claim.placed(base_offset);
-        self.connection.iter().for_each(|connection| connection.placed(base_offset));
+        self.connection.placed(base_offset);
     }
 }
 

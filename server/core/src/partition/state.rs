@@ -9,6 +9,7 @@ use crate::tier::ReplicaTier;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::TransactionHistory;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// Everything that a replica derives from its committed entries.
 #[derive(Default)]
@@ -33,7 +34,7 @@ impl PartitionState {
     /// Records how far this replica has compacted its files.
     pub fn set_compaction_progress(&self, progress: Progress) {
         self.counts.set_compaction_reached(progress.reached);
-        *self.compactions.progress.lock() = progress;
+        self.compactions.progress.send_replace(progress);
     }
 
     /// Returns what a copy needs to know about the transactions. `high_watermark` must be that of
@@ -52,7 +53,7 @@ impl PartitionState {
 pub struct CompactionDecisions {
     compactions: Arc<Mutex<Compactions>>,
     /// How far this replica has carried them out, which is not replicated.
-    progress: Arc<Mutex<Progress>>,
+    progress: watch::Sender<Progress>,
 }
 
 impl CompactionDecisions {
@@ -70,7 +71,13 @@ impl CompactionDecisions {
     /// Returns how far this replica has compacted its files.
     #[doc(hidden)]
     pub fn progress(&self) -> Progress {
-        *self.progress.lock()
+        *self.progress.borrow()
+    }
+
+    /// Subscribes to changes of [`Self::progress`].
+    #[doc(hidden)]
+    pub fn watch_progress(&self) -> watch::Receiver<Progress> {
+        self.progress.subscribe()
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Compactions> {

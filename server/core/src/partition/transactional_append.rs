@@ -3,7 +3,7 @@
 
 use super::machine::Entry;
 use super::transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction};
-use super::{BatchAppend, Partition, Receipt};
+use super::{BatchAppend, Partition, Receipt, Started, Submitter};
 use crate::error::{Error, ErrorKind};
 use crate::producers::{ProducerStateManager, SequenceRejection};
 use crate::stages::propose;
@@ -46,6 +46,22 @@ impl Partition {
         connection: Option<Arc<dyn ProposalObserver>>,
         enlistment: Enlistment<'_>,
     ) -> Result<Receipt, Error> {
+        let deadline = append.deadline;
+        let submitter = Submitter::observed_by(connection);
+        let started = self.start_transactional(append, batch, producers, submitter, enlistment);
+        Ok(started.await?.wait(deadline).await)
+    }
+
+    /// Starts [`Partition::append_transactional`], and returns once the batch has its position.
+    #[doc(hidden)]
+    pub async fn start_transactional(
+        &self,
+        append: BatchAppend,
+        batch: Sequenced,
+        producers: &Arc<ProducerStateManager>,
+        submitter: Submitter,
+        enlistment: Enlistment<'_>,
+    ) -> Result<Started, Error> {
         let Enlistment { id, protocol, ticket, serial, now_ms } = enlistment;
         let is_own = |open: &Admitted| open.id == *id && open.epoch == batch.epoch;
         let admitted = || self.state.transactions.admitted(ticket, batch.producer_id);
@@ -54,10 +70,10 @@ impl Partition {
         let granted =
             if admitted().as_ref().is_some_and(is_own) { None } else { Some(serial.await?) };
         let Some(turn) = ticket.turn(append.deadline).await else {
-            return Ok(NotAppended::Busy.into());
+            return Ok(Started::Finished(NotAppended::Busy.into()));
         };
         if protocol == Protocol::V2 && batch.first != 0 && !producers.knows(batch.producer_id) {
-            return Ok(Receipt::Refused(SequenceRejection::Gap { due: 0 }));
+            return Ok(Started::Finished(Receipt::Refused(SequenceRejection::Gap { due: 0 })));
         }
         match (admitted(), granted) {
             (Some(open), _) if is_own(&open) && ticket.admits(open.serial) => {}
@@ -67,39 +83,38 @@ impl Partition {
                 let opened_at_ms = now_ms;
                 let open =
                     OpenTransaction { id, producer, serial, opened_at_ms, first_offset: None };
-                match self.open_transaction(open, ticket, &turn, append.deadline).await? {
-                    Outcome::Appended(_) => {}
-                    Outcome::NotAppended(reason) => return Ok(reason.into()),
-                    // The batch itself was not proposed.
-                    Outcome::Unknown(_) => return Ok(NotAppended::Busy.into()),
+                if let Err(reason) =
+                    self.open_transaction(open, ticket, &turn, append.deadline).await?
+                {
+                    return Ok(Started::Finished(reason.into()));
                 }
             }
             // The retry asks the coordinator, which knows why the transaction ended.
             _ => return Err(self.transaction_ending(id)),
         }
-        let observer = Some(turn.into_observer(None, connection));
-        let receipt =
-            self.append_sequenced(append, batch, producers, observer, Some(ticket.term())).await;
+        let submitter = Submitter::observed_by(Some(turn.into_observer(None, submitter.observer)));
+        let started =
+            self.start_sequenced(append, batch, producers, submitter, Some(ticket.term())).await;
         // A copy of the batch in an earlier transaction does not put its records into this one.
-        if let Receipt::Duplicate { base_offset, .. } = &receipt
+        if let Started::Finished(Receipt::Duplicate { base_offset, .. }) = &started
             && !self.state.transactions.is_open_at(batch.producer_id, base_offset.get())
         {
             let message =
                 format!("{}: the batch belongs to an earlier transaction", self.group.name());
             return Err(Error::new(ErrorKind::InvalidTransactionState, message));
         }
-        Ok(receipt)
+        Ok(started)
     }
 
-    /// Puts an `Open` command into the local log. It is replicated together with the batch that
-    /// follows it.
+    /// Queues an `Open` command. The batch that follows it cannot enter the log without it, and is
+    /// usually replicated with it.
     async fn open_transaction(
         &self,
         open: OpenTransaction,
         ticket: &Ticket,
         turn: &Arc<Turn>,
         deadline: Instant,
-    ) -> Result<Outcome, Error> {
+    ) -> Result<Result<(), NotAppended>, Error> {
         if !turn.reserve(|| self.state.transactions.room()) {
             let name = self.group.name();
             let message =
@@ -111,10 +126,7 @@ impl Partition {
         let observer = Arc::clone(turn).into_observer(Some(GateChange::Opened(admitted)), None);
         let command = Proposal::command(storage::codec::encode(&Entry::Open(open)));
         let ordered = Ordered { term: ticket.term(), observer };
-        Ok(self
-            .group
-            .propose_ordered(Proposal { acks: Acks::None, ..command }, ordered, deadline)
-            .await)
+        Ok(self.group.enqueue(command, Some(ordered), None, deadline).await.map(drop))
     }
 
     /// Ends a transaction in this partition. When this returns `Ok`, the transaction is not open

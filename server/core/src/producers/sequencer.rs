@@ -1,9 +1,9 @@
 //! Orders idempotent appends, using the producer table and the batches that this leader has
 //! proposed but not yet committed.
 //!
-//! A batch is *claimed* before it is proposed, *placed* when it is in the local log, and *applied*
-//! when it is committed, which adds it to the table. It is *released* if it is certain never to
-//! enter the log.
+//! A batch is *claimed* before it is proposed, *placed* when it has its position in the group's
+//! inbox, and *applied* when it is committed, which adds it to the table. It is *released* if it is
+//! certain never to enter the log.
 //!
 //! ```text
 //!   claim ──► claimed ──► placed ──► applied: in the table
@@ -21,9 +21,9 @@
 //! it if another leader wrote between the claim and the append.
 //!
 //! Batches are never skipped or reordered. A batch is claimed only after its predecessor is placed,
-//! so it follows the predecessor in the log, in the same term. A leader never truncates its log
-//! during its own term, and committing an entry commits all earlier entries. A batch that openraft
-//! could still reject (because of a stale lease) is not yet placed, so its successors wait.
+//! so it enters the log only after the predecessor, in the same term. A leader never truncates its
+//! log during its own term, and committing an entry commits all earlier entries. A batch that still
+//! waits for admission (for memory or for the lease) is not yet placed, so its successors wait.
 //!
 //! No lock is held across an await, and batches without a producer id take no lock.
 
@@ -88,7 +88,7 @@ pub enum ClaimResult {
     Duplicate(Offset),
     /// An identical batch is in flight, and its outcome applies to this one.
     Twin(ProducerChange),
-    /// An earlier batch of the producer is not in the log yet.
+    /// An earlier batch of the producer is not placed yet.
     After(ProducerChange),
     /// The preceding batch is missing but may still arrive. If it does not, this batch is rejected,
     /// unless the producer is unknown: an unknown producer may start at any sequence number.
@@ -142,8 +142,7 @@ impl ProducerStateManager {
         let is_placed = previous.is_none_or(|previous| previous.is_placed);
         match (verdict, gap_wait) {
             (SequenceVerdict::Duplicate(base_offset), _) => ClaimResult::Duplicate(base_offset),
-            // The batches that fill the gap may be queued behind the one that is not in the log
-            // yet.
+            // The batches that fill the gap may be queued behind the one that is not placed yet.
             (SequenceVerdict::Rejected(SequenceRejection::Gap { .. }), _) if !is_placed => {
                 ClaimResult::After(inner.add_waiter(self, id))
             }
@@ -167,6 +166,7 @@ impl ProducerStateManager {
                     manager,
                     id,
                     number,
+                    is_placed: AtomicBool::new(false),
                     is_submitted: AtomicBool::new(false),
                 }))
             }
@@ -339,16 +339,23 @@ pub struct Claim {
     manager: Arc<ProducerStateManager>,
     id: ProducerId,
     number: u64,
+    is_placed: AtomicBool,
     is_submitted: AtomicBool,
 }
 
 impl ProposalObserver for Claim {
+    fn queued(&self) {
+        if !self.is_placed.swap(true, Ordering::AcqRel) {
+            self.manager.mark_placed(self.id, self.number);
+        }
+    }
+
     fn submitted(&self) {
         self.is_submitted.store(true, Ordering::Release);
     }
 
     fn placed(&self, _base_offset: Offset) {
-        self.manager.mark_placed(self.id, self.number);
+        self.queued();
     }
 }
 

@@ -81,6 +81,19 @@ fn the_next_batch_proceeds_once_the_previous_one_has_a_log_position() {
 }
 
 #[test]
+fn queued_batches_follow_each_other_and_are_all_released_by_a_rejection() {
+    let manager = Arc::default();
+    let claims = [0, 1, 2].map(|sequence| {
+        let claim = granted(&manager, T1, sequence);
+        claim.queued();
+        claim
+    });
+    drop(claims);
+    assert!(manager.lock().pending.is_empty());
+    granted(&manager, T1, 0);
+}
+
+#[test]
 fn an_in_flight_batch_is_not_claimed_again_until_its_outcome_is_known() {
     let manager = Arc::default();
     let first = granted(&manager, T1, 0);

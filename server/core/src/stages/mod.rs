@@ -22,13 +22,18 @@
 //! costs just a few clock reads.
 
 mod path;
+mod proposal;
 mod trace;
 
 pub use path::critical_path;
+#[doc(hidden)]
+pub use proposal::TimedProposal;
+pub(crate) use proposal::enqueue;
+pub use proposal::propose;
 pub use trace::{TRACE_PARENT, Trace, new_span};
 
 use parking_lot::Mutex;
-use raft::{Group, NodeId, Ordered, Outcome, Proposal, ProposalProgress, Timeline};
+use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -336,114 +341,9 @@ impl RemoteStages {
     }
 }
 
-/// A guard for a proposal in progress. It records the proposal's parts on drop, so they are
-/// recorded even if the caller is cancelled.
-struct ProposalTimer<'a> {
-    group: &'a Group,
-    proposed_at: Instant,
-    progress: ProposalProgress,
-}
-
-impl Drop for ProposalTimer<'_> {
-    fn drop(&mut self) {
-        let group = self.group;
-        let timeline = self.progress.timeline();
-        let ended = Instant::now();
-        for (stage, started, ended) in parts_of(timeline, self.proposed_at, ended) {
-            let peer = if stage != Stage::Replicate {
-                None
-            } else if timeline.committed.is_some() {
-                timeline.follower
-            } else {
-                missing_follower(group)
-            };
-            record_current(stage, Some(group.id()), peer, started, ended);
-        }
-    }
-}
-
-/// Returns the voting follower that is furthest behind, which is the likeliest reason for a missing
-/// quorum.
-fn missing_follower(group: &Group) -> Option<NodeId> {
-    let voters = group.replicas()?.into_iter().filter(|follower| follower.voter);
-    // A follower that has just stopped still counts as in sync.
-    let missing = voters.min_by_key(|follower| (follower.in_sync, follower.matching));
-    missing.map(|follower| follower.member.node)
-}
-
-/// Submits a proposal to a group and records the stages that it waits in.
-pub async fn propose(
-    group: &Group,
-    proposal: Proposal,
-    ordered: Option<Ordered>,
-    deadline: tokio::time::Instant,
-) -> Outcome {
-    let followers =
-        CURRENT.try_with(|stages| stages.sampled_trace()?.followers.clone()).ok().flatten();
-    let progress = ProposalProgress::new(followers);
-    let timer = ProposalTimer { group, proposed_at: Instant::now(), progress };
-    group.propose_with_progress(proposal, ordered, deadline, &timer.progress).await
-}
-
-/// Splits a proposal's timeline into stages. The leader replicates while its own disk flushes, so a
-/// quorum can form without the leader. In that case the time is attributed only to replication.
-fn parts_of(
-    timeline: Timeline,
-    proposed_at: Instant,
-    ended: Instant,
-) -> impl Iterator<Item = (Stage, Instant, Instant)> {
-    let Timeline { submitted, flushed, committed, follower: _ } = timeline;
-    let submitted_at = submitted.unwrap_or(ended);
-    let committed_at = committed.unwrap_or(ended);
-    let flushed = match flushed {
-        Some(flushed) if flushed <= committed_at => flushed,
-        Some(_) => submitted_at,
-        None if committed.is_some() => submitted_at,
-        None => committed_at,
-    };
-    let parts = [
-        (Stage::Turn, proposed_at, submitted_at),
-        (Stage::Log, submitted_at, flushed),
-        (Stage::Replicate, flushed, committed_at),
-        (Stage::Apply, committed_at, ended),
-    ];
-    parts.into_iter().filter(|(_, started, ended)| started < ended)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Returns the parts of a proposal that started at 0 ms and ended at 100 ms.
-    fn split(submitted: u64, flushed: Option<u64>, committed: Option<u64>) -> Vec<(Stage, u64)> {
-        let proposed_at = Instant::now();
-        let at = |ms: u64| proposed_at + Duration::from_millis(ms);
-        let timeline = Timeline {
-            submitted: Some(at(submitted)),
-            flushed: flushed.map(at),
-            committed: committed.map(at),
-            follower: None,
-        };
-        let parts = parts_of(timeline, proposed_at, at(100));
-        let millis =
-            |started: Instant, ended: Instant| (ended - started).as_millis().try_into().unwrap();
-        parts.map(|(stage, started, ended)| (stage, millis(started, ended))).collect()
-    }
-
-    #[test]
-    fn proposal_latency_is_attributed_to_the_stage_that_finished_last() {
-        use Stage::{Apply, Log, Replicate, Turn};
-        let typical = split(10, Some(30), Some(90));
-        assert_eq!(typical, [(Turn, 10), (Log, 20), (Replicate, 60), (Apply, 10)]);
-        // A quorum had the entry before the leader flushed it, so the flush does not count.
-        assert_eq!(split(0, Some(95), Some(90)), [(Replicate, 90), (Apply, 10)]);
-        assert_eq!(split(0, None, Some(100)), [(Replicate, 100)]);
-        // The deadline passed because the disk or the followers stalled.
-        assert_eq!(split(0, None, None), [(Log, 100)]);
-        assert_eq!(split(0, Some(5), None), [(Log, 5), (Replicate, 95)]);
-        let mut unsubmitted = parts_of(Timeline::default(), Instant::now(), Instant::now());
-        assert!(unsubmitted.all(|(stage, ..)| stage == Turn));
-    }
 
     #[tokio::test]
     async fn a_request_records_only_slow_stages_unless_it_is_traced() {

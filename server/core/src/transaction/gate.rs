@@ -6,12 +6,12 @@
 //! 1. The write takes a [`Ticket`], and then asks the coordinator for the serial of the open
 //!    transaction.
 //! 2. It takes the producer's [`Turn`], and checks that the ticket has not seen that serial end.
-//! 3. Its proposal holds the turn until the entry is in the log, or can no longer get there.
+//! 3. Its proposal holds the turn until no later entry can overtake it, or until it has failed.
 //!
 //! The end of a transaction marks all tickets and then takes the turn too. It therefore either
-//! finds the write in the log or makes step 2 fail. If it arrived before the ticket was taken, the
-//! coordinator had already decided, and refuses step 1. Tickets are valid for one term. The next
-//! leader has applied everything that this one got into the log.
+//! follows the write in the log or makes step 2 fail. If it arrived before the ticket was taken,
+//! the coordinator had already decided, and refuses step 1. Tickets are valid for one term. The
+//! next leader has applied everything that this one got into the log.
 
 use super::TransactionalId;
 use parking_lot::Mutex;
@@ -199,7 +199,7 @@ impl Turn {
         slots.pending <= room()
     }
 
-    /// Returns the observer of a proposal, which holds the turn until the entry is in the log.
+    /// Returns the observer of a proposal, which holds the turn until its position is fixed.
     /// `change` is the entry's effect on the producer's transaction, and `next` is notified after
     /// the turn is released.
     pub fn into_observer(
@@ -207,17 +207,31 @@ impl Turn {
         change: Option<GateChange>,
         next: Option<Arc<dyn ProposalObserver>>,
     ) -> Arc<dyn ProposalObserver> {
-        Arc::new(TurnObserver { turn: Mutex::new(Some(self)), change: Mutex::new(change), next })
+        Arc::new(TurnObserver {
+            turn: Mutex::new(Some(self)),
+            has_change: change.is_some(),
+            change: Mutex::new(change),
+            next,
+        })
     }
 }
 
 struct TurnObserver {
     turn: Mutex<Option<Arc<Turn>>>,
+    has_change: bool,
     change: Mutex<Option<GateChange>>,
     next: Option<Arc<dyn ProposalObserver>>,
 }
 
 impl ProposalObserver for TurnObserver {
+    fn queued(&self) {
+        // The next holder of the turn must see a change, which takes effect only with its entry.
+        if !self.has_change {
+            self.turn.lock().take();
+            self.next.iter().for_each(|next| next.queued());
+        }
+    }
+
     fn submitted(&self) {
         if let (Some(turn), Some(change)) = (&*self.turn.lock(), self.change.lock().take()) {
             turn.ticket.update(|slot| {

@@ -161,8 +161,10 @@ fn pipeline(
 ) -> Result<(), fmt::Error> {
     let help = "Replication requests sent while earlier ones to the same follower were in flight";
     counter(out, "raft_appends_pipelined", help, counters.pipelined_appends)?;
-    let help = "Small batches that waited for the replication rounds of other partitions";
+    let help = "Proposals that waited to share a replication round";
     counter(out, "raft_proposals_paced", help, counters.paced_proposals)?;
+    let help = "Times that the task of a replica has run";
+    counter(out, "raft_replica_polls", help, counters.replica_polls)?;
     let help = "Pipelined requests that filled the replication window of their follower";
     counter(out, "raft_windows_filled", help, counters.full_windows)?;
     let help = "Pipelined requests that were sent again because they overtook an earlier one";

@@ -10,6 +10,8 @@ pub(super) mod groups;
 pub(super) mod metadata;
 pub(super) mod offsets;
 pub(super) mod produce;
+mod produce_batches;
+pub(super) mod producers;
 pub(super) mod quotas;
 pub(super) mod reassignments;
 pub(super) mod record_errors;

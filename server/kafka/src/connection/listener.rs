@@ -4,7 +4,6 @@
 use crate::close_reason::CloseReason;
 use crate::login::Login;
 use crate::pending_retries::PendingRetries;
-use crate::produce_order::ProduceOrder;
 use crate::share_sessions::ShareSessions;
 use crate::state::{Client, KafkaState};
 use parking_lot::Mutex;
@@ -143,7 +142,6 @@ async fn serve_caller(
         caller,
         connection,
         retries: PendingRetries::default(),
-        produce_order: ProduceOrder::default(),
         fetch_session: Mutex::default(),
         share_sessions: ShareSessions::new(&state.share_sessions),
         first_client_id: OnceLock::new(),

@@ -1,8 +1,8 @@
 //! The request loop of one connection. Requests are processed and responded to in arrival order,
 //! which clients rely on:
 //!
-//! - Produce requests are pipelined. A batch starts once the previous batch for its partition is in
-//!   the log, without waiting for its acknowledgement.
+//! - Produce requests are pipelined. A request starts once the batches of the previous one have
+//!   their positions in the order of their partitions, without waiting for their acknowledgement.
 //! - Any other request starts after all earlier responses are complete, and completes before the
 //!   next request starts.
 //!
