@@ -241,7 +241,7 @@ impl Drop for Round {
         };
         let waiting = group.inbox.lock().close(taken.term, reason.clone());
         if *self.is_submitted.get_mut() {
-            let reason = "the group stopped before the entry was committed";
+            let reason = "the replica was stopped or deleted before the entry was committed";
             for proposal in &taken.proposals {
                 proposal.ticket.fail(Outcome::Unknown(reason.into()));
             }

@@ -9,7 +9,7 @@ use storage::MemoryPart;
 
 /// The memory use of a replica: its Raft core, its queues and tasks, and its log's metadata. See
 /// `docs/operate/sizing.md` for the measurement.
-const REPLICA_BYTES: usize = 256 << 10;
+const REPLICA_BYTES: usize = 64 << 10;
 
 impl Broker {
     /// Returns the memory use of each cache and queue of this node. It is cheap enough to call on

@@ -183,7 +183,7 @@ impl Replicas {
         let image = self.router.image();
         let Some((_, _, topic, placement)) = image.group(target.group) else {
             return Err(if image.is_deleted(target.group) {
-                Error::new(ErrorKind::UnknownTopic, format!("{} was deleted", target.name)).into()
+                Error::new(ErrorKind::UnknownTopic, "the topic was deleted").into()
             } else {
                 NotServed::no_leader()
             });

@@ -35,7 +35,7 @@ impl Router {
             }
             NotAppended::Busy => {
                 let message =
-                    format!("{}: too many bytes are waiting to be committed", target.name);
+                    format!("{}: earlier writes are still waiting to be committed", target.name);
                 Error::new(ErrorKind::Busy, message).with_retry_after(BUSY_RETRY_AFTER).into()
             }
             NotAppended::Broken(reason) => self.broken_replica_error(target, &reason),
