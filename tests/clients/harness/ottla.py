@@ -16,13 +16,13 @@ from .processes import DEADLINE, Process, output_of
 
 
 class Ottla(Cluster):
-    def __init__(self, binary, nodes=1, secure=False):
+    def __init__(self, binary, nodes=1, secure=False, flags=()):
         stack = ExitStack()
-        flags = ["--secure"] if secure else []
+        flags = [*flags, "--secure"] if secure else flags
         demo = stack.enter_context(launcher.demo(binary, "--quiet", *flags, nodes=nodes))
         # Exit handlers run in reverse order, so the demo stops before tempfile removes its directory.
         atexit.register(stack.close)
-        self.nodes = demo.nodes
+        self.nodes, self.data = demo.nodes, demo.data
         self.command = [binary, "--server", ",".join(node["http"] for node in self.nodes)]
         login = {}
         if secure:
@@ -65,13 +65,15 @@ class Ottla(Cluster):
         return next((it for it in self.json("mirror", "status") if it["topic"] == topic), {"state": None})
 
     @contextmanager
-    def killed(self, node):
-        """Kills a node, and restarts it after the block."""
-        words = Path(f"/proc/{node['pid']}/cmdline").read_text().rstrip("\0").split("\0")
-        os.kill(node["pid"], signal.SIGKILL)
+    def killed(self, *nodes):
+        """Kills nodes, and restarts them after the block."""
+        commands = [Path(f"/proc/{node['pid']}/cmdline").read_text().rstrip("\0").split("\0") for node in nodes]
+        for node in nodes:
+            os.kill(node["pid"], signal.SIGKILL)
         try:
             yield
         finally:
-            restarted = Process(words)
-            node["pid"] = restarted.child.pid
+            for node, words in zip(nodes, commands, strict=True):
+                restarted = Process(words)
+                node["pid"] = restarted.child.pid
         restarted.until("Ottla is healthy", lambda: self.attempt("cluster", "health")[0] == 0)

@@ -14,7 +14,7 @@ from pathlib import Path
 from launcher import DIE_WITH_PARENT
 
 DEADLINE = 180
-WORK = Path(tempfile.mkdtemp(prefix="ottla-migration-"))
+WORK = Path(tempfile.mkdtemp(prefix="ottla-clients-"))
 atexit.register(shutil.rmtree, WORK, ignore_errors=True)
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
 

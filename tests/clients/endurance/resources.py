@@ -1,0 +1,33 @@
+"""Checks that the resource use of a node levels off."""
+
+import re
+from contextlib import suppress
+from pathlib import Path
+
+MIB = 1 << 20
+GROWTH_MAX = 1.1
+# What each figure may gain in addition. `state/` is not rewritten below 8 MiB, and then only once it has doubled.
+SLACK = {"memory MiB": 24, "open files": 30, "state MiB": 16}
+
+
+class Resources:
+    def __init__(self, pid, data):
+        self.process, self.state, self.samples = Path(f"/proc/{pid}"), data / "state", []
+
+    def sample(self):
+        state = 0
+        for path in self.state.rglob("*"):
+            with suppress(FileNotFoundError):
+                state += path.stat().st_size
+        memory = int(re.search(r"RssAnon:\s*(\d+) kB", (self.process / "status").read_text())[1]) * 1024
+        files = len(list((self.process / "fd").iterdir()))
+        self.samples.append({"memory MiB": memory // MIB, "open files": files, "state MiB": state // MIB})
+
+    def verify(self):
+        """Compares the peak of the last quarter with that of the second. The first one fills the caches."""
+        count = len(self.samples)
+        quarters = [self.samples[count * quarter // 4 : count * (quarter + 1) // 4] for quarter in range(4)]
+        peaks = {name: [max(sample[name] for sample in quarter) for quarter in quarters] for name in SLACK}
+        for name, (_, second, _, last) in peaks.items():
+            assert last <= second * GROWTH_MAX + SLACK[name], f"{name} keeps growing; the peaks by quarter are {peaks}"
+        return f"peaks by quarter: {peaks}"

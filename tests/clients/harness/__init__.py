@@ -1,0 +1,7 @@
+"""The clusters, clients and comparisons that the migration suites, the pipelines and the endurance test share."""
+
+import sys
+from pathlib import Path
+
+# The modules of this package import benches/launcher.py.
+sys.path.append(str(Path(__file__).resolve().parents[3] / "benches"))
