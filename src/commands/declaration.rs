@@ -5,8 +5,8 @@
 //!
 //! `apply` compares the file with the cluster and makes only the missing changes, so it is
 //! idempotent. Anything that the file does not list is kept, except that `--prune` removes unlisted
-//! broker settings, ACLs, quotas and topics of queues. All changes are validated before the first
-//! one is made.
+//! broker settings, ACLs, quotas, settings of topics and topics of queues. All changes are
+//! validated before the first one is made.
 
 mod file;
 mod queues;
@@ -47,8 +47,8 @@ pub(crate) struct ApplyArgs {
     /// Validate and show the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Also remove broker settings, ACLs and quotas that are not in the file, and the unlisted
-    /// topics of its queues
+    /// Also remove broker settings, ACLs and quotas that are not in the file, the unlisted
+    /// settings of its topics, and the unlisted topics of its queues
     #[arg(long)]
     prune: bool,
     #[command(flatten)]
@@ -113,8 +113,11 @@ pub(crate) async fn apply(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let desired = file::read(&args.file)?;
+    let mut desired = file::read(&args.file)?;
     let current = Declaration::read(client, !desired.offsets.is_empty()).await?;
+    if !args.prune {
+        keep_unlisted_topic_settings(&current, &mut desired);
+    }
     let differences = diff(&current, &desired, args.prune)?;
     validate::Plan { current: &current, desired: &desired, differences: &differences }
         .validate(client, args.dry_run, output)
@@ -139,6 +142,16 @@ pub(crate) async fn apply(
         output.note("nothing was changed; omit --dry-run to apply these changes");
     }
     Ok(if is_resolved { Exit::Done } else { Exit::Conflict })
+}
+
+/// Adds the topic settings that the file does not mention. A reset of retention or compaction would
+/// delete records.
+fn keep_unlisted_topic_settings(current: &Declaration, desired: &mut Declaration) {
+    for (name, topic) in &mut desired.topics {
+        for (setting, value) in current.topics.get(name).into_iter().flat_map(|it| &it.config) {
+            topic.config.entry(setting.clone()).or_insert_with(|| value.clone());
+        }
+    }
 }
 
 /// Returns the confirmation prompt for lowering replication factors, or `None` if no topic loses

@@ -227,6 +227,21 @@ fn produce_sends_a_record_while_its_pipe_is_still_open() {
 }
 
 #[test]
+fn a_declaration_resets_unlisted_topic_settings_only_with_prune() {
+    let demo = start_node();
+    let topic = "[topics.a]\npartitions = 1\nreplication_factor = 1\n";
+    let config_after = |command, settings: &str| {
+        assert_eq!(run_with_file(&demo, command, format!("{topic}{settings}")).0, 0);
+        demo.json(&["cluster", "export"])["topics"]["a"]["config"].clone()
+    };
+    config_after("cluster apply", "config.retention.ms = -1\n");
+    let other = "config.segment.ms = 5000\n";
+    let both = json!({ "retention.ms": "-1", "segment.ms": "5000" });
+    assert_eq!(config_after("cluster apply", other), both);
+    assert_eq!(config_after("cluster apply --prune", other), json!({ "segment.ms": "5000" }));
+}
+
+#[test]
 fn a_declaration_is_validated_in_full_before_anything_changes() {
     let demo = start_node();
     let topic = |name: &str, partitions: u32, factor: u32| {
