@@ -33,6 +33,7 @@ mod snapshot;
 mod tier_catalog;
 mod tier_merge;
 mod tier_source;
+mod trimmed;
 mod verify;
 mod writer;
 

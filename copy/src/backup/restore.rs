@@ -6,6 +6,7 @@ use super::safe_offsets::{self, Fallback};
 use super::snapshot::{GroupOffsets, RECORDS_DIR, SavedFile, Snapshot};
 use super::tier_merge;
 use super::tier_source::TierSource;
+use super::trimmed::Trimmed;
 use super::verify::{check_files, select_snapshot, topic_names};
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
@@ -470,18 +471,23 @@ impl<'a> Restore<'a> {
         let mut conflicts = Vec::new();
         while let Some((source, logs, existing, planned)) = planned.next().await {
             plan.target_ids.extend(existing.map(|topic| (source.id, topic.id)));
+            let trimmed = existing.and_then(|topic| Trimmed::find(&logs, topic));
+            let trimmed = trimmed.as_ref().map(Trimmed::warning);
             match planned.map_err(|failure| with_topic_name(source.name.as_str(), failure)) {
                 Err(conflict) if conflict.kind == ErrorKind::Conflict => conflicts.push(conflict),
                 Err(failure) => return Err(failure),
                 Ok(None) => {
-                    plan.lines.push(format!(
-                        "= topic {} is the topic that was backed up, and has lost no records",
-                        source.name
-                    ));
+                    plan.lines.push(trimmed.unwrap_or_else(|| {
+                        format!(
+                            "= topic {} is the topic that was backed up, and has lost no records",
+                            source.name
+                        )
+                    }));
                     offset_topics.extend(self.options.rewind_groups.then_some(source));
                 }
                 Ok(Some(topic)) => {
                     plan.lines.extend([topic.lines.clone(), topic.record_lines()].concat());
+                    plan.lines.extend(trimmed);
                     plan.topics.push((topic, logs));
                     offset_topics.push(source);
                 }
@@ -525,6 +531,13 @@ impl<'a> Restore<'a> {
         }
         if is_intact {
             return Ok(None);
+        }
+        // Whoever names the original topic wants its records back, and would get none.
+        if !options.topics.is_empty()
+            && let Some(original) = existing.filter(|topic| topic.id == source.id)
+            && let Some(trimmed) = Trimmed::find(logs, original).filter(|it| it.is_only_difference)
+        {
+            return Err(trimmed.refusal());
         }
         let brokers = self.inventory.brokers;
         let adopt = options.session.adopt.as_slice();

@@ -37,6 +37,24 @@ async fn a_rejected_topic_keeps_its_settings_partitions_and_groups() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_reports_the_trimmed_records_that_it_cannot_put_back() {
+    let site = Site::start(1, &[]).await;
+    let (_dir, location) = backup_dir();
+    site.run_ok("topic create t").await;
+    site.produce("t", 0, "a=1 b=2 c=3").await;
+    site.run_ok(&format!("backup create {location}")).await;
+    site.run_ok("topic trim t -p 0 --before 2").await;
+    let (restore, offsets) =
+        (format!("backup restore {location}"), "offsets 0 to 1 of partition 0");
+
+    let output = format!("{:?}", site.run_ok(&restore).await);
+    assert!(output.contains(offsets) && !output.contains("lost no records"), "{output}");
+    site.run_failing(&format!("{restore} --topic t"), 5, offsets).await;
+    site.run_ok(&format!("{restore} --topic t --as old")).await;
+    assert_eq!(site.partition("old", 0).await.records.len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_copy_adapts_the_source_settings_to_the_target() {
     let source = Site::start(3, &[]).await;
     let (_dir, location) = backup_dir();
