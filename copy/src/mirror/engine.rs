@@ -17,7 +17,7 @@ use crate::transfer::session::{Session, SessionOptions};
 use crate::transfer::source::SourceTopic;
 use client::TopicName;
 use parking_lot::{Mutex, MutexGuard};
-use protocol::api::{CopyKind, Inventory, InventoryTopic};
+use protocol::api::{CopyKind, CopyState, Inventory, InventoryTopic, MirrorView};
 use server_core::registry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -225,6 +225,9 @@ impl<'a> Mirror<'a> {
             follows_trims: self.options.follow_trims,
         };
         let existing = target.topics.get(topic.name.as_str());
+        if let Some(existing) = existing {
+            self.check_direction(&topic, existing).await?;
+        }
         let mut plan = planner.plan(topic, logs, existing).await?;
         if let Some(kafka) = self.source.kafka() {
             // Some of these come from the brokers' defaults, so the user may not expect them.
@@ -233,12 +236,41 @@ impl<'a> Mirror<'a> {
             if existing.is_none() && !settings.is_empty() {
                 plan.lines.push(format!("+ topic {}: {}", plan.source.name, settings.join(" ")));
             }
+            if existing.is_none() && plan.shape.replication_factor == 1 && planner.brokers >= 3 {
+                plan.lines.push(format!(
+                    "! topic {}: 1 replica, as in Kafka; raise it with `ottla topic alter`",
+                    plan.source.name
+                ));
+            }
             // A dry run reports these with the losses.
             if self.options.mode != Mode::DryRun {
                 plan.lines.extend(kafka.setting_warnings(plan.source.id));
             }
         }
         Ok(plan)
+    }
+
+    /// Fails if another mirror is still copying `existing` to `topic`. Claiming `existing` would
+    /// then lock its producers out, and no client could write to either cluster.
+    async fn check_direction(
+        &self,
+        topic: &SourceTopic,
+        existing: &InventoryTopic,
+    ) -> Result<(), Error> {
+        let is_its_copy = topic.origin.as_ref().is_some_and(|origin| {
+            origin.source_topic_id == existing.id && origin.state == CopyState::Claimed
+        });
+        let Some(source) = self.source.ottla().filter(|_| is_its_copy) else { return Ok(()) };
+        // A killed mirror leaves its claim behind, and only the controller knows that it expired.
+        let is_live = |view: &MirrorView| {
+            view.topic == existing.name && matches!(view.state.as_str(), "mirroring" | "failing")
+        };
+        if !source.client().mirrors().await?.iter().any(is_live) {
+            return Ok(());
+        }
+        let message = format!("topic {} is being mirrored in the opposite direction", topic.name);
+        Err(Error::new(ErrorKind::Conflict, message)
+            .hint("check --from and --server; to fail back, promote the copy first"))
     }
 
     /// Applies a plan and returns the copies of the topic's partitions.

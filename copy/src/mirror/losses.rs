@@ -2,6 +2,7 @@
 //! verification all fail on a loss, unless the user has accepted its kind.
 
 use super::failures::combine_failures;
+use super::revocations;
 use super::source::{LossKind, Source};
 use crate::acl::format_acl;
 use crate::error::{Error, ErrorKind};
@@ -157,7 +158,7 @@ impl<'a> Account<'a> {
         inventory: &Inventory,
         copies_acls: bool,
     ) -> Result<(), Error> {
-        let acls = match kafka.acls().await {
+        let mut acls = match kafka.acls().await {
             // The check of the groups reports this permission.
             Err(error) if is_denied(&error) => return Ok(()),
             acls => acls?,
@@ -183,6 +184,7 @@ impl<'a> Account<'a> {
             if !acls.rules.iter().any(|it| it.permission == "allow" && current.acls.contains(it)) {
                 return Ok(());
             }
+            self.lines.extend(revocations::undo(&mut acls.rules, &current.acls, &inventory.topics));
             let (denials, grants): (Vec<_>, Vec<_>) =
                 acls.rules.difference(&current.acls).partition(|rule| rule.permission == "deny");
             let describe = |rule| format!("the target lacks this denial: {}", format_acl(rule));

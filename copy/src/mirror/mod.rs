@@ -38,6 +38,7 @@ mod progress;
 mod promote;
 mod queues;
 mod readiness;
+mod revocations;
 mod run;
 mod schemas;
 mod source;

@@ -178,6 +178,19 @@ impl<'a> Promotion<'a> {
         on_copied: impl FnOnce(Outcome) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let pending = self.views.iter().filter(|view| !has_failed_over(view));
+        // Another copy of the same source would pass every check, however far behind it is.
+        for view in pending.clone() {
+            if let Some(id) = view.source_cluster_id.filter(|id| *id != cluster.cluster_id()) {
+                let message = format!(
+                    "topic {} is a copy from cluster {id}, but --from names cluster {}",
+                    view.topic,
+                    cluster.cluster_id()
+                );
+                return Err(Error::new(ErrorKind::Conflict, message).hint(format!(
+                    "name its source, or select other topics with --topics; {FORCE_HINT}"
+                )));
+            }
+        }
         let names: BTreeSet<&str> = pending.map(|view| view.topic.as_str()).collect();
         let before = high_watermarks(cluster, &names).await?;
         if let Some(missing) = names.iter().find(|name| !before.contains_key(**name)) {

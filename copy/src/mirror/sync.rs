@@ -2,6 +2,7 @@
 
 use super::engine::{Mirror, Mode, TargetView};
 use super::losses::Account;
+use super::revocations;
 use super::source::LossKind;
 use crate::error::{Error, ErrorKind};
 use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState, ClusterWideStatePlan};
@@ -94,7 +95,7 @@ pub(super) async fn plan_cluster_state(
     previous: &ClusterWideState,
 ) -> Result<(ClusterWideStatePlan, ClusterWideState), Error> {
     let kinds = mirror.options.include;
-    let (desired, warnings) = mirror.source.state(kinds).await?;
+    let (mut desired, mut warnings) = mirror.source.state(kinds).await?;
     // A dry run reports these with the other losses.
     if let Some(kafka) = mirror.source.kafka()
         && kinds.contains(&ClusterStateKind::Acls)
@@ -105,6 +106,13 @@ pub(super) async fn plan_cluster_state(
         account.check()?;
     }
     let current = ClusterWideState::read(mirror.session.target(), kinds).await?;
+    if mirror.source.kafka().is_some() {
+        warnings.extend(revocations::undo(
+            &mut desired.acls,
+            &current.acls,
+            target.topics.values(),
+        ));
+    }
     let removable = if mirror.options.prune { &current } else { previous };
     let mut plan = ClusterWideStatePlan::new(&target.cluster, &current, removable, &desired)?;
     // A running mirror prints a plan whenever it has more than warnings.

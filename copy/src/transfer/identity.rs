@@ -250,7 +250,8 @@ pub(super) fn mismatch_failure(name: &str, reason: &str) -> Error {
     // The hint deliberately contains no command: if pasted, it would run against the default
     // cluster, which may be the source.
     Error::new(ErrorKind::Conflict, format!("{name} does not match its source: {reason}"))
-        .hint("delete the topic in the target cluster if it is not needed there; it is then copied from the start")
+        .hint("the target may have the only copy of some records; leave the topic out, or save them and delete the topic \
+         in the target cluster, so that it is copied from the start")
 }
 
 fn unverifiable_failure(name: &str, reason: &str) -> Error {

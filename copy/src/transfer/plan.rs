@@ -180,12 +180,13 @@ impl Planner<'_> {
     ) -> Result<(), Error> {
         let source = &plan.source;
         let is_adopted = self.adopt.contains(&source.name);
-        if self.kind == CopyKind::Mirror && is_promoted(existing) && !is_adopted {
-            return Err(Error::new(
-                ErrorKind::Conflict,
-                format!("topic {} was promoted", source.name),
-            )
-            .hint("to mirror into it again, pass --adopt TOPIC"));
+        if self.kind == CopyKind::Mirror && is_promoted(existing) {
+            let name = &source.name;
+            if !is_adopted {
+                return Err(Error::new(ErrorKind::Conflict, format!("topic {name} was promoted"))
+                    .hint("to mirror into it again, pass --adopt TOPIC"));
+            }
+            plan.lines.push(format!("~ topic {name}: from promoted to mirrored"));
         }
         let ends = self.target_ends(source, existing).await?;
         if ends.iter().skip(logs.len()).any(|ends| ends.high_watermark > 0) {

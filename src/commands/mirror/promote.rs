@@ -78,25 +78,40 @@ pub(super) async fn run(
     };
     let reporter = OutputReporter::new(output);
     let mut promotion = Promotion::begin(client, &target, &options, &reporter).await?;
-    if let Some(from) = &args.from
-        && promotion.needs_source()
-    {
-        let source = connect_source(from, args.from_config.as_deref(), &target, &reporter).await;
-        let source = source.map_err(|failure| {
-            if failure.exit == Exit::Unavailable { failure.hint(FORCE_HINT) } else { failure }
-        })?;
-        let print = |outcome| reporter.write(|output| outcome::print(&outcome, output));
-        promotion
-            .catch_up(&args.scope.apply(source), stop_copy(ErrorKind::Interrupted), print)
-            .await?;
-    }
-    let summary = promotion.finish().await?;
+    let summary = loop {
+        let from = args.from.as_ref().filter(|_| promotion.needs_source());
+        if let Some(from) = from {
+            let source =
+                connect_source(from, args.from_config.as_deref(), &target, &reporter).await;
+            let source = source.map_err(|failure| {
+                if failure.exit == Exit::Unavailable { failure.hint(FORCE_HINT) } else { failure }
+            })?;
+            let print = |outcome| reporter.write(|output| outcome::print(&outcome, output));
+            promotion
+                .catch_up(&args.scope.apply(source), stop_copy(ErrorKind::Interrupted), print)
+                .await?;
+        }
+        match promotion.finish().await {
+            // A mirror that has ended can count as running until its session expires.
+            Err(error) if args.from.is_some() && from.is_none() => {
+                promotion = Promotion::begin(client, &target, &options, &reporter).await?;
+                if !promotion.needs_source() {
+                    return Err(error.into());
+                }
+            }
+            result => break result?,
+        }
+    };
     output.done(&summary, |promoted| {
         let topics = pluralize(promoted.topics.len(), "topic");
         if promoted.dry_run {
             return format!("{topics} can be promoted; nothing was changed");
         }
-        format!("promoted {topics}; producers and consumers can now use this cluster")
+        if promoted.topics.is_empty() {
+            return format!("promoted {topics}: the selected ones were promoted before");
+        }
+        let usable = if options.topics.is_some() { "them" } else { "this cluster" };
+        format!("promoted {topics}; producers and consumers can now use {usable}")
     })?;
     Ok(Exit::Done)
 }

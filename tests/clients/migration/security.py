@@ -221,6 +221,13 @@ def revoking_write_in_kafka_keeps_it_in_ottla(kafka, ottla, _):
             mirror.until(f"{topic} is copied", lambda topic=topic: topic in ottla.topics())
     assert write in acls(ottla), mirror.output()
 
+    # The mirror of the next application knows of the promotion only from the target.
+    denial, flags = acl("carol", "write", "topic", "fenced", permission="deny"), source(kafka, login, "remaining.*")
+    add_acls(kafka, denial)
+    assert_mentions(ottla.run("mirror", *flags, "--once", "--include", "acls", "--prune"), "covers a promoted topic")
+    assert_equal(acls(ottla) & {write, denial}, {write})
+    ottla.run("mirror", "promote", *flags)
+
 
 STEPS = [
     tls_works,

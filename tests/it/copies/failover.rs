@@ -101,6 +101,42 @@ async fn a_promotion_without_a_mirror_catches_up_unless_the_source_is_still_writ
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_refuses_another_copy_as_its_source() {
+    let ((source, target), other) = tokio::join!(source_and_target(1), Site::start(1, &[]));
+    for site in [&target, &other] {
+        site.run_ok(&source.mirror_command("--once")).await;
+    }
+    source.produce("t", 0, "k=3").await;
+    let promote = |from: &Site| format!("mirror promote --from {}", from.address());
+    target.run_failing(&promote(&other), 5, "but --from names cluster").await;
+    target.run_ok(&promote(&source)).await;
+    assert_copied(&source, &target, "t").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_uses_its_source_if_the_mirror_was_just_killed() {
+    let (source, target) = source_and_target(1).await;
+    let mirror = target.spawn(&source.mirror_command(""));
+    target.wait_for_status("t", |view| view["state"] == "mirroring").await;
+    drop(mirror);
+    source.produce("t", 0, "k=3").await;
+    target.run_ok(&format!("mirror promote --from {}", source.address())).await;
+    assert_copied(&source, &target, "t").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failback_before_the_promotion_leaves_the_source_writable() {
+    let (source, target) = source_and_target(1).await;
+    let _mirror = target.spawn(&source.mirror_command(""));
+    target.wait_for_status("t", |view| view["state"] == "mirroring").await;
+    source.run_failing(&target.mirror_command("--once"), 5, "in the opposite direction").await;
+    source.produce("t", 0, "k=3").await;
+    target.run_ok("mirror promote").await;
+    assert_copied(&source, &target, "t").await;
+    source.run_ok(&target.mirror_command("--once")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lost_source_needs_a_forced_promotion() {
     let (mut source, target) = source_and_target(1).await;
     let mut mirror = target.spawn(&source.mirror_command(""));
