@@ -23,7 +23,7 @@ use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use server::broker::record_recovery;
-use server::metadata::{Command, Identity, METADATA_GROUP};
+use server::metadata::{Command, Identity, Image, METADATA_GROUP};
 use server::tier::StoredPartition;
 use std::collections::BTreeSet;
 use std::io;
@@ -124,6 +124,8 @@ struct MetadataView {
     last_term: u64,
     last_index: u64,
     topics: usize,
+    /// The partitions that have replicas only on the lost brokers.
+    nothing_left: Vec<String>,
     /// Whether the node was made the only voter of the metadata group.
     recovered: bool,
 }
@@ -245,7 +247,8 @@ fn format_plan(Report { view, stored }: &Report, is_applied: bool) -> String {
     if !view.nothing_left.is_empty() {
         let names = view.nothing_left.join(", ");
         lines.push(format!(
-            "No replica of {names} survives: delete the topic, or restore one of the disks."
+            "No replica of {names} survives: delete the topic, and restore it from a backup. The disk of a lost broker \
+             can be started only until `recover metadata` or `recover apply` has removed that broker."
         ));
     }
     if !stored.is_empty() {
@@ -324,6 +327,7 @@ fn recover_metadata(args: &MetadataArgs) -> Result<MetadataView, Failure> {
         last_term: newest.0,
         last_index: newest.1,
         topics: image.topic_count(),
+        nothing_left: partitions_only_on(&image, &lost),
         recovered: false,
     };
     if let Some(confirmed) = args.cluster {
@@ -342,11 +346,26 @@ fn recover_metadata(args: &MetadataArgs) -> Result<MetadataView, Failure> {
     Ok(view)
 }
 
+fn partitions_only_on(image: &Image, brokers: &BTreeSet<NodeId>) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, topic) in image.topics() {
+        for (number, placement) in topic.partitions.iter().enumerate() {
+            if placement.replicas.iter().all(|replica| brokers.contains(replica)) {
+                names.push(format!("{name}-{number}"));
+            }
+        }
+    }
+    names
+}
+
 fn format_metadata(view: &MetadataView, args: &MetadataArgs) -> String {
     let MetadataView { node, cluster, last_term, last_index, topics, .. } = view;
-    let summary = format!(
+    let mut summary = format!(
         "node {node} of cluster {cluster} has the metadata up to entry {last_index} of term {last_term}: {topics} topics"
     );
+    if !view.nothing_left.is_empty() {
+        summary = format!("{summary}\nNo replica of {} survives.", view.nothing_left.join(", "));
+    }
     if view.recovered {
         return format!(
             "{summary}\nThis node is now the only metadata voter. Start it, then run `ottla recover plan` for the partitions."
@@ -354,8 +373,9 @@ fn format_metadata(view: &MetadataView, args: &MetadataArgs) -> String {
     }
     let lost = format_ids(&args.lost);
     format!(
-        "{summary}\nAny later changes to topics and settings that only the lost brokers had will be lost. If other nodes \
-         survive, use the one with the highest term, then the highest entry.\n\
+        "{summary}\nAny later changes to topics and settings that only the lost brokers had will be lost, and those \
+         brokers can never start again, even with intact disks. If other nodes survive, use the one with the highest term, \
+         then the highest entry: a survivor with a later entry cannot rejoin.\n\
          To recover from this node: ottla recover metadata --data {} --lost {lost} --cluster {cluster}",
         args.data.dir.display()
     )

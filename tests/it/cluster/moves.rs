@@ -309,6 +309,23 @@ async fn a_broker_is_stopped_only_if_enough_other_brokers_remain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_metadata_recovery_names_the_partitions_without_a_survivor() {
+    let mut cluster = Cluster::start(options_with_nodes(3)).await;
+    ottla_json(&cluster, 0, &["topic", "create", "solo", "-p", "3", "-r", "1"]).await;
+    let topic = cluster.get(0, "/v1/topics/solo").await.unwrap();
+    let elsewhere = topic["partitions"].as_array().unwrap().iter();
+    let elsewhere = elsewhere.filter(|it| it["replicas"] != json!([1]));
+    let expected: Vec<_> = elsewhere.map(|it| format!("solo-{}", it["partition"])).collect();
+    assert_eq!(expected.len(), 2);
+    for node in 0..3 {
+        cluster.kill(node);
+    }
+    let data = cluster.nodes[0].data.to_str().unwrap();
+    let command = ["recover", "metadata", "--data", data, "--lost", "2,3"];
+    assert_eq!(ottla_json(&cluster, 0, &command).await["nothing_left"], json!(expected));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_recovers_from_one_disk_after_permanently_losing_the_others() {
     let mut cluster = Cluster::start(options_with_nodes(3)).await;
     cluster.create_topic("kept", 2, json!({})).await;

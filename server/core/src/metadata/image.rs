@@ -285,7 +285,7 @@ impl Image {
         }
         let message = format!(
             "node {id} was removed from the cluster: to join again, start it with a new, unused id and an \
-             empty data directory"
+             empty data directory; keep this one until the cluster is healthy"
         );
         Err(Error::new(ErrorKind::InvalidRequest, message))
     }
