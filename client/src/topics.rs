@@ -340,6 +340,13 @@ impl Client {
         topic: &TopicName,
         partition: PartitionId,
     ) -> Error {
+        if matches!(error, Error::Refused { status: 500, .. }) {
+            let call = Call::get(partition_path(topic, partition, "/records?offset=0&max_bytes=1"));
+            return match self.send(&call, Instant::now() + DIAGNOSIS_TIMEOUT).await {
+                Err(explained @ Error::Refused { status: 500, .. }) => explained,
+                _ => error,
+            };
+        }
         if !error.is_transient() {
             return error;
         }

@@ -117,8 +117,8 @@ pub(crate) fn run(command: LogCommand, output: &mut Output) -> Result<Exit, Fail
     result
 }
 
-/// Prints the requested logs. Logs that cannot be read are skipped, and reported in the returned
-/// failure.
+/// Prints the requested logs. A damaged log is printed up to the damage if possible, and is
+/// reported in the returned failure.
 fn dump(
     store: &Store,
     image: &Image,
@@ -135,16 +135,21 @@ fn dump(
             continue;
         }
         found = true;
-        let opened = store.log(group).and_then(|log| Ok((log_view(&name, &log)?, log)));
-        let (view, log) = match opened {
+        let with_view = |log: Log| Ok((log_view(&name, &log)?, log));
+        let (view, log) = match store.log(group).and_then(with_view) {
             Ok(opened) => opened,
             Err(error) => {
-                let failure = Failure::new(Exit::Failed, format!("{name}: {error}"));
+                let salvaged = store.salvaged_log(group).and_then(with_view).ok();
+                let shown = salvaged.as_ref().map_or_else(String::new, |(view, _)| {
+                    format!("; only the offsets before {} are shown", view.end)
+                });
+                let failure = Failure::new(Exit::Failed, format!("{name}: {error}{shown}"));
                 failures = Some(match failures {
                     Some(failures) => failures.and(failure),
                     None => failure,
                 });
-                continue;
+                let Some(salvaged) = salvaged else { continue };
+                salvaged
             }
         };
         if output.format() == Format::Json {

@@ -4,9 +4,9 @@ use crate::commit::{CommitThread, ManualCommitDriver};
 use crate::counters::Counters;
 use crate::directory::Directory;
 use crate::disk::Disk;
-use crate::engine::Engine;
 use crate::engine::segment::{HelperThreadMode, SegmentEngine, discard_leftovers};
 use crate::engine::sled::SledEngine;
+use crate::engine::{Engine, OnCorruption};
 use crate::log::{
     LogCore, OpKind, RunPending, SharedLogResources, interrupted_removals, remove_group,
 };
@@ -156,6 +156,17 @@ impl Store {
     /// a transient fault ([`Fault::is_transient`]) is recovered again, as after a restart, but its
     /// old handles remain failed.
     pub fn named_log(&self, group: GroupId, name: &str) -> io::Result<Log> {
+        self.open_log(group, name, OnCorruption::Fail)
+    }
+
+    /// Opens a log whose last segment is corrupt, by **discarding the first corrupt entry and all
+    /// later ones**. This is for reading a copy of a data directory. A replica must never serve
+    /// the result, because it may have acknowledged those entries.
+    pub fn salvaged_log(&self, group: GroupId) -> io::Result<Log> {
+        self.open_log(group, &format!("group {group}"), OnCorruption::Truncate)
+    }
+
+    fn open_log(&self, group: GroupId, name: &str, on_corruption: OnCorruption) -> io::Result<Log> {
         self.inner.shared.check()?;
         let slot = Arc::clone(self.inner.lock().entry(group).or_default());
         let mut open = slot.0.lock();
@@ -165,7 +176,12 @@ impl Store {
         drop(open.take_if(failed_transiently));
         let core = match &*open {
             Some(core) => Arc::clone(core),
-            None => Arc::clone(open.insert(LogCore::open(&self.inner.shared, group, name)?)),
+            None => Arc::clone(open.insert(LogCore::open(
+                &self.inner.shared,
+                group,
+                name,
+                on_corruption,
+            )?)),
         };
         core.check()?;
         Ok(Log { core })

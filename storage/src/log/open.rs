@@ -19,7 +19,7 @@ use super::summaries::{load_batch_bytes, remove_summaries};
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
-use crate::engine::{Engine, KnownSegmentState, RecoverError, SegmentId};
+use crate::engine::{Engine, KnownSegmentState, OnCorruption, RecoverError, SegmentId};
 use crate::fault::with_log_name;
 use crate::state::group_key;
 use crate::{FlushPolicy, GroupId, Index, Marker, Offset, Roll, State, Table, codec};
@@ -34,10 +34,11 @@ impl LogCore {
         shared: &Arc<SharedLogResources<LogCore>>,
         group: GroupId,
         name: &str,
+        on_corruption: OnCorruption,
     ) -> io::Result<Arc<Self>> {
         let _span = tracing::error_span!("opening", log = name).entered();
-        let opener = LogOpener::load(shared, group).map_err(|error| with_log_name(name, &error))?;
-        let inner = opener.finish().map_err(|error| with_log_name(name, &error))?;
+        let inner = LogOpener::load(shared, group, on_corruption).and_then(LogOpener::finish);
+        let inner = inner.map_err(|error| with_log_name(name, &error))?;
         let core = Arc::new(Self::new(group, name, Arc::clone(shared), inner));
         core.drop_checkpoints_beyond_the_log()?;
         core.truncate_record_counts(core.state().next_offset)?;
@@ -54,10 +55,15 @@ struct LogOpener<'a> {
     rows: BTreeMap<Index, SegmentRow>,
     /// The index after the last entry that is known to have been durable.
     durable_mark: Option<Index>,
+    on_corruption: OnCorruption,
 }
 
 impl<'a> LogOpener<'a> {
-    fn load(shared: &'a Arc<SharedLogResources<LogCore>>, group: GroupId) -> io::Result<Self> {
+    fn load(
+        shared: &'a Arc<SharedLogResources<LogCore>>,
+        group: GroupId,
+        on_corruption: OnCorruption,
+    ) -> io::Result<Self> {
         let state = &shared.state;
         let purged = state
             .get(Table::Purged, &group_key(group))?
@@ -69,7 +75,11 @@ impl<'a> LogOpener<'a> {
             let first = first.ok_or_else(|| corrupt("a catalogue key has the wrong length"))?;
             rows.insert(Index::new(u64::from_be_bytes(first)), codec::decode(&row)?);
         }
-        Ok(Self { shared, group, purged, rows, durable_mark: durable_mark(state, group)? })
+        let durable_mark = match on_corruption {
+            OnCorruption::Fail => durable_mark(state, group)?,
+            OnCorruption::Truncate => None,
+        };
+        Ok(Self { shared, group, purged, rows, durable_mark, on_corruption })
     }
 
     fn finish(mut self) -> io::Result<Inner> {
@@ -147,7 +157,11 @@ impl<'a> LogOpener<'a> {
         let known = KnownSegmentState { base_offset, durable };
         // Read the modification time before recovery writes to the file.
         let written_ms = engine.written_ms(segment)?.unwrap_or_else(|| self.shared.clock.now_ms());
-        let headers = engine.recover(segment, known).map_err(recover_to_io_error)?;
+        let headers = match (self.on_corruption, next_first) {
+            (OnCorruption::Truncate, None) => engine.salvage(segment, known),
+            (OnCorruption::Fail, _) | (_, Some(_)) => engine.recover(segment, known),
+        };
+        let headers = headers.map_err(recover_to_io_error)?;
         let mut active = ActiveSegmentMeta::from_headers(first, base_offset, &headers);
         active.appended_ms = Some(written_ms);
         if next_first.is_some() {

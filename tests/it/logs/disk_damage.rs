@@ -1,7 +1,7 @@
 //! Corruption in a sealed segment is never served, is reported in health, readiness, metrics and
-//! the log, and affects only that segment.
+//! the log, and affects only that segment. Corruption in the active segment stops the replica.
 
-use crate::harness::cli::ottla_json;
+use crate::harness::cli::{ottla_json, run_on_node};
 use crate::harness::{Cluster, Options, eventually};
 use serde_json::{Value, json};
 use std::fs::File;
@@ -88,6 +88,44 @@ async fn corruption_in_a_sole_replica_fails_reads_permanently_and_is_reported() 
     let (status, body) = fetch_batch_at(&cluster, RECORDS - 1).await;
     assert_eq!((status, &body["records"][0]["value"]), (200, &json!(padded_value(RECORDS - 1))));
     assert_eq!(try_produce_number(&cluster, RECORDS).await, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_replica_that_cannot_be_opened_is_explained_and_can_be_dumped() {
+    let mut cluster = start_with_records(1).await;
+    // The restart empties the journal, which would repair the segment.
+    cluster.terminate(0).await;
+    cluster.start_node(0);
+    cluster.wait_until_healthy().await;
+    cluster.terminate(0).await;
+    let damaged = RECORDS - 2;
+    let marker = format!("{damaged}-zzzz");
+    let files = std::fs::read_dir(first_segment(&cluster, 0).parent().unwrap()).unwrap();
+    let active = files.map(|file| file.unwrap().path()).max().unwrap();
+    let mut bytes = std::fs::read(&active).unwrap();
+    let at = bytes.windows(marker.len()).position(|it| it == marker.as_bytes()).unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(&active, &bytes).unwrap();
+
+    cluster.start_node(0);
+    eventually("the command line gives the cause", async || {
+        let output = run_on_node(&cluster, 0, &["consume", "t", "--no-follow"]).await;
+        assert!(!output.status.success(), "{output:?}");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        stderr.contains("its only replica cannot be opened").then_some(())
+    })
+    .await;
+
+    let data = cluster.nodes[0].data.to_str().unwrap();
+    let dump = ["log", "dump", "--data", data, "--log", "t-0", "--records"];
+    let output = run_on_node(&cluster, 0, &dump).await;
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains(&format!("only the offsets before {damaged} are shown")), "{stderr}");
+    let value = |line| serde_json::from_str::<Value>(line).unwrap()["value"].clone();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(stdout.lines().map(value).eq((0..damaged).map(|it| json!(padded_value(it)))));
+    assert!(std::fs::read(&active).unwrap() == bytes, "the dump modified the segment");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -40,7 +40,7 @@ pub use frame::frame_bytes;
 pub use header::HEADER_BYTES;
 pub(crate) use spares::{HelperThreadMode, discard_leftovers};
 
-use super::{Engine, Frame, KnownSegmentState, NextFrames, RecoverError, SegmentId};
+use super::{Engine, Frame, KnownSegmentState, NextFrames, OnCorruption, RecoverError, SegmentId};
 use crate::disk::{Disk, DiskFile};
 use crate::{Fault, GroupId, Header, Index, MemoryPart, Offset, StoredEntry};
 use active::ActiveSegmentWriter;
@@ -318,6 +318,49 @@ impl SegmentEngine {
             Some(file) => self.spares.recycle(path, file.file),
         }
     }
+
+    /// Scans a segment that was not sealed, repairs its tail and opens it for writing.
+    fn scan_and_activate(
+        &self,
+        segment: SegmentId,
+        known: KnownSegmentState,
+        on_corruption: OnCorruption,
+    ) -> Result<Vec<Header>, RecoverError> {
+        let file = self.open_file(segment, known)?;
+        // A process that was killed while creating the segment may have left its directory entry
+        // only in the page cache.
+        self.disk.sync_dir(&self.group_dir(segment.group))?;
+        let header = self.read_or_init_header(segment, known, &*file)?;
+        self.journal.recover(segment, &*file)?;
+        let seed = ChecksumSeed::from_salt(header.salt);
+        let scan = scan::scan(&*file, seed, segment.first, known)?;
+        if file.len()? < self.segment_bytes {
+            file.set_len(self.segment_bytes)?;
+        }
+        let end = scan.extent.end;
+        let active = self.new_writer(header, file, scan.extent);
+        match scan.observations.decide() {
+            TailRecoveryDecision::Intact => {}
+            TailRecoveryDecision::Truncate { after } => {
+                let path = active.file().path.display();
+                let later = scan.observations.has_later_frames;
+                let stop = scan.observations.stop;
+                tracing::warn!(%path, byte = end, ?after, ?stop, later, "truncating a torn tail");
+                active.truncate_to_extent()?;
+            }
+            TailRecoveryDecision::Reject { .. } if on_corruption == OnCorruption::Truncate => {
+                active.truncate_to_extent()?;
+            }
+            TailRecoveryDecision::Reject { reason } => {
+                return Err(self.corrupt(segment, format!("frame at byte {end}: {reason}")));
+            }
+        }
+        if scan.unclaimed_position < end {
+            active.rewrite_from(scan.unclaimed_position)?;
+        }
+        self.activate(active);
+        Ok(scan.headers)
+    }
 }
 
 impl Engine for SegmentEngine {
@@ -367,37 +410,15 @@ impl Engine for SegmentEngine {
         segment: SegmentId,
         known: KnownSegmentState,
     ) -> Result<Vec<Header>, RecoverError> {
-        let file = self.open_file(segment, known)?;
-        // A process that was killed while creating the segment may have left its directory entry
-        // only in the page cache.
-        self.disk.sync_dir(&self.group_dir(segment.group))?;
-        let header = self.read_or_init_header(segment, known, &*file)?;
-        self.journal.recover(segment, &*file)?;
-        let seed = ChecksumSeed::from_salt(header.salt);
-        let scan = scan::scan(&*file, seed, segment.first, known)?;
-        if file.len()? < self.segment_bytes {
-            file.set_len(self.segment_bytes)?;
-        }
-        let end = scan.extent.end;
-        let active = self.new_writer(header, file, scan.extent);
-        match scan.observations.decide() {
-            TailRecoveryDecision::Intact => {}
-            TailRecoveryDecision::Truncate { after } => {
-                let path = active.file().path.display();
-                let later = scan.observations.has_later_frames;
-                let stop = scan.observations.stop;
-                tracing::warn!(%path, byte = end, ?after, ?stop, later, "truncating a torn tail");
-                active.truncate_to_extent()?;
-            }
-            TailRecoveryDecision::Reject { reason } => {
-                return Err(self.corrupt(segment, format!("frame at byte {end}: {reason}")));
-            }
-        }
-        if scan.unclaimed_position < end {
-            active.rewrite_from(scan.unclaimed_position)?;
-        }
-        self.activate(active);
-        Ok(scan.headers)
+        self.scan_and_activate(segment, known, OnCorruption::Fail)
+    }
+
+    fn salvage(
+        &self,
+        segment: SegmentId,
+        known: KnownSegmentState,
+    ) -> Result<Vec<Header>, RecoverError> {
+        self.scan_and_activate(segment, known, OnCorruption::Truncate)
     }
 
     fn open_sealed(&self, segment: SegmentId, base_offset: Offset) -> Result<(), RecoverError> {
