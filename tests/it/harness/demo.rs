@@ -26,6 +26,7 @@ impl Demo {
 
     /// Starts the demo with additional `ottla demo` flags.
     pub fn start_with(data: TempDir, flags: &[&str]) -> Self {
+        let is_new = std::fs::read_dir(data.path()).unwrap().next().is_none();
         let mut process = ottla()
             .args(["demo", "--any-port", "--format", "json", "--data"])
             .arg(data.path())
@@ -36,6 +37,13 @@ impl Demo {
             .unwrap();
         let mut ready = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut ready).unwrap();
+        // Another test can take a port after the demo has chosen it and before its node binds it.
+        if ready.is_empty() && is_new && has_lost_a_port(data.path()) {
+            process.wait().unwrap();
+            std::fs::remove_dir_all(data.path()).unwrap();
+            std::fs::create_dir(data.path()).unwrap();
+            return Self::start_with(data, flags);
+        }
         let ready: Value = serde_json::from_str(&ready)
             .unwrap_or_else(|error| panic!("the demo printed {ready:?}: {error}"));
         let nodes = ready["nodes"].as_array().unwrap().clone();
@@ -107,6 +115,13 @@ impl Demo {
 pub fn notes(output: &Output) -> String {
     let stderr = String::from_utf8_lossy(&output.stderr);
     stderr.split_inclusive('\n').filter(|line| !line.starts_with("waiting for ")).collect()
+}
+
+/// Returns whether the log of a node in `data` reports a port that is in use.
+fn has_lost_a_port(data: &std::path::Path) -> bool {
+    let files = std::fs::read_dir(data).unwrap();
+    let mut logs = files.filter_map(|file| std::fs::read_to_string(file.unwrap().path()).ok());
+    logs.any(|log| log.contains("Address already in use"))
 }
 
 impl Drop for Demo {
