@@ -144,7 +144,7 @@ impl Client {
     ) -> Result<Vec<PlannedMove>, Error> {
         let query = partition
             .map_or_else(String::new, |(topic, id)| format!("?topic={topic}&partition={id}"));
-        let call = Call::new(Method::DELETE, format!("/v1/moves{query}"));
+        let call = Call::new(Method::DELETE, format!("/v1/moves{query}")).forward_timeout();
         let ReassignmentResponse { moves } = self.call(&call).await?.json()?;
         Ok(moves)
     }

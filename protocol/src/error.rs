@@ -158,7 +158,8 @@ rows! {
     NotConvertible     = 422 42203 INVALID_RECORD final NotAppended;
     /// An option of a consumer instance is invalid.
     InvalidConsumer    = 422 42204 INVALID_CONFIG final NotAppended;
-    /// The topic rejects the record, because the topic is compacted and the record has no key.
+    /// The topic rejects the record, for example because it lacks the key that a compacted topic
+    /// needs, or has an invalid delivery time or an unknown schema id.
     InvalidRecord      = 422 42206 INVALID_RECORD final NotAppended;
     /// The `Idempotency-Key` was already used for a different request.
     KeyReused          = 422 42209 INVALID_REQUEST final NotAppended;

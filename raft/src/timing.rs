@@ -19,7 +19,7 @@ impl Timing {
     /// longer than the interval between its heartbeats.
     ///
     /// The lease bounds how stale such a read can be; it does not make the read linearizable. A
-    /// follower normally refuses to vote for [`Timing::election_min`], but a fast failover and a
+    /// follower normally refuses to vote for [`Timing::election_max`], but a fast failover and a
     /// leadership transfer override that. Writes and `ReadIndex` do not
     /// depend on the lease for safety.
     pub(crate) fn lease(&self) -> Duration {

@@ -340,7 +340,7 @@ impl BrokerComponents {
 
 fn missing_join_address() -> io::Error {
     let message = "the data directory belongs to a node that has not joined yet: specify the cluster to join with \
-    --join";
+    --join; to create a new cluster instead, empty the directory";
     io::Error::new(io::ErrorKind::InvalidInput, message)
 }
 

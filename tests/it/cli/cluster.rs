@@ -235,6 +235,8 @@ fn errors_for_misspelled_names_include_suggestions() {
         let (code, stderr) = demo.code_and_stderr(args);
         assert!(code == 3 && stderr.contains("there is no broker 9"), "{args:?}: {code} {stderr}");
     }
+    let itself = demo.code_and_stderr(&["broker", "replace", "2", "--with", "2"]);
+    assert!(itself.0 == 1 && itself.1.contains("cannot replace itself"), "{itself:?}");
     let plan = demo.code_and_stderr(&["partition", "move", "--plan", "/nonexistent/plan"]);
     assert!(plan.0 == 3 && plan.1.contains("/nonexistent/plan"), "{plan:?}");
     assert_eq!(demo.code_and_stderr(&["quota", "remove", "--user", "nobody"]).0, 3);

@@ -108,6 +108,10 @@ impl Cluster {
         (state, successor): (BrokerState, Option<NodeId>),
         deadline: Instant,
     ) -> Result<(), Error> {
+        if successor == Some(broker) {
+            let message = format!("broker {broker} cannot replace itself");
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
         if let Some(to) = successor {
             relocation::check_exists(&self.image(), to)?;
             self.placement_capacity(&self.image())

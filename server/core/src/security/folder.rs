@@ -117,7 +117,12 @@ impl ClusterFolder {
 
     /// Opens an existing directory.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("{ADMIN_FILE} not found"));
+        let missing = || {
+            let path = path.display();
+            let message =
+                format!("{ADMIN_FILE} not found in {path}; `ottla security init` creates it");
+            io::Error::new(io::ErrorKind::NotFound, message)
+        };
         Ok(Self { admin: FirstAdmin::read(path)?.ok_or_else(missing)?, path: path.to_owned() })
     }
 

@@ -57,7 +57,7 @@ impl UserName {
         let reason = if matches!(kind.as_deref(), Some("user" | "role" | "group")) {
             "a user name cannot start with a principal type"
         } else if name.contains('*') {
-            "* matches all users and cannot be part of a name; use a role for several users"
+            "* matches all users and cannot be part of a name; an ACL for several users needs a role"
         } else if name.trim() != name {
             "the name starts or ends with whitespace"
         } else if name.split(',').any(|part| part.trim_start().starts_with("CN=")) {

@@ -183,7 +183,9 @@ pub(super) async fn set(
         (Some(_), false) => drop(UserName::new(name.as_str())?),
         (None, true) => drop(UserName::referenced(name.as_str())?),
         (None, false) if access.table().user(&name).is_none() => {
-            return invalid(format!("user {name} is new: specify a password, or no_password"));
+            return invalid(format!(
+                "user {name} is new: specify a password, or no_password, as `ottla user create` does"
+            ));
         }
         (None, false) => {}
     }
