@@ -294,7 +294,7 @@ fn the_kafka_examples_work() {
 fn the_benchmark_examples_work() {
     let demo = Demo::start();
     let output = run_script(
-        &script(&["docs/reference/benchmarks.md"]),
+        &script(&["docs/develop/benchmarking.md"]),
         "",
         &[("a.example:8080", &demo.servers)],
         &[],
