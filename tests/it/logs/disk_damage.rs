@@ -124,7 +124,8 @@ async fn a_sole_replica_that_cannot_be_opened_is_explained_and_can_be_dumped() {
     assert!(stderr.contains(&format!("only the offsets before {damaged} are shown")), "{stderr}");
     let value = |line| serde_json::from_str::<Value>(line).unwrap()["value"].clone();
     let stdout = String::from_utf8(output.stdout).unwrap();
-    assert!(stdout.lines().map(value).eq((0..damaged).map(|it| json!(padded_value(it)))));
+    // The first line describes the log.
+    assert!(stdout.lines().skip(1).map(value).eq((0..damaged).map(|it| json!(padded_value(it)))));
     assert!(std::fs::read(&active).unwrap() == bytes, "the dump modified the segment");
 }
 
