@@ -494,6 +494,25 @@ fn a_removed_group_returns_its_space_to_the_file_system() {
     }
 }
 
+#[test]
+fn a_removal_that_is_repeated_after_a_failed_sync_is_durable() {
+    let group = GroupId::new(1);
+    for seed in 0..40 {
+        let disk = FaultyDisk::new(seed);
+        let engine = open_on(&disk);
+        engine.create(id(1, 0), Offset::ZERO).unwrap();
+        let remove = || match seed % 2 {
+            0 => engine.remove_group(group),
+            _ => engine.remove(id(1, 0)),
+        };
+        disk.fail_syncs(1);
+        // A helper thread may get the failure instead.
+        drop(remove());
+        remove().unwrap();
+        assert_eq!(open_on(&disk.power_cut()).segments(group).unwrap(), [], "seed {seed}");
+    }
+}
+
 fn disk_usage(dir: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(dir) else { return 0 };
     let size = |entry: fs::DirEntry| match entry.metadata() {

@@ -222,8 +222,11 @@ impl SegmentEngine {
         let from = SegmentId { group, first: Index::ZERO };
         let has_segment =
             self.slots().range(from..).next().is_some_and(|(id, _)| id.group == group);
-        if !has_segment && none_if_missing(self.disk.list(&dir))?.is_none() {
-            self.disk.create_dir(&dir)?;
+        if !has_segment {
+            if none_if_missing(self.disk.list(&dir))?.is_none() {
+                self.disk.create_dir(&dir)?;
+            }
+            // An earlier attempt may have created the directory and failed to sync it.
             self.disk.sync_dir(&self.segments_dir)?;
         }
         Ok(dir)
@@ -515,10 +518,9 @@ impl Engine for SegmentEngine {
             (_, Some(file)) => self.retire_file(&path, file),
             (_, None) => self.disk.open(&path).and_then(|file| self.spares.recycle(&path, file)),
         };
-        match none_if_missing(retired)? {
-            Some(()) => self.disk.sync_dir(&self.group_dir(segment.group)),
-            None => Ok(()),
-        }
+        none_if_missing(retired)?;
+        // An earlier attempt may have moved the file and failed to sync the directory.
+        none_if_missing(self.disk.sync_dir(&self.group_dir(segment.group))).map(drop)
     }
 
     fn remove_group(&self, group: GroupId) -> io::Result<()> {
@@ -529,10 +531,10 @@ impl Engine for SegmentEngine {
             }
             id.group != group
         });
-        match none_if_missing(self.spares.discard(&self.group_dir(group)))? {
-            Some(()) => self.disk.sync_dir(&self.segments_dir),
-            None => Ok(()),
-        }
+        none_if_missing(self.spares.discard(&self.group_dir(group)))?;
+        // Sync even if the directory was gone. After a failed sync, a power cut could otherwise
+        // bring the segments back without the rows that the caller deletes next.
+        self.disk.sync_dir(&self.segments_dir)
     }
 
     fn read(
