@@ -328,6 +328,9 @@ impl Cluster {
         let before = self.rng.random_range(0..4);
         let after = self.rng.random_range(1..8);
         self.produce(node, topic, before).await.unwrap();
+        // The entry that created the topic must be on the disk first, because a node that loses a
+        // part of its metadata log rightly refuses to start.
+        sleep(DETECTION_TIME).await;
         self.members[&faulty].machine.disk.ignore_syncs();
         self.produce(node, topic, after).await.unwrap();
         sleep(DETECTION_TIME).await;
