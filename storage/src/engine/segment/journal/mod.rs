@@ -75,6 +75,8 @@ struct State {
     /// Whether the header of the next lap may be on disk although its sync failed. A replay would
     /// then ignore this lap, so it takes no more bytes.
     is_lap_superseded: bool,
+    /// Whether the log has reported that this lap cannot end. Every barrier tries again.
+    is_stuck_reported: bool,
     /// The file position of the next record.
     position: u64,
     /// The number of the next record.
@@ -229,7 +231,9 @@ impl Journal {
         if planted!(JournalReusedEarly) {
             files.clear();
         }
-        if let Err(error) = sync(&files).and_then(|()| state.next_lap()) {
+        if let Err(error) = sync(&files).and_then(|()| state.next_lap())
+            && !std::mem::replace(&mut state.is_stuck_reported, true)
+        {
             tracing::warn!(%error, "cannot restart the journal; files are synced individually");
         }
     }
@@ -330,6 +334,7 @@ impl State {
         self.lap = header.lap;
         self.salt = header.salt;
         self.is_lap_superseded = false;
+        self.is_stuck_reported = false;
         self.position = RECORDS_POSITION;
         self.next_number = 0;
         self.durable_end = 0;
