@@ -311,6 +311,8 @@ async fn a_broker_is_stopped_only_if_enough_other_brokers_remain() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_metadata_recovery_names_the_partitions_without_a_survivor() {
     let mut cluster = Cluster::start(options_with_nodes(3)).await;
+    // A topic with three replicas waits until every broker has registered.
+    ottla_json(&cluster, 0, &["topic", "create", "all", "-r", "3"]).await;
     ottla_json(&cluster, 0, &["topic", "create", "solo", "-p", "3", "-r", "1"]).await;
     let topic = cluster.get(0, "/v1/topics/solo").await.unwrap();
     let elsewhere = topic["partitions"].as_array().unwrap().iter();

@@ -68,12 +68,17 @@ impl Cluster {
         health
     }
 
-    /// Describes what the cluster still lacks: nodes that have not registered, and metadata voters.
+    /// Describes what the cluster still lacks: its id, nodes that have not registered, and metadata
+    /// voters.
     fn membership_problems(&self, image: &Image) -> Vec<String> {
         let (voters, _) = self.metadata.members();
         let absent = self.unregistered_nodes(image);
         let mut problems: Vec<String> =
             absent.iter().map(|node| format!("node {node} has not registered yet")).collect();
+        // Until it has its id, a new cluster may be below its feature level, and refuse requests.
+        if image.cluster().is_nil() {
+            problems.push("the cluster is still being created".to_owned());
+        }
         let desired = desired_voter_count(image.brokers().count());
         if voters.len() < desired {
             let actual = voters.len();
