@@ -17,6 +17,7 @@ use server::error::ErrorKind;
 use simulation::Termination;
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 use storage::EngineKind;
 use storage::disk::Disk;
@@ -328,10 +329,11 @@ impl Cluster {
         let before = self.rng.random_range(0..4);
         let after = self.rng.random_range(1..8);
         self.produce(node, topic, before).await.unwrap();
-        // The entry that created the topic must be on the disk first, because a node that loses a
-        // part of its metadata log rightly refuses to start.
-        sleep(DETECTION_TIME).await;
-        self.members[&faulty].machine.disk.ignore_syncs();
+        // A node that loses a part of its metadata log rightly refuses to start. Recent entries are
+        // durable only in the journal, whose next lap would drop them without a working sync.
+        let disk = &self.members[&faulty].machine.disk;
+        disk.sync_filesystem(Path::new("/")).unwrap();
+        disk.ignore_syncs();
         self.produce(node, topic, after).await.unwrap();
         sleep(DETECTION_TIME).await;
         self.end_process(faulty, Termination::PowerCut);
