@@ -389,7 +389,11 @@ impl Node {
         let log_store = LogStore::new(Arc::clone(&replica));
         let task = ReplicaTask::default();
         let raft = Raft::new(member.raft_id(), config, network, log_store, machine);
-        let raft = task.scope(raft).await.map_err(io::Error::other)?;
+        // openraft keeps only the text of an error. The repair of a replica depends on its fault.
+        let raft = task.scope(raft).await.map_err(|error| match replica.log.fault() {
+            Some(fault) => fault.error(&error.to_string()),
+            None => io::Error::other(error),
+        })?;
         let raft = RaftHandle::new(raft);
         let group = self.new_group(&spec, raft, replica, lost_entries, is_new, closing);
         registry.groups.write().expect(UNPOISONED).insert(id, group.clone());

@@ -62,7 +62,7 @@ impl Fault {
     }
 
     /// Creates an error of this category with the message `message`.
-    pub(crate) fn error(self, message: &str) -> io::Error {
+    pub fn error(self, message: &str) -> io::Error {
         io::Error::other(ContextualError { message: message.to_owned(), fault: self })
     }
 

@@ -169,6 +169,25 @@ async fn another_replica_serves_reads_until_the_corrupt_leader_is_rebuilt() {
     assert!(cluster.read_all(0, "t", 0).await.starts_with(&log), "the replica was fully rebuilt");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_whose_replay_finds_damage_is_rebuilt() {
+    let mut cluster = start_with_records(3).await;
+    cluster.wait_until_in_sync("t").await;
+    ottla_json(&cluster, 0, &["config", "set", "repair-after-ms", "5000"]).await;
+    // Without a clean shutdown, the node replays its log, which reads the frame headers.
+    cluster.kill(2);
+    let file = File::options().write(true).open(first_segment(&cluster, 2)).unwrap();
+    file.write_all_at(&vec![0xff; 3 * VALUE_BYTES], 20_000).unwrap();
+    cluster.start_node(2);
+    eventually("the replay fails", async || {
+        cluster.log_text(2).contains("t-0 cannot be opened").then_some(())
+    })
+    .await;
+    cluster.wait_until_healthy().await;
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "3", "--wait"]).await;
+    assert_eq!(cluster.read_all(0, "t", 0).await.len() as u64, RECORDS);
+}
+
 /// Corrupts the log of each node in `damaged` while it is stopped, then shortens the scrub interval
 /// and the repair delay.
 async fn damage_and_scrub(cluster: &mut Cluster, damaged: &[usize]) {
