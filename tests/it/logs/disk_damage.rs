@@ -170,16 +170,16 @@ async fn another_replica_serves_reads_until_the_corrupt_leader_is_rebuilt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_whose_replay_finds_damage_is_rebuilt() {
+async fn a_replica_whose_damage_keeps_raft_from_starting_is_rebuilt() {
     let mut cluster = start_with_records(3).await;
     cluster.wait_until_in_sync("t").await;
     ottla_json(&cluster, 0, &["config", "set", "repair-after-ms", "5000"]).await;
-    // Without a clean shutdown, the node replays its log, which reads the frame headers.
-    cluster.kill(2);
+    // openraft reads the first entry at startup, which scans the frame headers of its segment.
+    cluster.terminate(2).await;
     let file = File::options().write(true).open(first_segment(&cluster, 2)).unwrap();
     file.write_all_at(&vec![0xff; 3 * VALUE_BYTES], 20_000).unwrap();
     cluster.start_node(2);
-    eventually("the replay fails", async || {
+    eventually("the replica fails to start", async || {
         cluster.log_text(2).contains("t-0 cannot be opened").then_some(())
     })
     .await;
