@@ -76,6 +76,7 @@ impl World {
     /// Fails over. No transaction may be open.
     pub async fn promote(&mut self) {
         self.mirror().await;
+        self.fail_over_in_the_wrong_order().await;
         self.note("promote");
         let target = self.mirrored.as_ref().unwrap();
         target.run_ok(&format!("mirror promote --from {}", self.source.address())).await;
@@ -93,6 +94,25 @@ impl World {
                 );
             }
         }
+    }
+
+    /// Makes the mistakes of a failover. Each is refused, and the later checks show that it has
+    /// changed neither cluster.
+    async fn fail_over_in_the_wrong_order(&mut self) {
+        self.note("fail over in the wrong order");
+        let target = self.mirrored.as_ref().unwrap();
+        if let Some((other, _)) = &self.restored {
+            let promote = format!("mirror promote --from {}", other.address());
+            target.run_failing(&promote, 5, "but --from names cluster").await;
+        }
+        let mirror = target.spawn(&self.source.mirror_command("--follow-trims"));
+        for view in target.get("/v1/mirrors").await["topics"].as_array().unwrap() {
+            let topic = view["topic"].as_str().unwrap();
+            target.wait_for_status(topic, |view| view["state"] == "mirroring").await;
+        }
+        let failback = target.mirror_command("--once");
+        self.source.run_failing(&failback, 5, "in the opposite direction").await;
+        assert_eq!(mirror.terminate().await, Some(0));
     }
 
     pub async fn migrate(&mut self) {
