@@ -4,9 +4,11 @@ use super::Cluster;
 use serde_json::Value;
 use std::process::{Command, Output};
 
-/// Returns a command for the binary, without arguments.
+/// Returns a command for the binary, without arguments. Long runs name an optimized build in
+/// `TESTED_OTTLA`.
 pub fn ottla() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_ottla"))
+    let binary = std::env::var_os("TESTED_OTTLA");
+    Command::new(binary.unwrap_or_else(|| env!("CARGO_BIN_EXE_ottla").into()))
 }
 
 /// Runs a command on a blocking thread, so that the servers in the test's own runtime keep
