@@ -477,7 +477,14 @@ impl Cluster {
                 }
             }
         }
-        None
+        // A write whose client has given up may still commit, even while later groups are compared.
+        let is_writing = |id: &GroupId| {
+            self.replicas(*id).iter().any(|replica| {
+                replica.log().state().next_offset != replica.watermark().high_watermark
+            })
+        };
+        let writing = self.groups.iter().map(Placement::id).find(is_writing);
+        writing.map(|id| format!("a replica of group {id} has uncommitted records"))
     }
 
     async fn check(&self) {
