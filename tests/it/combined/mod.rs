@@ -156,7 +156,6 @@ async fn users_see_what_the_model_predicts() {
     let coverage = Coverage::default();
     for seed in first.parse().unwrap()..end.parse().unwrap() {
         Box::pin(run_seed(seed, coverage.clone())).await;
-        println!("seed {seed} has passed");
     }
     let unmet = coverage.report();
     if first == "0" && std::env::var_os("COMBINED_FEATURES").is_none() {
