@@ -282,6 +282,10 @@ impl Cluster {
         self.trace.record(format_args!("{follower} cannot open files: {produced:?}"));
         disk.limit_open_files(None);
         sleep(DETECTION_TIME).await;
+        if self.broker(follower).cluster().ready().is_err() {
+            // An attempt to reopen the log during the shortage is repeated only after a backoff.
+            sleep(DETECTION_TIME).await;
+        }
         let ready = self.broker(follower).cluster().ready();
         assert_eq!(ready, Ok(()), "node {follower} did not recover from the descriptor shortage");
     }
