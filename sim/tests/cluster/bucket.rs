@@ -73,6 +73,8 @@ struct Contents {
     objects: BTreeMap<String, Bytes>,
     /// The time at which each fault ends.
     faults: BTreeMap<BucketFault, Instant>,
+    /// The directories of deleted topics whose objects a listing has left out.
+    unlisted: BTreeSet<String>,
     requests: Requests,
     rng: StdRng,
 }
@@ -113,6 +115,14 @@ impl Contents {
         Ok(bytes.into())
     }
 
+    fn list(&mut self, directory: &str) -> Vec<(String, u64)> {
+        let is_deleted_topic = self.objects.contains_key(&format!("{directory}/deleted"));
+        if is_deleted_topic && self.has(BucketFault::Missing) {
+            self.unlisted.insert(directory.to_owned());
+        }
+        self.below(directory)
+    }
+
     fn below(&self, directory: &str) -> Vec<(String, u64)> {
         let all = self.objects.iter().filter(|(path, _)| self.is_visible(path));
         let below = all.filter(|(path, _)| Path::new(path).starts_with(directory));
@@ -132,6 +142,7 @@ impl Bucket {
         let contents = Contents {
             objects: BTreeMap::new(),
             faults: BTreeMap::new(),
+            unlisted: BTreeSet::new(),
             requests: Requests::default(),
             rng: StdRng::seed_from_u64(seed),
         };
@@ -157,6 +168,15 @@ impl Bucket {
 
     pub fn objects(&self) -> BTreeMap<String, Bytes> {
         self.contents.lock().objects.clone()
+    }
+
+    /// Deletes a directory as an operator would, if an incomplete listing has kept the cluster from
+    /// doing so.
+    pub fn remove_if_unlisted(&self, directory: &str) {
+        let mut contents = self.contents.lock();
+        if contents.unlisted.contains(directory) {
+            contents.objects.retain(|path, _| !Path::new(path).starts_with(directory));
+        }
     }
 
     /// Returns the path and size of every object that holds records.
@@ -206,7 +226,7 @@ impl Connection {
         let delay = self.bucket.contents.lock().delay(BucketFault::SlowListing, LISTING_DELAY_MS);
         sleep(delay).await;
         let directory = directory.to_owned();
-        self.send(move |contents| contents.below(&directory)).await
+        self.send(move |contents| contents.list(&directory)).await
     }
 }
 

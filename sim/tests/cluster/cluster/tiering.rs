@@ -82,8 +82,15 @@ impl Cluster {
     pub async fn wait_swept(&self) {
         let deadline = Instant::now() + TIERING_TIMEOUT;
         loop {
-            let statuses = self.brokers().map(|(_, broker)| broker.tiering().local_status());
-            let partitions: Vec<_> = statuses.flat_map(|status| status.partitions).collect();
+            let mut partitions = Vec::new();
+            for (_, broker) in self.brokers() {
+                let status = broker.tiering().local_status();
+                // A cluster cannot delete what a listing hides from it, but must report it later.
+                for directory in &status.unknown_topics {
+                    self.bucket().remove_if_unlisted(directory);
+                }
+                partitions.extend(status.partitions);
+            }
             let count: u64 = partitions.iter().map(|it| it.objects).sum();
             let bytes: u64 = partitions.iter().map(|it| it.remote_bytes).sum();
             let stored = self.bucket().record_objects();
