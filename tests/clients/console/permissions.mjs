@@ -107,6 +107,19 @@ export async function restrictedUser(browser, base, adminPassword) {
     await page.getByLabel('Subject', { exact: true }).fill('orders-eu-key');
     await button('Register').click();
     await button('Delete subject …').waitFor();
+
+    // A new password leaves an administrator's flag as it is.
+    await asAdmin('PUT', 'users/reader', { admin: true });
+    await asAdmin('PUT', 'users/deputy', { password: PASSWORD, admin: true });
+    await page.goto(`${base}/#/security`);
+    await page.reload();
+    await button('New user or password …').click();
+    await page.getByLabel('Name', { exact: true }).fill('deputy');
+    await page.getByLabel('New password').fill(`another ${PASSWORD}`);
+    assert(await page.getByLabel(/^Administrator/).isChecked());
+    await button('Save').click();
+    await page.getByRole('dialog').waitFor({ state: 'hidden' });
+    assert((await asAdmin('GET', 'users')).users.find((user) => user.name === 'deputy').admin);
     await page.context().close();
     console.log('console: restricted user (is offered only what the ACLs allow)');
 }

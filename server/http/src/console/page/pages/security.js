@@ -20,12 +20,14 @@ const OPERATIONS = {
     'transactional-id': ['write', 'describe', 'all'],
 };
 
-function NewUser({ close, changed }) {
+function NewUser({ users, close, changed }) {
     const [name, setName] = useState('');
     const [password, setPassword] = useState('');
-    const [isAdmin, setAdmin] = useState(false);
+    // Until the box is clicked, an existing user keeps its flag.
+    const [admin, setAdmin] = useState(/** @type {boolean | undefined} */ (undefined));
+    const isAdmin = admin ?? users.some((/** @type {any} */ user) => user.name === name && user.admin);
     const run = async () => {
-        await call('PUT', `v1/users/${path(name)}`, { body: { password, admin: isAdmin } });
+        await call('PUT', `v1/users/${path(name)}`, { body: { password, admin } });
         changed();
     };
     return html`<${Action} title="User" action="Save" run=${run} close=${close} disabled=${name === '' || password === ''}>
@@ -152,7 +154,7 @@ export default function Security({ may }) {
                     ? html`<${Table} label="Quotas" columns=${quotaColumns} rows=${quotas.data.quotas} keyOf=${JSON.stringify} />`
                     : html`<${Empty} live=${quotas}>There are no quotas, so clients are not throttled.</${Empty}>`
             }</section>
-        ${shown === 'user' && html`<${NewUser} close=${close} changed=${users.reload} />`}
+        ${shown === 'user' && html`<${NewUser} users=${users.data.users} close=${close} changed=${users.reload} />`}
         ${shown === 'rule' && html`<${NewRule} close=${close} changed=${rules.reload} />`}
         ${
             shown?.user &&
