@@ -154,6 +154,9 @@ impl Server {
         if let Some(path) = &config.addresses_file {
             write_addresses(path, config.node_id, http_address, peer_address, &kafka)?;
         }
+        if let Some(path) = &config.audit_file {
+            server_broker::check_audit_file(path)?;
+        }
         if Identity::read(store.state())?.is_none() {
             check_implicit_bootstrap(&config)?;
         }

@@ -51,7 +51,7 @@ mod transactions;
 
 pub use access::{
     Access, AccessOptions, AuditOutcome, Credential, Identity, LoginPolicy, Meter, Requester,
-    hash_password,
+    check_audit_file, hash_password,
 };
 pub use access::{Principal, is_secure_url};
 pub use cluster::BLOCKING_AGE_MS;

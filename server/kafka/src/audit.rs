@@ -47,8 +47,11 @@ impl Client {
         is_allowed
     }
 
-    /// Audits one step of a SASL exchange.
+    /// Audits a SASL exchange if it has ended.
     pub(super) fn audit_login(&self) {
+        if self.login.is_challenged() {
+            return;
+        }
         let has_failed = self.login.has_failed() || self.login.is_postponed();
         let outcome = if has_failed { AuditOutcome::Denied } else { AuditOutcome::Done };
         self.audit(api::sasl_authenticate::Request::NAME.to_owned(), outcome);

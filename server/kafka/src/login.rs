@@ -61,6 +61,11 @@ impl Login {
         matches!(self.0.lock().step, SaslStep::Failed)
     }
 
+    /// Returns whether the client has yet to answer a SCRAM challenge.
+    pub(super) fn is_challenged(&self) -> bool {
+        matches!(self.0.lock().step, SaslStep::Challenged(_))
+    }
+
     /// Returns whether the login could not be checked for a temporary reason.
     pub(super) fn is_postponed(&self) -> bool {
         matches!(self.0.lock().step, SaslStep::Postponed)

@@ -447,6 +447,13 @@ async fn denials_are_audited_and_no_secret_is_written_anywhere() {
     let guess = format!("{PASSWORD}-guessed");
     assert_eq!(node.kafka("eve", &guess).await.err(), Some(ErrorCode::SASL_AUTHENTICATION_FAILED));
     node.kafka("eve\nforged line", &guess).await.err().unwrap();
+    let tls = tls_config(&node.security_dir, None);
+    let stream = connect(tls, "localhost", &node.cluster.nodes[0].kafka).await.unwrap();
+    let mut unfinished = Connection::from_stream(stream);
+    unfinished.call(1, &api::sasl_handshake::Request { mechanism: "SCRAM-SHA-256".into() }).await;
+    let auth_bytes = "n,,n=eve,r=abcdefghijklmnopqrstuvwx".into();
+    let challenge = unfinished.call(1, &api::sasl_authenticate::Request { auth_bytes }).await;
+    assert_eq!(challenge.error_code, 0);
     let rejected = node
         .send(&client(&node.security_dir, Some(("eve", &guess))), "GET /v1/topics", &Value::Null)
         .await;
@@ -471,6 +478,7 @@ async fn denials_are_audited_and_no_secret_is_written_anywhere() {
     {
         assert!(audit.contains(&format!(r#""{action}","outcome":"denied""#)), "{action}: {audit}");
     }
+    assert_eq!(audit.matches(r#""SaslAuthenticate","outcome":"done""#).count(), 1, "{audit}");
     let metrics = node.send(&client(&node.security_dir, None), "GET /metrics", &Value::Null).await;
     let metrics = metrics.error_for_status().unwrap().text().await.unwrap();
     let key = std::fs::read_to_string(node.security_dir.join("node-1/node.key")).unwrap();

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -155,8 +155,9 @@ impl Sink {
     async fn write(&self, lines: Vec<Line>) -> io::Result<()> {
         match self {
             Self::File(path) => {
-                let path = path.clone();
-                blocking(move || write_file(&path, &lines)).await?
+                let file = path.clone();
+                let written = blocking(move || write_file(&file, &lines)).await?;
+                written.map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
             }
             Self::Topic(name, replicas, cluster) => {
                 let produced = Box::pin(produce(name, replicas, cluster, &lines)).await;
@@ -217,6 +218,22 @@ fn write_file(path: &Path, lines: &[Line]) -> io::Result<()> {
     open(path)?.write_all(&text)
 }
 
+/// Fails if the audit file is misconfigured. A full disk is no reason to keep a node from starting.
+pub fn check_audit_file(path: &Path) -> io::Result<()> {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    // Opening a named pipe would block until it has a reader.
+    if fs::metadata(path).is_ok_and(|file| file.file_type().is_fifo()) {
+        return Ok(());
+    }
+    match open(path) {
+        Err(error) if !matches!(error.kind(), StorageFull | QuotaExceeded) => {
+            let message = format!("cannot open the audit file {}: {error}", path.display());
+            Err(io::Error::new(io::ErrorKind::InvalidInput, message))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
 fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o600).open(path)
 }
@@ -245,6 +262,16 @@ mod tests {
         assert_eq!(text.lines().count(), QUEUE_MAX, "the last line was dropped");
         let first: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
         assert_eq!((&first["user"], &first["outcome"]), (&"eve".into(), &"denied".into()));
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_opened_is_refused_by_name() {
+        let dir = tempfile::tempdir().unwrap();
+        check_audit_file(&dir.path().join("audit.log")).unwrap();
+        for path in [dir.path().join("missing/audit.log"), dir.path().to_owned()] {
+            let error = check_audit_file(&path).unwrap_err().to_string();
+            assert!(error.contains(path.to_str().unwrap()), "{error}");
+        }
     }
 
     #[test]

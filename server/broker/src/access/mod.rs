@@ -53,7 +53,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
-pub use audit::AuditOutcome;
+pub use audit::{AuditOutcome, check_audit_file};
 pub use identity::{Credential, Identity};
 pub use partitions::Requester;
 pub use principal::Principal;
