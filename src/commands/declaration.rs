@@ -20,7 +20,7 @@ use crate::cli::output::{Format, Output};
 use crate::cli::size::pluralize;
 use clap::Args;
 use client::{AccessRule, Client, Commit, NewTopic, QuotaEntry, UserUpdate};
-use copy::declaration::{Declaration, TopicDeclaration, UserDeclaration};
+use copy::declaration::{Declaration, REGISTRY_TOPIC, TopicDeclaration, UserDeclaration};
 use copy::transfer::cluster_state::format_quota_entity;
 use copy::transfer::plan::{setting_changes, setting_lines};
 use copy::transfer::queue_plan::QueueStep;
@@ -90,6 +90,9 @@ pub(crate) async fn export(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let mut current = Declaration::read(client, args.offsets).await?;
+    for omission in Declaration::hidden(client, args.offsets).await? {
+        output.warn(format!("the export omits {omission}"));
+    }
     if !args.offsets {
         current.queues.values_mut().for_each(|queue| queue.offsets.clear());
     } else if let Some(missing) = current.missing_start_offsets().first() {
@@ -115,9 +118,7 @@ pub(crate) async fn apply(
 ) -> Result<Exit, Failure> {
     let mut desired = file::read(&args.file)?;
     let current = Declaration::read(client, !desired.offsets.is_empty()).await?;
-    if !args.prune {
-        keep_unlisted_topic_settings(&current, &mut desired);
-    }
+    keep_unlisted_topic_settings(&current, &mut desired, args.prune);
     let differences = diff(&current, &desired, args.prune)?;
     validate::Plan { current: &current, desired: &desired, differences: &differences }
         .validate(client, args.dry_run, output)
@@ -134,6 +135,12 @@ pub(crate) async fn apply(
             let question = format!("Change the settings of {topic}?");
             output.confirm(args.sure.yes || args.dry_run, &question).await?;
         }
+        if let ApplyStep::Queue(step) = &difference.step
+            && queues::warn_about_removed_topics(step, &current, client, output).await?
+        {
+            let question = format!("Change the topics of queue {}?", step.name);
+            output.confirm(args.sure.yes || args.dry_run, &question).await?;
+        }
     }
     let is_resolved = apply_differences(&differences, client, args.dry_run, output).await?;
     if differences.is_empty() {
@@ -145,9 +152,10 @@ pub(crate) async fn apply(
 }
 
 /// Adds the topic settings that the file does not mention. A reset of retention or compaction would
-/// delete records.
-fn keep_unlisted_topic_settings(current: &Declaration, desired: &mut Declaration) {
-    for (name, topic) in &mut desired.topics {
+/// delete records. Even `prune` keeps those of the registry, whose schemas would expire.
+fn keep_unlisted_topic_settings(current: &Declaration, desired: &mut Declaration, prune: bool) {
+    let topics = desired.topics.iter_mut().filter(|(name, _)| !prune || *name == REGISTRY_TOPIC);
+    for (name, topic) in topics {
         for (setting, value) in current.topics.get(name).into_iter().flat_map(|it| &it.config) {
             topic.config.entry(setting.clone()).or_insert_with(|| value.clone());
         }

@@ -5,8 +5,10 @@ mod fields;
 mod queues;
 
 pub use queues::{QueueDeclaration, parse_setting_name};
+pub use server_core::registry::TOPIC as REGISTRY_TOPIC;
 
 use crate::error::{Error, ErrorKind};
+use crate::text::pluralize;
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::queues::ClusterQueues;
 use crate::transfer::remote::RemoteCluster;
@@ -87,6 +89,24 @@ impl Declaration {
         declaration.add_queues(&topics, &Box::pin(ClusterQueues::read(&remote)).await?);
         declaration.read_cluster_wide(client).await?;
         Ok(declaration)
+    }
+
+    /// Describes what [`Declaration::read`] leaves out because the user may not describe it.
+    pub async fn hidden(client: &Client, with_offsets: bool) -> Result<Vec<String>, Error> {
+        let remote = RemoteCluster::connect(client).await?;
+        let inventory = remote.inventory().await?;
+        let may_hide_groups = with_offsets && inventory.user.is_some();
+        let groups = if may_hide_groups { offsets::read(&remote).await?.hidden_groups } else { 0 };
+        let counts = [
+            (inventory.hidden_topics.unwrap_or(0), "topic", ", also from the topics of queues"),
+            (inventory.hidden_queues.unwrap_or(0), "queue", ""),
+            (groups, "consumer group", ""),
+        ];
+        let hidden = counts.into_iter().filter(|(count, ..)| *count > 0);
+        let describe = |(count, noun, detail)| {
+            format!("{}{detail}: this user lacks the describe permission", pluralize(count, noun))
+        };
+        Ok(hidden.map(describe).collect())
     }
 
     /// Adds a topic. Fails if the user may not read its settings.

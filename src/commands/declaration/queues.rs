@@ -3,10 +3,13 @@
 use super::Declaration;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::commands::at_risk;
 use crate::commands::queue::parse_name;
 use client::queue::{QueueOffset, QueueSpec};
 use client::{Client, Error};
 use copy::transfer::queue_plan::{QueueStep, setting_changes};
+use copy::transfer::source::parse_topic_name;
 use protocol::levels::QUEUES_LEVEL;
 use server::metadata::Settings;
 use server::queue::names;
@@ -101,6 +104,26 @@ pub(super) async fn conflict(step: &QueueStep, client: &Client) -> Result<Option
         is_in_use.then_some("it has locked records; stop its workers before changing its offsets")
     };
     Ok(reason.map(|reason| Failure::new(Exit::Conflict, format!("queue {name}: {reason}"))))
+}
+
+/// Warns about the progress that a step discards. Returns whether it may remove scheduled jobs.
+pub(super) async fn warn_about_removed_topics(
+    step: &QueueStep,
+    current: &Declaration,
+    client: &Client,
+    output: &Output,
+) -> Result<bool, Failure> {
+    let name = &step.name;
+    let (Some(kept), Some(queue)) = (&step.spec.topics, current.queues.get(name)) else {
+        return Ok(false);
+    };
+    let mut has_jobs = false;
+    for topic in queue.topics.iter().filter(|topic| !kept.contains(topic)) {
+        output.warn(format!("queue {name} forgets its progress in topic {topic}"));
+        let jobs = at_risk::in_topics(client, name, [parse_topic_name(topic)?]).await;
+        has_jobs |= at_risk::warn(jobs, &format!("leaving topic {topic}"), output);
+    }
+    Ok(has_jobs)
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use protocol::{PARTITIONS_MAX, TopicName};
 use reqwest::Method;
 use server::broker::REPLICATION_FACTORS;
 use server::config::check_live;
-use server::metadata::settings::check_together;
+use server::metadata::settings::{self, check_together};
 use server::security::UserName;
 use server::security::quota::{Quota, QuotaOwner};
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,13 +170,13 @@ impl Plan<'_> {
 
 impl ClusterLimits {
     /// Checks each setting of a topic and, if all are valid, the rules between them.
-    fn check_settings(self, settings: &BTreeMap<String, String>) -> Vec<Result<(), String>> {
-        let check = |settings: &BTreeMap<String, String>| {
-            check_together(settings, self.feature_level).map_err(|error| error.message)
-        };
-        let each = settings.clone().into_iter().map(|setting| check(&BTreeMap::from([setting])));
-        let errors: Vec<_> = each.filter(Result::is_err).collect();
-        if errors.is_empty() { vec![check(settings)] } else { errors }
+    fn check_settings(self, values: &BTreeMap<String, String>) -> Vec<Result<(), String>> {
+        let each = values.iter().map(|(name, value)| settings::check([(name, Some(value))]));
+        let mut results: Vec<_> = each.filter(Result::is_err).collect();
+        if results.is_empty() {
+            results.push(check_together(values, self.feature_level));
+        }
+        results.into_iter().map(|result| result.map_err(|error| error.message)).collect()
     }
 
     fn check_factor(self, factor: u32) -> Result<(), String> {

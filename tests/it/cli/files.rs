@@ -242,6 +242,36 @@ fn a_declaration_resets_unlisted_topic_settings_only_with_prune() {
 }
 
 #[test]
+fn a_declaration_creates_the_registry_and_never_prunes_its_settings() {
+    let demo = start_node();
+    let topic = "[topics._schemas]\npartitions = 1\nreplication_factor = 1\n";
+    let settings = "config.cleanup.policy = 'compact'\nconfig.flush.policy = 'always'\n\
+                    config.schema.registry.builtin = true\n";
+    for file in [format!("{topic}{settings}"), topic.to_owned()] {
+        let result = run_with_file(&demo, "cluster apply --prune", file);
+        assert_eq!(result.0, 0, "{result:?}");
+        let config = demo.json(&["cluster", "export"])["topics"]["_schemas"]["config"].take();
+        assert_eq!(config.as_object().unwrap().len(), 3, "{config}");
+    }
+}
+
+#[test]
+fn a_declaration_warns_before_a_queue_leaves_a_topic() {
+    let demo = start_node();
+    let file = |topics| {
+        format!(
+            "[topics.a]\npartitions = 1\nreplication_factor = 1\n[queues.q]\ntopics = {topics}\n"
+        )
+    };
+    assert_eq!(run_with_file(&demo, "cluster apply", file("['a']")).0, 0);
+    let result = run_with_file(&demo, "cluster apply --prune --dry-run", file("[]"));
+    assert!(
+        format!("{result:?}").contains("queue q forgets its progress in topic a"),
+        "{result:?}"
+    );
+}
+
+#[test]
 fn a_declaration_is_validated_in_full_before_anything_changes() {
     let demo = start_node();
     let topic = |name: &str, partitions: u32, factor: u32| {
