@@ -1,6 +1,7 @@
 //! Backs up a cluster, and reports everything that it had to omit.
 
 use super::prune::prune;
+use super::revoked;
 use super::safe_offsets::{Fallback, LackingPartition};
 use super::snapshot::{self, RECORDS_DIR, SavedPartition, SavedTopic, Snapshot};
 use super::writer::{BackupWriter, PartitionSaveError, PartitionSaveJob};
@@ -90,6 +91,12 @@ pub async fn create(
         previous.clear();
     }
     let mut backup = Backup::plan(options, &cluster, storage, previous, reporter).await?;
+    if options.topics.is_some() {
+        for omission in Box::pin(revoked::find(&cluster, storage, &names, &backup.snapshot)).await?
+        {
+            backup.omit(ErrorKind::Other, omission);
+        }
+    }
     let mut first = backup.current_snapshot();
     first.reserve_name(storage, names.last().map(String::as_str)).await?;
     backup.snapshot.begun = first.begun;

@@ -28,6 +28,7 @@ mod prune;
 mod queues;
 mod reader;
 mod restore;
+mod revoked;
 mod safe_offsets;
 mod snapshot;
 mod tier_catalog;

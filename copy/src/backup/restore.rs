@@ -612,6 +612,11 @@ impl<'a> Restore<'a> {
                 ahead.insert(group);
             }
         }
+        let committed: BTreeSet<_> = plan.offsets.keys().map(|(_, id, _)| id).collect();
+        let new_topics = topics
+            .values()
+            .filter(|it| committed.contains(&it.id) && !plan.target_ids.contains_key(&it.id));
+        offsets::check_readable(target, new_topics.map(|it| &it.name).collect::<Vec<_>>()).await?;
         offsets::check_rejected(
             &offsets::commit(target, &plan.offsets, ImportMode::Validate).await?,
         )?;

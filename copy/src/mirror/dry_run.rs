@@ -2,6 +2,7 @@
 //! obstacles.
 
 use super::engine::{Mirror, TargetView};
+use super::hidden::Hidden;
 use super::losses::Account;
 use super::queues::{CopiedTopics, plan_queues};
 use super::readiness::{self, DiskSpace};
@@ -34,9 +35,10 @@ pub struct MirrorDryRun {
 pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<MirrorDryRun, Error> {
     let start = Instant::now();
     let committed = mirror.source.offsets().await?;
-    let topics = mirror.initial_poll().await?.topics;
+    let view = mirror.initial_poll().await?;
     let target = mirror.poll_target(start).await?;
-    let mut failures = Vec::new();
+    let mut failures = Vec::from_iter(mirror.check_hidden(Hidden::of(&view, &committed)).err());
+    let topics = view.topics;
     match plan_cluster_state(mirror, &target, &ClusterWideState::default()).await {
         Ok((plan, _)) => mirror.reporter.plan(&plan.lines)?,
         Err(failure) if failure.kind == ErrorKind::InvalidInput => return Err(failure),
@@ -140,7 +142,14 @@ async fn plan_offsets(
             .plan(&[format!("~ the offsets of {}", pluralize(groups.len(), "group"))])?;
     }
     let rejected = offsets::commit(target, &commits, ImportMode::Validate).await?;
-    Ok(rejected.chunks(1).filter_map(|group| check_rejected(group).err()).collect())
+    let mut failures: Vec<_> =
+        rejected.chunks(1).filter_map(|group| check_rejected(group).err()).collect();
+    let committed: BTreeSet<_> = commits.keys().map(|(_, id, _)| id).collect();
+    let new_topics =
+        plans.iter().filter(|it| it.existing.is_none() && committed.contains(&it.source.id));
+    let new_topics: Vec<_> = new_topics.map(|plan| &plan.source.name).collect();
+    failures.extend(offsets::check_readable(target, new_topics).await.err());
+    Ok(failures)
 }
 
 fn source_ends(plan: &TopicPlan) -> Vec<u64> {

@@ -1,6 +1,7 @@
 //! The state that the tasks of a mirror share, and the steps that are common to continuous
 //! mirroring and `--once`.
 
+use super::hidden::Hidden;
 use super::progress::Progress;
 use super::schemas::SchemaBarrier;
 use super::source::{Source, SourceLog, SourceView};
@@ -190,6 +191,11 @@ impl<'a> Mirror<'a> {
         }
         self.reporter.plan(&warnings)?;
         Ok(inventory)
+    }
+
+    /// Fails if the mirror should copy the whole cluster, but cannot see all of it.
+    pub(super) fn check_hidden(&self, hidden: Hidden) -> Result<(), Error> {
+        if self.options.is_whole_cluster { hidden.check(self.source) } else { Ok(()) }
     }
 
     /// Returns a view of the target from a poll that started at or after `since`. Concurrent

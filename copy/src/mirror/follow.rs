@@ -8,6 +8,8 @@
 use super::backlog::follow_backlogs;
 use super::display::show_progress;
 use super::engine::{Mirror, TargetView};
+use super::hidden::Hidden;
+use super::losses::Account;
 use super::offsets::OffsetFollower;
 use super::queues::QueueFollower;
 use super::source::SourceLog;
@@ -60,12 +62,9 @@ pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Error> {
     // Errors at startup are fatal, because they usually mean wrong arguments. Later errors are
     // reported and retried.
     let topics = mirror.initial_poll().await?.topics;
-    plan_cluster_state(
-        mirror,
-        &*mirror.poll_target(Instant::now()).await?,
-        &ClusterWideState::default(),
-    )
-    .await?;
+    let target = mirror.poll_target(Instant::now()).await?;
+    Box::pin(check_promoted(mirror, &topics, &target)).await?;
+    plan_cluster_state(mirror, &target, &ClusterWideState::default()).await?;
     tokio::select! {
         () = follow_topics(mirror, topics) => {}
         never = follow_offsets(mirror) => match never {},
@@ -77,6 +76,25 @@ pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Error> {
     }
     mirror.reporter.note("all topics are promoted; stopping the mirror");
     Ok(())
+}
+
+/// Fails if the mirror would end at once although the source has new records, as in a second
+/// failover without `--adopt`.
+async fn check_promoted(
+    mirror: &Mirror<'_>,
+    topics: &[InventoryTopic],
+    target: &TargetView,
+) -> Result<(), Error> {
+    let is_left_alone = |topic: &InventoryTopic| {
+        target.topics.get(&topic.name).is_some_and(is_promoted)
+            && !mirror.options.session.adopt.iter().any(|name| name.as_str() == topic.name)
+    };
+    if !topics.iter().all(is_left_alone) {
+        return Ok(());
+    }
+    let mut account = Account::new(mirror.source, mirror.session.target());
+    account.check_promoted(&topics.iter().map(|topic| topic.name.as_str()).collect()).await?;
+    account.settle(mirror.reporter)
 }
 
 fn source_interval(mirror: &Mirror<'_>, interval: Duration) -> Duration {
@@ -129,6 +147,9 @@ async fn follow_topics(mirror: &Mirror<'_>, first: Vec<InventoryTopic>) {
         pace(start, source_interval(mirror, SOURCE_POLL_INTERVAL)).await;
         let start = Instant::now();
         let polled = report(mirror, "the source", mirror.poll_source().await);
+        if let Some(view) = &polled {
+            report(mirror, "topics and queues", mirror.check_hidden(Hidden::in_view(view)));
+        }
         Some((polled.map(|inventory| inventory.topics), start))
     });
     let mut polls = Box::pin(stream::iter([Some(first)]).chain(later));
@@ -190,7 +211,7 @@ async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTop
                 let is_kept = has_copied && existing.is_some_and(|topic| !is_promoted(topic));
                 let deleted = Error::new(
                     ErrorKind::Conflict,
-                    "it was deleted in the source; the copy is kept",
+                    "it was deleted in the source, or is hidden from this user; the copy is kept",
                 );
                 return if is_kept { Err(deleted) } else { Ok(false) };
             };
@@ -345,6 +366,8 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
                     .reporter
                     .warn(&format!("skipped {groups}: this user lacks the describe permission"));
             }
+            let groups = Hidden { groups: hidden, ..Hidden::default() };
+            report(mirror, "groups", mirror.check_hidden(groups));
             let (_, committed) =
                 match target.take().filter(|(read_at, _)| read_at.elapsed() < TARGET_OFFSETS_TTL) {
                     Some(cached) => target.insert(cached),

@@ -1,5 +1,6 @@
 //! The account of what a move from Kafka does not carry over. The dry run, the promotion and the
-//! verification all fail on a loss, unless the user has accepted its kind.
+//! verification all fail on a loss, unless the user has accepted its kind. The check of promoted
+//! topics also applies to an Ottla source.
 
 use super::failures::combine_failures;
 use super::revocations;
@@ -238,15 +239,16 @@ impl<'a> Account<'a> {
         Ok(())
     }
 
-    /// Finds the promoted topics among `names` to which a client has written in Kafka since.
+    /// Finds the promoted topics among `names` to which a client has written in the source since.
     pub(super) async fn check_promoted(&mut self, names: &BTreeSet<&str>) -> Result<(), Error> {
         let copies = self.target.inventory().await?.topics;
         let copies: BTreeMap<&String, _> = copies.iter().map(|copy| (&copy.name, copy)).collect();
+        let source = if self.source.kafka().is_some() { "Kafka" } else { "the source" };
         for topic in self.source.poll(&|name| names.contains(name)).await?.topics {
             let Some(copy) = copies.get(&topic.name) else { continue };
             if Box::pin(self.has_grown(topic, copy)).await? {
                 self.add(LossKind::Records, format!(
-                    "topic {0} has received records in Kafka since its promotion; unless clients have written to \
+                    "topic {0} has received records in {source} since its promotion; unless clients have written to \
                      it here, mirror it again with --adopt {0}",
                     copy.name
                 ));

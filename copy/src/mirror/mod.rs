@@ -31,6 +31,7 @@ mod dry_run;
 mod engine;
 mod failures;
 mod follow;
+mod hidden;
 mod losses;
 mod offsets;
 mod once;

@@ -3,6 +3,7 @@
 use super::display::show_progress;
 use super::engine::Mirror;
 use super::failures::combine_failures;
+use super::hidden::Hidden;
 use super::offsets::{cuts, describe_waiting, start_offsets};
 use super::progress::Totals;
 use super::queues::copy_queues;
@@ -34,7 +35,9 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
     // end of a copy.
     let start = Instant::now();
     let committed = mirror.source.offsets().await?;
-    let topics = mirror.initial_poll().await?.topics;
+    let view = mirror.initial_poll().await?;
+    let hidden = Hidden::of(&view, &committed);
+    let topics = view.topics;
     let target = mirror.poll_target(start).await?;
     let (state_plan, _) = plan_cluster_state(mirror, &target, &ClusterWideState::default()).await?;
     mirror.reporter.plan(&state_plan.lines)?;
@@ -51,6 +54,7 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
 
     failures.extend(Box::pin(copy_offsets(mirror, committed, &topics)).await.err());
     failures.extend(Box::pin(copy_queues(mirror)).await.unwrap_or_else(|failure| vec![failure]));
+    failures.extend(mirror.check_hidden(hidden).err());
     mirror.progress().offsets_synced = start;
     combine_failures(failures)?;
     Ok(mirror.progress().totals())

@@ -3,6 +3,7 @@
 use super::activity::missing_topic_failure;
 use super::cutover::{Cutover, LaterOffsets, POLL_INTERVAL, QUIET_PERIOD};
 use super::engine::{Mode, Options};
+use super::hidden::Hidden;
 use super::losses::Account;
 use super::run::{Outcome, run};
 use super::source::{Cluster, Source};
@@ -101,6 +102,43 @@ impl<'a> Promotion<'a> {
         self.views.iter().any(awaits_cutover)
     }
 
+    /// Makes the checks of an Ottla source that do not depend on whether a mirror is running.
+    pub async fn check_source(&self, source: &Source) -> Result<(), Error> {
+        let Some(cluster) = source.ottla() else { return Ok(()) };
+        let (failed_over, pending): (Vec<_>, Vec<_>) =
+            self.views.iter().partition(|view| has_failed_over(view));
+        // Another copy of the same source would pass every check, however far behind it is.
+        for view in &pending {
+            if let Some(id) = view.source_cluster_id.filter(|id| *id != cluster.cluster_id()) {
+                let message = format!(
+                    "topic {} is a copy from cluster {id}, but --from names cluster {}",
+                    view.topic,
+                    cluster.cluster_id()
+                );
+                return Err(Error::new(ErrorKind::Conflict, message).hint(format!(
+                    "name its source, or select other topics with --topics; {FORCE_HINT}"
+                )));
+            }
+        }
+        let from_source =
+            failed_over.iter().filter(|view| view.source_cluster_id == Some(cluster.cluster_id()));
+        let mut account = Account::new(source, self.target);
+        account.check_promoted(&from_source.map(|view| view.topic.as_str()).collect()).await?;
+        account.settle(self.reporter)?;
+        if pending.is_empty() {
+            return Ok(());
+        }
+        // Only hidden groups are known to read visible topics. The rest may belong to others.
+        let hidden = Hidden::of(&source.poll(&|_| false).await?, &source.offsets().await?);
+        if self.options.topics.is_none() {
+            Hidden { groups: hidden.groups, ..Hidden::default() }.check(source)?;
+        }
+        if let Err(incomplete) = hidden.check(source) {
+            self.reporter.warn(&incomplete.message);
+        }
+        Ok(())
+    }
+
     /// Completes the copies, and checks that the source is idle.
     ///
     /// `on_copied` gets the outcome of a copy from Ottla, which stands even if the check then
@@ -178,19 +216,6 @@ impl<'a> Promotion<'a> {
         on_copied: impl FnOnce(Outcome) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let pending = self.views.iter().filter(|view| !has_failed_over(view));
-        // Another copy of the same source would pass every check, however far behind it is.
-        for view in pending.clone() {
-            if let Some(id) = view.source_cluster_id.filter(|id| *id != cluster.cluster_id()) {
-                let message = format!(
-                    "topic {} is a copy from cluster {id}, but --from names cluster {}",
-                    view.topic,
-                    cluster.cluster_id()
-                );
-                return Err(Error::new(ErrorKind::Conflict, message).hint(format!(
-                    "name its source, or select other topics with --topics; {FORCE_HINT}"
-                )));
-            }
-        }
         let names: BTreeSet<&str> = pending.map(|view| view.topic.as_str()).collect();
         let before = high_watermarks(cluster, &names).await?;
         if let Some(missing) = names.iter().find(|name| !before.contains_key(**name)) {

@@ -4,7 +4,7 @@
 use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use super::source::parse_topic_name;
 use crate::error::{Error, ErrorKind};
-use client::{Call, Commit, PartitionId, TopicPartition};
+use client::{Call, Commit, PartitionId, TopicName, TopicPartition};
 use futures::{StreamExt, TryStreamExt, stream};
 use planted::planted;
 use protocol::api::{
@@ -127,6 +127,19 @@ pub(crate) async fn commit(
         rejected.extend(target.retry(|| target.client().import_offsets(&import)).await?.refused);
     }
     Ok(rejected)
+}
+
+/// Fails if the user may not read one of these topics, which a commit requires. The validation of a
+/// commit can check that only for topics that exist.
+pub(crate) async fn check_readable(
+    target: &RemoteCluster,
+    topics: impl IntoIterator<Item = &TopicName>,
+) -> Result<(), Error> {
+    let checks = stream::iter(topics).map(|topic| async move {
+        let call = Call::get(format!("/v1/topics/{topic}/partitions/0/records?offset=latest"));
+        target.denial(&call).await?.map_or(Ok(()), Err)
+    });
+    checks.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
 }
 
 async fn commit_by_group(

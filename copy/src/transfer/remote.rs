@@ -182,6 +182,16 @@ impl RemoteCluster {
         }
     }
 
+    /// Makes a read to test a permission, and returns the error if the cluster denies it. A cluster
+    /// checks permissions before it looks for the resource, so that need not exist.
+    pub(crate) async fn denial(&self, call: &Call) -> Result<Option<Error>, Error> {
+        match self.retry(|| self.client().call(call)).await {
+            Ok(_) | Err(client::Error::Refused { status: 400 | 404, .. }) => Ok(None),
+            Err(error @ client::Error::Refused { status: 403, .. }) => Ok(Some(error.into())),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Describes all topics that the user may describe.
     pub(crate) async fn inventory(&self) -> Result<Inventory, Error> {
         let inventory = match self.retry(|| self.client.inventory()).await {

@@ -65,6 +65,6 @@ pub(crate) fn has_schemas(topic: &InventoryTopic, source: Uuid, end: u64) -> boo
 /// Returns the reason why records are not copied.
 pub(crate) fn describe_missing() -> String {
     format!(
-        "records name schemas that the target lacks; copy topic {TOPIC} too, or pass --without-schemas"
+        "records name schemas that the target lacks; copy topic {TOPIC} too, or copy them with --without-schemas"
     )
 }

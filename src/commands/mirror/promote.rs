@@ -12,7 +12,7 @@ use crate::cli::stop::stop_copy;
 use clap::{Args, ValueEnum};
 use client::Client;
 use copy::mirror::{FORCE_HINT, LaterOffsets, Promotion, PromotionOptions};
-use copy::{ErrorKind, RemoteCluster, TopicPattern};
+use copy::{ErrorKind, RemoteCluster, Reporter as _, TopicPattern};
 use std::path::PathBuf;
 
 /// Flags of `ottla mirror promote`.
@@ -79,21 +79,33 @@ pub(super) async fn run(
     let reporter = OutputReporter::new(output);
     let mut promotion = Promotion::begin(client, &target, &options, &reporter).await?;
     let summary = loop {
-        let from = args.from.as_ref().filter(|_| promotion.needs_source());
-        if let Some(from) = from {
-            let source =
-                connect_source(from, args.from_config.as_deref(), &target, &reporter).await;
-            let source = source.map_err(|failure| {
-                if failure.exit == Exit::Unavailable { failure.hint(FORCE_HINT) } else { failure }
-            })?;
-            let print = |outcome| reporter.write(|output| outcome::print(&outcome, output));
-            promotion
-                .catch_up(&args.scope.apply(source), stop_copy(ErrorKind::Interrupted), print)
-                .await?;
+        let from = args.from.as_deref();
+        let needs_source = promotion.needs_source();
+        if let Some(from) = from.filter(|from| needs_source || !is_kafka(from)) {
+            match connect_source(from, args.from_config.as_deref(), &target, &reporter).await {
+                Ok(source) => {
+                    let source = args.scope.apply(source);
+                    Box::pin(promotion.check_source(&source)).await?;
+                    if needs_source {
+                        let print =
+                            |outcome| reporter.write(|output| outcome::print(&outcome, output));
+                        let stop = stop_copy(ErrorKind::Interrupted);
+                        promotion.catch_up(&source, stop, print).await?;
+                    }
+                }
+                // The source may be reachable only for the running mirror.
+                Err(failure) if !needs_source => {
+                    reporter.warn(&format!("--from is not checked: {}", failure.message));
+                }
+                Err(failure) if failure.exit == Exit::Unavailable => {
+                    return Err(failure.hint(FORCE_HINT));
+                }
+                Err(failure) => return Err(failure),
+            }
         }
         match promotion.finish().await {
             // A mirror that has ended can count as running until its session expires.
-            Err(error) if args.from.is_some() && from.is_none() => {
+            Err(error) if from.is_some() && !needs_source => {
                 promotion = Promotion::begin(client, &target, &options, &reporter).await?;
                 if !promotion.needs_source() {
                     return Err(error.into());

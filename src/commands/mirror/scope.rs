@@ -13,7 +13,7 @@ pub(super) struct ScopeArgs {
     /// Leave out the groups whose entire name matches
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse, requires = "from")]
     exclude_groups: Option<TopicPattern>,
-    /// Continue although data of these kinds is not migrated from Kafka
+    /// Continue although data of these kinds is not copied
     #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "from")]
     accept_loss: Vec<AcceptedLoss>,
     /// The --certificate-names of this cluster, which rename the certificate users in Kafka's ACLs
@@ -25,7 +25,7 @@ pub(super) struct ScopeArgs {
 /// The values of `--accept-loss`.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum AcceptedLoss {
-    /// Records that only Kafka has
+    /// Records that only the source has
     Records,
     /// Group offsets that are hidden or out of range
     Offsets,

@@ -7,7 +7,7 @@ use crate::security::access_control::node::{Node, PASSWORD};
 use crate::security::secured::client;
 use futures::{StreamExt, stream};
 use serde_json::{Value, json};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// Returns a command that connects to `node` with the credentials in this file. Contexts are stored
@@ -100,6 +100,125 @@ async fn a_backup_that_cannot_see_everything_fails_and_prunes_nothing() {
     let import = json!({"offsets": [{"group": "g", "topic_id": id, "partition": 0, "offset": 2}]});
     let imported: Value = node.send(&user, "PUT /v1/offsets", import).await.json().await.unwrap();
     assert_eq!(imported["refused"][0]["error_code"], 40301, "{imported}");
+}
+
+/// Creates the user `copier` with all permissions, and returns the file with its credentials.
+async fn add_copier(node: &Node, dir: &Path) -> PathBuf {
+    node.add_user("copier").await;
+    let resources = [("topic", "*"), ("group", "*"), ("cluster", "kafka-cluster")];
+    add_acls(node, &resources.map(|(kind, name)| allow_acl("copier", "all", kind, name))).await;
+    let credentials = dir.join("copier.password");
+    std::fs::write(&credentials, format!("copier:{PASSWORD}")).unwrap();
+    credentials
+}
+
+/// Adds or removes a denial for the user `copier`.
+async fn change_denial(node: &Node, change: &str, operation: &str, resource: &str, name: &str) {
+    let mut acl = allow_acl("copier", operation, resource, name);
+    acl["permission"] = json!("deny");
+    node.send_as_admin("POST /v1/acls", json!({change: [acl]})).await;
+}
+
+/// Starts a node with the topics `t` and `u`, and with the group `g` and the queue `q` on `t`.
+async fn start_source() -> Node {
+    let node = Node::start(&[]).await;
+    node.produce_as_admin("one").await;
+    node.run("topic create u").await;
+    let commit = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 1}]});
+    node.send_as_admin("PUT /v1/groups/g/offsets", commit).await;
+    node.run("queue create q -t t").await;
+    node
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_selected_topics_fails_if_it_loses_sight_of_something() {
+    let node = start_source().await;
+    let (dir, location) = backup_dir();
+    let credentials = add_copier(&node, dir.path()).await;
+    let run = async |line: &str| {
+        CommandOutput::capture(command_as(&node, &credentials, dir.path(), line)).await
+    };
+    let create = format!("backup create {location} --topics t|u --keep 1");
+    let complete = run(&create).await.result["snapshot"].take();
+    for (resource, name, omitted, noun) in [
+        ("topic", "u", "topic \"u\"", "1 topic"),
+        ("group", "g", "group \"g\"", "1 consumer group"),
+        ("group", "q", "queue \"q\"", "1 queue"),
+    ] {
+        change_denial(&node, "add", "all", resource, name).await;
+        let output = run(&create).await;
+        let error: Value = serde_json::from_str(output.stderr.lines().last().unwrap()).unwrap();
+        assert!(
+            output.code == 1 && error["error"]["message"].as_str().unwrap().contains(omitted),
+            "{output:?}"
+        );
+        assert_eq!(node.run(&format!("backup verify {location}")).await["snapshot"], complete);
+        let export = run("cluster export --offsets").await;
+        assert!(export.stderr.contains(&format!("the export omits {noun}")), "{export:?}");
+        change_denial(&node, "remove", "all", resource, name).await;
+    }
+    for deletion in ["topic delete u --yes", "group delete g --yes", "queue delete q --yes"] {
+        node.run(deletion).await;
+    }
+    let output = run(&create).await;
+    assert_eq!((output.code, &output.result["removed"][0]), (0, &complete), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_changes_nothing_if_it_may_not_commit_in_a_new_topic() {
+    let node = start_source().await;
+    let (dir, location) = backup_dir();
+    let credentials = add_copier(&node, dir.path()).await;
+    node.run("queue delete q --yes").await;
+    node.run(&format!("backup create {location}")).await;
+    node.run("topic delete t --yes").await;
+    change_denial(&node, "add", "read", "topic", "t").await;
+    let restore =
+        command_as(&node, &credentials, dir.path(), &format!("backup restore {location}"));
+    let output = CommandOutput::capture(restore).await;
+    assert!(output.code == 1 && output.stderr.contains("not allowed: read on topic"), "{output:?}");
+    assert!(!node.try_run("topic describe t").await.status.success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_that_cannot_see_everything_fails_and_is_not_promoted() {
+    let (source, target) = tokio::join!(start_source(), Node::start(&[]));
+    let (home, _) = backup_dir();
+    let credentials = add_copier(&source, home.path()).await;
+    let add_context = command_as(&source, &credentials, home.path(), "context add source");
+    assert_eq!(CommandOutput::capture(add_context).await.code, 0);
+    let admin = target.security_dir.join("admin.password");
+    let command = |line: &str| command_as(&target, &admin, home.path(), line);
+    let assert_refused = async |line: &str, hidden: &str| {
+        let output = CommandOutput::capture(command(line)).await;
+        let cause = format!("the copy lacks 1 {hidden} that");
+        assert!(output.code == 5 && output.stderr.contains(&cause), "{line}: {output:?}");
+    };
+    for (resource, name, hidden) in
+        [("group", "q", "queue"), ("topic", "u", "topic"), ("group", "g", "consumer group")]
+    {
+        change_denial(&source, "add", "all", resource, name).await;
+        assert_refused("mirror --from source --dry-run", hidden).await;
+        assert_refused("mirror --from source --once", hidden).await;
+        as_admin(&target, home.path(), "mirror --from source --once --topics t").await;
+        change_denial(&source, "remove", "all", resource, name).await;
+    }
+
+    change_denial(&source, "add", "all", "group", "g").await;
+    assert_refused("mirror promote --from source", "consumer group").await;
+    let mut mirror = command("mirror --from source");
+    let mirror = BackgroundCommand(mirror.stdout(Stdio::null()).spawn().unwrap());
+    eventually("the status shows the hidden group", async || {
+        let status = target.send_as_admin("GET /v1/mirrors", Value::Null).await;
+        let is_failing = |view: &Value| {
+            view["state"] == "failing" && view["error"].to_string().contains("1 consumer group")
+        };
+        status["topics"].as_array()?.iter().all(is_failing).then_some(())
+    })
+    .await;
+    assert_refused("mirror promote --timeout 1s", "consumer group").await;
+    assert_eq!(mirror.terminate().await, Some(0));
+    as_admin(&target, home.path(), "mirror promote --from source --accept-loss offsets").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -137,6 +137,26 @@ async fn a_failback_before_the_promotion_leaves_the_source_writable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_second_failover_is_refused_until_the_topics_are_adopted() {
+    let (first, second) = source_and_target(1).await;
+    let promote = |from: &Site| format!("mirror promote --from {}", from.address());
+    for (from, to) in [(&first, &second), (&second, &first)] {
+        to.run_ok(&from.mirror_command("--once")).await;
+        to.run_ok(&promote(from)).await;
+        to.produce("t", 0, "k=new").await;
+        // Repeating either step is harmless while the source stays idle.
+        to.run_ok(&promote(from)).await;
+        to.run_ok(&from.mirror_command("")).await;
+    }
+    for line in [first.mirror_command(""), promote(&first)] {
+        second.run_failing(&line, 5, "mirror it again with --adopt t").await;
+    }
+    second.run_ok(&first.mirror_command("--once --adopt t")).await;
+    second.run_ok(&promote(&first)).await;
+    assert_copied(&first, &second, "t").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lost_source_needs_a_forced_promotion() {
     let (mut source, target) = source_and_target(1).await;
     let mut mirror = target.spawn(&source.mirror_command(""));
