@@ -129,8 +129,13 @@ impl World {
         self.stop_copier().await;
         self.note("cut over");
         let target = self.migrated.as_ref().unwrap();
+        // The target's retention may remove unread records before the source's does, which counts as
+        // a loss. The model checks below that nothing else is missing.
+        let expires = self.has(Feature::RetentionByTime) || self.has(Feature::RetentionBySize);
+        let losses = if expires { "--accept-loss records" } else { "" };
         // The queue may still write dead letters, or follow retention.
-        let promote = self.source.migration_command("promote --later-offsets rewind --repeat-jobs");
+        let promote = format!("promote --later-offsets rewind --repeat-jobs {losses}");
+        let promote = self.source.migration_command(&promote);
         agree("the cutover", async || {
             let output = target.run(&promote).await;
             assert!(output.code == 0 || output.stderr.contains("still in use"), "{output:?}");
@@ -138,8 +143,8 @@ impl World {
         })
         .await;
         let topics = TOPICS.join("|");
-        let verified =
-            target.run(&self.source.migration_command(&format!("verify --topics {topics}"))).await;
+        let verify = self.source.migration_command(&format!("verify --topics {topics} {losses}"));
+        let verified = target.run(&verify).await;
         assert_eq!(verified.code, 0, "{verified:?}");
         self.check_copy(target, Rewrite::Migration, None).await;
         for (at, log) in &self.model.logs {
