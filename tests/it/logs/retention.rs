@@ -1,9 +1,12 @@
 //! Retention with real processes: records beyond the time or size limit are deleted on every
 //! replica, and their disk space is freed.
 
+use crate::harness::cli::stdout_at;
 use crate::harness::{Cluster, Options, eventually, on_engines};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// The minimum segment size, so that a few records fill a segment.
 const SEGMENT_BYTES: u64 = 65_536;
@@ -272,4 +275,32 @@ async fn a_follower_restarted_after_trims_has_the_same_log_start_offset(engine: 
     let node = (0..3).find(|node| cluster.is_running(*node)).unwrap();
     let actual = cluster.read_all(node, "restarted", 0).await;
     assert!(actual == settled, "from {} instead of {}", actual[0].0, settled[0].0);
+}
+
+/// The broker cannot tell whether the time has passed or its clock is ahead.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_broker_expires_nothing_until_it_has_read_another_clock() {
+    const RETENTION: Duration = Duration::from_secs(3);
+    let mut cluster = start_for_retention("segment").await;
+    let create =
+        format!("topic create t --replication-factor 1 -c retention.ms={}", RETENTION.as_millis());
+    stdout_at(&cluster.nodes[0].http, &Vec::from_iter(create.split(' '))).await;
+    let leader = cluster.leader("t", 0).await;
+    let began = Instant::now();
+    write_bytes(&cluster, "t", 1).await;
+    (0..3).for_each(|node| cluster.kill(node));
+    let is_unexpired = began.elapsed() < RETENTION;
+
+    sleep(RETENTION).await;
+    cluster.start_node(leader);
+    eventually("the node runs", async || cluster.get(leader, "/openapi.json").await).await;
+    sleep(RETENTION).await;
+    let data = cluster.nodes[leader].data.to_str().unwrap();
+    let dump = ["log", "dump", "--data", data, "--log", "t-0", "--format", "json"];
+    let log: Value =
+        serde_json::from_str(&stdout_at(&cluster.nodes[leader].http, &dump).await).unwrap();
+    assert!(!is_unexpired || log["log_start"] == 0, "{log}");
+
+    cluster.start_node((leader + 1) % 3);
+    wait_for_log_range(&cluster, "t", "the records expire", |start, end| start == end).await;
 }

@@ -87,7 +87,8 @@ impl Access {
 
     /// Uses the cluster's time, so that one clock that jumps ahead removes no valid token.
     fn has_expired(&self, token: &Token) -> bool {
-        !token.is_valid_at(self.cluster.now_ms().div_euclid(1000))
+        self.cluster.has_compared_clocks()
+            && !token.is_valid_at(self.cluster.now_ms().div_euclid(1000))
     }
 
     async fn set_tokens(

@@ -1,7 +1,8 @@
 //! Protection against clock skew between brokers. Retention runs on the partition leader, so a
 //! leader whose clock is days ahead would delete all records on every replica. Time-based deletion
 //! therefore uses the median of the brokers' clocks. A broker whose clock is behind the median uses
-//! its own, because the records that it timestamped are younger than they appear.
+//! its own, because the records that it timestamped are younger than they appear. A broker that has
+//! read no other clock since its start deletes nothing by time.
 
 use super::Cluster;
 use parking_lot::Mutex;
@@ -78,6 +79,14 @@ impl Cluster {
     pub(crate) fn now_ms(&self) -> i64 {
         let local_ms = self.replicas.now_ms();
         deletion_time(&self.liveness.clocks.readings(self.router.id(), local_ms), local_ms)
+    }
+
+    /// Returns whether [`Self::now_ms`] is protected against a skew of this broker's clock, as far
+    /// as it can be. A broker can win an election before its first poll of the others has returned.
+    pub(crate) fn has_compared_clocks(&self) -> bool {
+        let is_alone = || self.image().brokers().all(|broker| broker.id == self.router.id());
+        let has_reading = !self.liveness.clocks.0.lock().is_empty();
+        has_reading || is_alone()
     }
 
     /// Returns a description of each clock that differs from the median by more than the tolerance.

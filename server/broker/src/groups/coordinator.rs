@@ -485,6 +485,7 @@ impl ConsumerGroups {
     /// Proposes the commands that are due, and returns when to check again.
     async fn tick(&self, coordinator: &Coordinator, term: u64, topics: &Topics) -> Option<Instant> {
         let now = Instant::now();
+        let may_expire = self.cluster.has_compared_clocks();
         let moment = Moment { now: now.into_std(), ms: self.cluster.now_ms() };
         let retention = RetentionPolicy {
             offsets: self.live.current().offset_retention,
@@ -500,7 +501,7 @@ impl ConsumerGroups {
             // Classic members that are still joining would lose the offsets that they are about to
             // fetch.
             !matches!(command, Command::Abandon { group, .. } | Command::ExpireOffsets { group, .. }
-                if coordinator.classics.is_rebalancing(term, group))
+                if !may_expire || coordinator.classics.is_rebalancing(term, group))
         });
         let group = coordinator.group.id();
         let target = Target { group, name: self.router.name_of(group), candidates: Vec::new() };
@@ -530,7 +531,7 @@ impl ConsumerGroups {
                 all_succeeded = false;
             }
         }
-        let retry = (!all_succeeded).then(|| Instant::now() + RETRY_BACKOFF);
+        let retry = (!all_succeeded || !may_expire).then(|| Instant::now() + RETRY_BACKOFF);
         let classics = context.tick_classics(term).await;
         due.next.map(Instant::from_std).into_iter().chain(retry).chain(classics).min()
     }

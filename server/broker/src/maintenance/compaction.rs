@@ -114,6 +114,9 @@ impl Compactor {
                     () = &mut pause => break,
                 }
             }
+            if !self.cluster.has_compared_clocks() {
+                continue;
+            }
             let image = self.router.image();
             let mut replicas = self.compacted_replicas(&image);
             append_times = self.sample_append_times(&mut replicas, append_times).await;

@@ -78,6 +78,8 @@ impl RetentionEnforcer {
         retention: Retention,
         has_queue: bool,
     ) -> io::Result<Option<Offset>> {
+        let ms = retention.ms.filter(|_| self.cluster.has_compared_clocks());
+        let retention = Retention { ms, ..retention };
         let has_limit = retention.ms.is_some() || retention.bytes.is_some();
         if !has_limit || !matches!(group.role(), Role::Leading { .. }) {
             return Ok(None);

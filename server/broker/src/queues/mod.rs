@@ -145,7 +145,7 @@ impl Queues {
         };
         let image = self.router.image();
         let queue = image.queue(name)?;
-        let (topic_name, partition, topic, _) =
+        let (topic_name, partition, topic, placement) =
             image.group(group).ok_or_else(NotServed::no_leader)?;
         let cursor = queue.cursor(topic.id, partition.0).ok_or_else(|| {
             Error::new(
@@ -156,6 +156,10 @@ impl Queues {
         if let Some(leader) = leaders.get(&(group, cursor.id)).filter(|it| it.term == term) {
             leader.refresh(&image, queue, topic);
             return Ok(Arc::clone(leader));
+        }
+        // A skewed clock would deliver scheduled jobs early. An elected leader soon reads another.
+        if placement.replicas.len() > 1 && !self.cluster.has_compared_clocks() {
+            return Err(NotServed::no_leader());
         }
         let started = self.replicas.replicated(group).and_then(|state| {
             QueueLeader::new(

@@ -243,6 +243,7 @@ impl Transactions {
         term: u64,
         expiration: Duration,
     ) -> Vec<Action> {
+        let may_expire = self.cluster.has_compared_clocks();
         let now_ms = self.cluster.now_ms();
         let idle_before_ms =
             now_ms.saturating_sub(i64::try_from(expiration.as_millis()).unwrap_or(i64::MAX));
@@ -252,7 +253,7 @@ impl Transactions {
             if !leadership.finished.is_empty() {
                 actions.push(Action::Complete);
             }
-            if state.oldest_idle_ms().is_some_and(|oldest| oldest < idle_before_ms) {
+            if may_expire && state.oldest_idle_ms().is_some_and(|oldest| oldest < idle_before_ms) {
                 actions.push(Action::Expire { idle_before_ms });
             }
             actions
