@@ -171,12 +171,18 @@ impl Plan<'_> {
 impl ClusterLimits {
     /// Checks each setting of a topic and, if all are valid, the rules between them.
     fn check_settings(self, values: &BTreeMap<String, String>) -> Vec<Result<(), String>> {
-        let each = values.iter().map(|(name, value)| settings::check([(name, Some(value))]));
-        let mut results: Vec<_> = each.filter(Result::is_err).collect();
-        if results.is_empty() {
-            results.push(check_together(values, self.feature_level));
-        }
-        results.into_iter().map(|result| result.map_err(|error| error.message)).collect()
+        let check = |values: &BTreeMap<String, String>| {
+            check_together(values, self.feature_level).map_err(|error| error.message)
+        };
+        // A valid value may require other settings, so it cannot be checked alone. The others
+        // include the settings of Kafka that Ottla ignores.
+        let others = values
+            .clone()
+            .into_iter()
+            .filter(|(name, value)| settings::check([(name, Some(value))]).is_err());
+        let each = others.map(|setting| check(&BTreeMap::from([setting])));
+        let errors: Vec<_> = each.filter(Result::is_err).collect();
+        if errors.is_empty() { vec![check(values)] } else { errors }
     }
 
     fn check_factor(self, factor: u32) -> Result<(), String> {
