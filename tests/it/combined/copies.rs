@@ -129,8 +129,8 @@ impl World {
         self.stop_copier().await;
         self.note("cut over");
         let target = self.migrated.as_ref().unwrap();
-        // The target's retention may remove unread records before the source's does, which counts as
-        // a loss. The model checks below that nothing else is missing.
+        // The target's retention may remove unread records before the source's does, which counts
+        // as a loss. The model checks below that nothing else is missing.
         let expires = self.has(Feature::RetentionByTime) || self.has(Feature::RetentionBySize);
         let losses = if expires { "--accept-loss records" } else { "" };
         // The queue may still write dead letters, or follow retention.
