@@ -284,7 +284,7 @@ async fn a_restarted_broker_expires_nothing_until_it_has_read_another_clock() {
     let mut cluster = start_for_retention("segment").await;
     let create =
         format!("topic create t --replication-factor 1 -c retention.ms={}", RETENTION.as_millis());
-    stdout_at(&cluster.nodes[0].http, &Vec::from_iter(create.split(' '))).await;
+    stdout_at(&cluster.nodes[0].http, &create.split(' ').collect::<Vec<_>>()).await;
     let leader = cluster.leader("t", 0).await;
     let began = Instant::now();
     write_bytes(&cluster, "t", 1).await;
