@@ -59,12 +59,13 @@ async fn an_outage_and_a_lost_object_are_reported_until_they_are_resolved() {
     site.run_ok("topic create t -c remote.storage.enable=true -c local.retention.ms=1 -c segment.bytes=65536").await;
     assert_eq!(list_offset(&site, -5).await, Ok(-1));
     let status = fill(&site).await;
-    site.produce("t", 0, "k=local").await;
     let local_start = status["local_start_offset"].as_i64().unwrap();
     for (timestamp, offset) in [(-2, 0), (-4, local_start), (-5, local_start - 1)] {
         assert_eq!(list_offset(&site, timestamp).await, Ok(offset), "{timestamp}");
     }
     assert_eq!(status["remote_bytes"], site.metric(0, "ottla_topic_tier_remote_bytes").await);
+    // This record comes after those checks, because it is soon uploaded too.
+    site.produce("t", 0, "k=local").await;
     assert!(stdout_at(site.address(), &["topic", "describe", "t"]).await.contains("UPLOAD-LAG"));
 
     let discard = "topic discard t --partition 0 --offset 0";
