@@ -5,13 +5,16 @@ use server_core::config::{Config, KafkaListener};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket, lookup_host};
 
 /// The range searched for free ports. It is above the privileged and well-known ports, and below
 /// the ephemeral ports, where an outgoing connection could take a port before its node binds it.
 const FREE_PORTS: std::ops::Range<u16> = 10_240..32_768;
 /// The number of ports to try before asking the operating system for any port.
 const FREE_PORT_TRIES: usize = 100;
+/// The maximum number of connections that wait to be accepted. Beyond it, the kernel drops
+/// handshakes and clients time out, so Tokio's default of 128 is too low for a burst.
+const LISTEN_BACKLOG: u32 = 4096;
 
 /// Reserves a free port on 127.0.0.1 for a node that will be started and possibly restarted. The
 /// port is normally outside the ephemeral range, so no outgoing connection takes it while the node
@@ -52,10 +55,25 @@ impl Endpoints {
 }
 
 async fn bind(listener_name: &str, address: &str) -> io::Result<Endpoint> {
-    let bound = TcpListener::bind(address).await.map_err(|error| {
+    let bound = listen(address).await.map_err(|error| {
         io::Error::new(error.kind(), format!("{listener_name} cannot listen on {address}: {error}"))
     });
     bound.map(Endpoint::from)
+}
+
+/// Listens on the first of the resolved addresses that can be bound.
+async fn listen(address: &str) -> io::Result<TcpListener> {
+    let listen_on = |address: SocketAddr| {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(LISTEN_BACKLOG)
+    };
+    let mut result = Err(io::Error::new(io::ErrorKind::InvalidInput, "the name has no address"));
+    for resolved in lookup_host(address).await? {
+        result = result.or_else(|_earlier| listen_on(resolved));
+    }
+    result
 }
 
 /// A bound Kafka listener.

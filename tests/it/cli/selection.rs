@@ -126,3 +126,21 @@ fn consume_reads_more_partitions_than_a_broker_allows_requests() {
     assert_eq!(sorted_lines(&demo, "consume wide -g all -o earliest --no-follow"), lines);
     assert_eq!(demo.stdout_of(&words("consume wide -g all -o earliest --no-follow")), "");
 }
+
+/// `consume` opens a connection for each partition of a wide topic.
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_connections_waits_for_a_busy_broker() {
+    use crate::harness::{Cluster, Options};
+
+    let cluster = Cluster::start(Options::with_nodes(1)).await;
+    let kernel_max = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+    let count = kernel_max.trim().parse::<usize>().unwrap().min(200);
+    cluster.pause(0).await;
+    let address = cluster.nodes[0].http.parse().unwrap();
+    let timeout = std::time::Duration::from_secs(30);
+    let connect = |_| std::net::TcpStream::connect_timeout(&address, timeout);
+    let connections: Result<Vec<_>, _> = (0..count).map(connect).collect();
+    cluster.resume(0);
+    assert_eq!(connections.unwrap().len(), count);
+}
