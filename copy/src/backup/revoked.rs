@@ -1,5 +1,5 @@
-//! Finds what a backup of selected topics lacks because its user has lost a permission. Such a user
-//! may never see the whole cluster, so only the last backup shows what belongs to the selection.
+//! Detects topics, groups and queues that a `--topics` backup omits after an ACL was revoked. The
+//! user may be restricted to part of the cluster, so the last complete backup is the baseline.
 
 use super::snapshot::Snapshot;
 use crate::error::{Error, ErrorKind};

@@ -91,7 +91,7 @@ impl Declaration {
         Ok(declaration)
     }
 
-    /// Describes what [`Declaration::read`] leaves out because the user may not describe it.
+    /// Summarizes the resources that [`Declaration::read`] omits for lack of `Describe` permission.
     pub async fn hidden(client: &Client, with_offsets: bool) -> Result<Vec<String>, Error> {
         let remote = RemoteCluster::connect(client).await?;
         let inventory = remote.inventory().await?;

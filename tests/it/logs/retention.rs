@@ -277,7 +277,7 @@ async fn a_follower_restarted_after_trims_has_the_same_log_start_offset(engine: 
     assert!(actual == settled, "from {} instead of {}", actual[0].0, settled[0].0);
 }
 
-/// The broker cannot tell whether the time has passed or its clock is ahead.
+/// Without a peer's clock, the broker cannot distinguish elapsed time from clock skew.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_broker_expires_nothing_until_it_has_read_another_clock() {
     const RETENTION: Duration = Duration::from_secs(3);
