@@ -8,6 +8,7 @@
 //! broker settings, ACLs, quotas, settings of topics and topics of queues. All changes are
 //! validated before the first one is made.
 
+mod acls;
 mod file;
 mod queues;
 mod validate;
@@ -127,6 +128,14 @@ pub(crate) async fn apply(
         (replica_reduction_prompt(&differences, &current), args.dry_run)
     {
         output.confirm(args.sure.yes, &question).await?;
+    }
+    if args.prune
+        && let Some(user) = acls::locked_out_caller(&current, &desired, client).await?
+    {
+        output.warn(format!(
+            "the file does not let {user} alter the cluster, so only another user can undo this change"
+        ));
+        output.confirm(args.sure.yes || args.dry_run, "Remove your own ACLs?").await?;
     }
     for difference in &differences {
         if let ApplyStep::Configure(topic, changes) = &difference.step

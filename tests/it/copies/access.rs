@@ -44,6 +44,35 @@ async fn add_acls(node: &Node, acls: &[Value]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn apply_warns_before_it_prunes_the_right_of_its_caller() {
+    let node = Node::start(&[]).await;
+    let (dir, _) = backup_dir();
+    node.add_user("deploy").await;
+    let credentials = dir.path().join("deploy.password");
+    std::fs::write(&credentials, format!("deploy:{PASSWORD}")).unwrap();
+    let own = [
+        allow_acl("deploy", "all", "cluster", "kafka-cluster"),
+        allow_acl("deploy", "all", "topic", "*"),
+    ];
+    add_acls(&node, &own).await;
+    add_acls(&node, &[allow_acl("other", "read", "topic", "t")]).await;
+    let prune = async |kept: &[Value], flags: &str| {
+        let file = dir.path().join("cluster.json");
+        std::fs::write(&file, json!({"topics": {}, "access_rules": kept}).to_string()).unwrap();
+        let line = format!("cluster apply --prune {flags} {}", file.display());
+        let mut command = command_as(&node, &credentials, dir.path(), &line);
+        let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
+        let listed = node.send_as_admin("GET /v1/acls", Value::Null).await;
+        let is_warned = String::from_utf8_lossy(&output.stderr).contains("does not let deploy");
+        (output.status.success(), is_warned, listed["rules"].as_array().unwrap().len())
+    };
+
+    assert_eq!(prune(&own, "").await, (true, false, 2));
+    assert_eq!(prune(&own[1..], "--dry-run").await, (true, true, 2));
+    assert_eq!(prune(&own[1..], "").await, (true, true, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_cannot_see_everything_fails_and_prunes_nothing() {
     let node = Node::start(&[]).await;
     let (dir, location) = backup_dir();
