@@ -360,7 +360,10 @@ fn classify_error(error: ErrorCode) -> Failure {
             Failure::JoinAnew(reason)
         }
         ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_INSTANCE_ID => Failure::Gone(reason),
-        ErrorCode::REQUEST_TIMED_OUT | ErrorCode::UNKNOWN_SERVER_ERROR => Failure::Info(reason),
+        // As in Kafka, `COORDINATOR_NOT_AVAILABLE` also reports a write whose outcome is unknown.
+        ErrorCode::REQUEST_TIMED_OUT
+        | ErrorCode::COORDINATOR_NOT_AVAILABLE
+        | ErrorCode::UNKNOWN_SERVER_ERROR => Failure::Info(reason),
         _ => Failure::Fail(reason),
     }
 }
@@ -414,9 +417,10 @@ mod tests {
     }
 
     #[test]
-    fn timeout_is_indeterminate_and_other_group_errors_are_definite() {
+    fn stalls_are_indeterminate_and_other_group_errors_are_definite() {
         assert!(matches!(classify_error(ErrorCode::REQUEST_TIMED_OUT), Failure::Info(_)));
-        assert!(matches!(classify_error(ErrorCode::COORDINATOR_NOT_AVAILABLE), Failure::Fail(_)));
+        assert!(matches!(classify_error(ErrorCode::COORDINATOR_NOT_AVAILABLE), Failure::Info(_)));
+        assert!(matches!(classify_error(ErrorCode::NOT_COORDINATOR), Failure::Fail(_)));
         assert!(matches!(classify_error(ErrorCode::ILLEGAL_GENERATION), Failure::JoinAnew(_)));
         assert!(matches!(classify_error(ErrorCode::UNKNOWN_MEMBER_ID), Failure::Gone(_)));
     }
