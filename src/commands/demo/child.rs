@@ -59,6 +59,7 @@ impl Child {
         let log = plan::log_path(data, node.id);
         let log = OpenOptions::new().create(true).append(true).open(log).map_err(to_failure)?;
         let security_dir = plan::security_dir(data).join(format!("node-{}", node.id));
+        let secret = plan::secret_path(data);
         let mut command = Command::new(std::env::current_exe().map_err(to_failure)?);
         command
             .arg("server")
@@ -73,6 +74,7 @@ impl Child {
             .args(engine.map(|engine| format!("--engine={engine}")))
             .args(tier_location.map(|location| format!("--tier-location={location}")))
             .args(security_dir.exists().then(|| format!("--secure={}", security_dir.display())))
+            .args(secret.exists().then(|| format!("--cluster-secret-file={}", secret.display())))
             .env_remove("OTTLA_SECURE")
             .env_remove("OTTLA_ALLOW_PLAINTEXT")
             .env_remove("OTTLA_CONFIG")

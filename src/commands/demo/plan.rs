@@ -78,6 +78,12 @@ pub(crate) fn security_dir(data: &Path) -> PathBuf {
     data.join("security")
 }
 
+/// Returns the path of the cluster secret of a temporary cluster. A demo has none, and uses the
+/// default secret so that other nodes can join it.
+pub(crate) fn secret_path(data: &Path) -> PathBuf {
+    data.join("temporary.secret")
+}
+
 /// Returns the path of a node's log file. It is outside the data directory, which belongs to the
 /// node alone.
 pub(crate) fn log_path(data: &Path, id: u64) -> PathBuf {

@@ -3,17 +3,18 @@
 
 use super::child::Child;
 use super::delay::DelayProxy;
-use super::plan::{NodePlan, Plan, Ports};
+use super::plan::{NodePlan, Plan, Ports, secret_path};
 use super::{admin_client, init_security, wait_until_ready};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use client::Client;
 use rustix::process::{Pid, Signal, kill_process};
-use std::io;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
+use uuid::Uuid;
 
 /// How long the cluster may take to become healthy, even on a slow machine. The wait ends early if
 /// a node exits.
@@ -78,8 +79,13 @@ impl TemporaryCluster {
         let proxies = start_proxies(&mut plan, round_trip).await.map_err(|error| {
             Failure::new(Exit::Failed, format!("the delay proxies cannot be started: {error}"))
         })?;
-        if auth_mode == ClusterAuthMode::Secured {
-            init_security(&plan, data.path())?;
+        match auth_mode {
+            ClusterAuthMode::Secured => init_security(&plan, data.path())?,
+            // The default secret would stay in the home directory, which may not be writable.
+            ClusterAuthMode::Unsecured => {
+                let secret = Uuid::new_v4().to_string();
+                fs::write(secret_path(data.path()), secret).map_err(to_failure)?;
+            }
         }
         let client = admin_client(&plan, data.path(), timeout)?;
         let engine = engine.unwrap_or_else(|| DEFAULT_ENGINE.to_owned());

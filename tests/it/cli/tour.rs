@@ -8,11 +8,12 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
-/// Returns the tour command and the temporary directory that it uses for its data.
+/// Returns the tour command and the temporary directory that it uses for its data and as its home.
 fn tour() -> (Command, TempDir) {
     let temp_dir = tempfile::tempdir().unwrap();
     let mut command = ottla();
     command.arg("tour").env("TMPDIR", temp_dir.path()).env_remove("OTTLA_FORMAT");
+    command.env("HOME", temp_dir.path()).env_remove("OTTLA_CLUSTER_SECRET_FILE");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     (command, temp_dir)
 }
