@@ -35,7 +35,7 @@ fn is_locked_out(name: &str, current: &Declaration, desired: &Declaration) -> bo
 fn allows_alter(rule: &AccessRule, name: &str, roles: &[String]) -> bool {
     let is_own = match rule.principal.split_once(':') {
         Some(("User", user)) => user == name || user == "*",
-        Some(("Role", role)) => roles.iter().any(|own| own == role),
+        Some(("Role", granted)) => roles.iter().any(|own| own == granted),
         _ => false,
     };
     is_own
