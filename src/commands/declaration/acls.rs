@@ -4,7 +4,7 @@ use crate::cli::failure::Failure;
 use client::{AccessRule, Client};
 use copy::declaration::Declaration;
 
-/// Returns the caller's name if it manages ACLs by a right that `desired` does not grant.
+/// Returns the caller's name if `desired` removes its last ACL that allows `Alter` on the cluster.
 pub(super) async fn locked_out_caller(
     current: &Declaration,
     desired: &Declaration,

@@ -78,8 +78,8 @@ pub(crate) fn security_dir(data: &Path) -> PathBuf {
     data.join("security")
 }
 
-/// Returns the path of the cluster secret of a temporary cluster. A demo has none, and uses the
-/// default secret so that other nodes can join it.
+/// Returns the path of a temporary cluster's secret. `ottla demo` does not create this file: it
+/// uses the default secret, so that other nodes can join it.
 pub(crate) fn secret_path(data: &Path) -> PathBuf {
     data.join("temporary.secret")
 }
