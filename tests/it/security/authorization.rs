@@ -495,6 +495,7 @@ async fn denials_are_audited_and_no_secret_is_written_anywhere() {
     for part in ["open files", "ottla_ready", "\"events\"", "repair-after-ms", "__audit"] {
         assert!(bundle.contains(part), "{part} is not in {bundle}");
     }
+    assert!(!node.cluster.log_text(0).contains("not audit lines"));
     for text in [audit, metrics, bundle, rejected.text().await.unwrap(), node.cluster.log_text(0)] {
         for secret in [
             PASSWORD,

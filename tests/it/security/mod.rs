@@ -1,6 +1,7 @@
 //! Tests of TLS, authentication and authorization.
 
 pub mod access_control;
+pub mod audit_topic;
 pub mod authorization;
 pub mod certificates;
 pub mod files;

@@ -3,13 +3,14 @@
 //! in time are dropped and counted.
 
 use crate::cluster::{Cluster, NewTopic};
-use crate::replicas::{AppendOptions, Idempotence, NewRecord, Replicas};
+use crate::replicas::{AppendOptions, Fetch, Idempotence, NewRecord, Replicas};
 use jiff::Timestamp;
-use protocol::TopicName;
 use protocol::batch::Compression;
+use protocol::{PartitionId, TopicName};
 use raft::Acks;
 use serde::Serialize;
-use server_core::error::Error;
+use server_core::error::{Error, ErrorKind};
+use server_core::partition::{FetchFrom, Freshness};
 use server_core::security::UserName;
 use server_core::security::terminal::escape_json;
 use server_core::tasks::{Tasks, blocking};
@@ -39,6 +40,8 @@ const ACTION_BYTES_MAX: usize = 1024;
 const TOPIC_BYTES_MAX: u64 = 1 << 30;
 /// The timeout for writing lines to the audit topic.
 const TOPIC_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The largest batch, once decompressed, that is searched for an application's records.
+const SAMPLE_BYTES_MAX: usize = 4 << 20;
 
 /// The outcome of an audited request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -138,6 +141,7 @@ impl AuditLog {
 async fn run_sink(sink: Sink, mut receiver: mpsc::Receiver<Line>, dropped: Arc<AtomicU64>) {
     let mut lines = Vec::new();
     let mut is_error_logged = false;
+    let mut is_sampled = false;
     while receiver.recv_many(&mut lines, QUEUE_MAX).await > 0 {
         let count = lines.iter().map(|line| line.left_out + 1).sum();
         let written = sink.write(std::mem::take(&mut lines)).await;
@@ -148,6 +152,17 @@ async fn run_sink(sink: Sink, mut receiver: mpsc::Receiver<Line>, dropped: Arc<A
             }
         }
         is_error_logged = written.is_err();
+        if let (Sink::Topic(name, replicas, _), Ok(()), false) = (&sink, &written, is_sampled) {
+            // Only a warning, because several systems may share an audit topic on purpose.
+            let sampled = Box::pin(starts_with_other_records(name, replicas)).await;
+            is_sampled = sampled.is_ok();
+            if matches!(sampled, Ok(true)) {
+                tracing::warn!(
+                    "the audit topic {name} has records that are not audit lines. If an \
+                     application uses it, give --audit-topic another name"
+                );
+            }
+        }
     }
 }
 
@@ -185,6 +200,11 @@ async fn produce(
         };
         cluster.create_topic(topic, deadline).await?;
     }
+    if cluster.metadata().topic(name).is_ok_and(|topic| topic.settings.cleaning().is_some()) {
+        let message = "it is compacted, which would keep only the last line of each user. Set its \
+                       cleanup.policy to delete, or give --audit-topic another name";
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
+    }
     let mut append = replicas.append(name.clone(), None, Compression::None, Idempotence::None)?;
     for line in lines {
         let value = line.to_json().into_bytes();
@@ -198,6 +218,27 @@ async fn produce(
     let sent =
         append.send(AppendOptions { acks: Acks::Quorum, expected_end: None, deadline }).await?;
     sent.records(Acks::Quorum).try_for_each(|record| record.offset.map(drop).map_err(Error::clone))
+}
+
+/// Returns whether the oldest batch of the topic's first partition has anything but audit lines.
+async fn starts_with_other_records(name: &TopicName, replicas: &Replicas) -> Result<bool, Error> {
+    let fetch = Fetch {
+        topic: name.clone(),
+        partition: PartitionId(0),
+        from: FetchFrom::Earliest,
+        bytes_max: 1,
+        bytes_min: 0,
+        wait: Duration::ZERO,
+        freshness: Freshness::Linearizable,
+    };
+    let is_line = |value: &[u8]| {
+        serde_json::from_slice::<serde_json::Value>(value)
+            .is_ok_and(|line| line["interface"].is_string() && line["outcome"].is_string())
+    };
+    let batches = replicas.fetch(fetch).await?.batches;
+    let mut records =
+        batches.iter().flat_map(|batch| batch.records(SAMPLE_BYTES_MAX).unwrap_or_default());
+    Ok(records.any(|record| !record.value.as_deref().is_some_and(is_line)))
 }
 
 fn write_file(path: &Path, lines: &[Line]) -> io::Result<()> {
