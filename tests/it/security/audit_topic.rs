@@ -7,7 +7,8 @@ use serde_json::json;
 /// Starts a node whose audit topic is `orders`, which has one record and the given cleanup policy.
 async fn audit_to_orders(cleanup_policy: &str) -> Cluster {
     let (mut cluster, path) = start_secured(1).await;
-    cluster.create_topic("orders", 1, json!({"cleanup.policy": cleanup_policy})).await;
+    let settings = json!({"partitions": 1, "config": {"cleanup.policy": cleanup_policy}});
+    cluster.http(0).create_topic("orders", settings).await;
     cluster.produce_until_accepted(0, "orders", &[json!({"key": "admin", "value": "book"})]).await;
     cluster.terminate(0).await;
     start_secured_node(&mut cluster, 0, &path, &["--audit-topic=orders"]);
