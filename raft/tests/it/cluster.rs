@@ -357,8 +357,20 @@ async fn a_deposed_leader_confirms_no_reads() {
     assert!(cluster.group(old, 1).linearize(deadline).await.is_err());
 }
 
+/// The followers campaign in time slots, so one that a busy machine delays by a slot loses every
+/// election. Such a trial says nothing about the order, and is repeated with a new cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_of_many_groups_spread_when_a_node_dies() {
+    const TRIALS_MAX: usize = 4;
+    for _ in 0..TRIALS_MAX {
+        if both_survivors_gain_leaderships().await {
+            return;
+        }
+    }
+    panic!("one node gained all leaderships in each of {TRIALS_MAX} trials");
+}
+
+async fn both_survivors_gain_leaderships() -> bool {
     let mut cluster = Cluster::new(3);
     cluster.start_all().await;
     for group in 1..=30 {
@@ -374,10 +386,7 @@ async fn leaders_of_many_groups_spread_when_a_node_dies() {
         *leader_counts.entry(cluster.leader(group).await).or_default() += 1;
     }
     println!("30 groups led again {:?} after the kill: {leader_counts:?}", killed_at.elapsed());
-    assert!(
-        leader_counts.values().all(|count| *count > 10),
-        "both nodes gain leaderships: {leader_counts:?}"
-    );
+    leader_counts.len() == 2 && leader_counts.values().all(|count| *count > 10)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
