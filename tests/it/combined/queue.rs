@@ -174,6 +174,8 @@ impl World {
     pub async fn drain_copied_queue(&self, target: &Site, is_complete: bool) {
         let mut model = self.model.clone();
         let mut receipts = json!([]);
+        let copied = target.get(&format!("/v1/queues/{QUEUE}/progress")).await;
+        let original = self.source.get(&format!("/v1/queues/{QUEUE}/progress")).await;
         agree("the workers of a copy finish every job", async || {
             loop {
                 let request = json!({ "max": 1000, "ack": receipts });
@@ -186,7 +188,7 @@ impl World {
                     let at = model.locate(record);
                     let write = model.log(at).identify(at, record);
                     let is_unfinished = matches!(write.job, Job::Ready | Job::Locked { .. });
-                    assert!(is_unfinished && write.is_due(), "a copy delivers {write:?} of {at:?}");
+                    assert!(is_unfinished && write.is_due(), "a copy delivers {write:?} of {at:?} in {response}\ncopy: {copied}\nsource: {original}");
                     assert_eq!(
                         record["delivery_count"],
                         write.deliveries + 1,
