@@ -22,7 +22,7 @@
 //! | otherwise | is kept |
 
 use super::queue_progress::{ProgressCopy, ProgressKey, SourceProgress, Statuses};
-use super::queues::{SourceQueue, all_statuses, describe_all};
+use super::queues::{SourceQueue, describe_with_statuses};
 use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::error::{Error, ErrorKind};
 use crate::text::{first_names, pluralize};
@@ -123,8 +123,7 @@ impl QueuePlanner {
             ));
             return Ok(plan);
         }
-        let existing = describe_all(target, selected).await?;
-        let statuses = all_statuses(target, existing.keys().cloned().collect()).await?;
+        let (existing, statuses) = describe_with_statuses(target, selected).await?;
         let has_new = existing.len() < queues.len();
         let groups =
             if has_new { target.retry(|| target.client().groups()).await? } else { Vec::new() };
@@ -243,6 +242,10 @@ impl QueuePlanner {
         let mut rewinds = false;
         if let Some(row) = row {
             let Some(status) = status else {
+                let ProgressKey { queue, topic, .. } = &key;
+                plan.notes.insert(format!(
+                    "! queue {queue} gets only its start offsets in partitions of {topic} whose progress is unavailable"
+                ));
                 plan.is_incomplete = true;
                 return false;
             };

@@ -9,7 +9,7 @@ use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::error::Error;
 use client::Backoff;
 use futures::{StreamExt, TryStreamExt, stream};
-use protocol::api::QueueView;
+use protocol::api::{QueuePartitionView, QueueView};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -53,9 +53,8 @@ impl ClusterQueues {
         // A view names its topics, so the ids tell whether its offsets belong to a topic that was
         // recreated.
         let earlier_ids = topic_ids(remote).await?;
-        let views =
-            describe_all(remote, listed.into_iter().map(|queue| queue.name).collect()).await?;
-        let statuses = all_statuses(remote, views.keys().cloned().collect()).await?;
+        let names = listed.into_iter().map(|queue| queue.name).collect();
+        let (views, statuses) = describe_with_statuses(remote, names).await?;
         let mut topic_ids = topic_ids(remote).await?;
         topic_ids.retain(|name, id| earlier_ids.get(name) == Some(&*id));
         Ok(Self { views, topic_ids, statuses })
@@ -73,16 +72,7 @@ impl ClusterQueues {
 
     /// Returns the progress that the cluster with this id can export.
     pub(crate) fn progress(&self, cluster_id: Uuid) -> BTreeMap<ProgressKey, SourceProgress> {
-        let rows = self
-            .views
-            .iter()
-            .flat_map(|(queue, view)| view.partitions.iter().map(move |row| (queue, row)));
-        let progress = rows.filter_map(|(queue, row)| {
-            let key = ProgressKey {
-                queue: queue.clone(),
-                topic: row.topic.clone(),
-                partition: row.partition,
-            };
+        let progress = rows(&self.views).filter_map(|(key, row)| {
             let progress = SourceProgress {
                 cluster_id,
                 topic_id: *self.topic_ids.get(&row.topic)?,
@@ -93,6 +83,13 @@ impl ClusterQueues {
             Some((key, progress))
         });
         progress.collect()
+    }
+
+    /// Returns the partitions that have a start offset, but whose progress is unknown.
+    pub(crate) fn without_progress(&self) -> impl Iterator<Item = ProgressKey> {
+        rows(&self.views).map(|(key, _)| key).filter(|key| {
+            self.topic_ids.contains_key(&key.topic) && !self.statuses.contains_key(key)
+        })
     }
 
     /// Removes the queues that read a topic for which `is_excluded` holds.
@@ -126,7 +123,43 @@ impl ClusterQueues {
     }
 }
 
-pub(crate) async fn all_statuses(
+fn rows(
+    views: &BTreeMap<String, QueueView>,
+) -> impl Iterator<Item = (ProgressKey, &QueuePartitionView)> {
+    views.iter().flat_map(|(queue, view)| {
+        view.partitions.iter().map(move |row| {
+            let key = ProgressKey {
+                queue: queue.clone(),
+                topic: row.topic.clone(),
+                partition: row.partition,
+            };
+            (key, row)
+        })
+    })
+}
+
+/// Describes those of the named queues that exist, and reads the statuses of their partitions.
+/// Both responses omit a partition without a leader, so it repeats them until they agree.
+pub(crate) async fn describe_with_statuses(
+    remote: &RemoteCluster,
+    names: Vec<String>,
+) -> Result<(BTreeMap<String, QueueView>, Statuses), client::Error> {
+    let mut deadline = None;
+    let mut backoff = Backoff::default();
+    loop {
+        let views = describe_all(remote, names.clone()).await?;
+        let statuses = all_statuses(remote, views.keys().cloned().collect()).await?;
+        if !remote.supports_queue_progress()
+            || rows(&views).all(|(key, _)| statuses.contains_key(&key))
+            || *deadline.get_or_insert_with(|| Instant::now() + LEADER_WAIT) <= Instant::now()
+        {
+            return Ok((views, statuses));
+        }
+        sleep(backoff.next(None)).await;
+    }
+}
+
+async fn all_statuses(
     remote: &RemoteCluster,
     queues: Vec<String>,
 ) -> Result<Statuses, client::Error> {
@@ -179,7 +212,7 @@ async fn describe(
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use protocol::api::{QueueConfig, QueueCounts, QueuePartitionView, QueueSummary};
+    use protocol::api::{ProgressStatus, QueueConfig, QueueCounts, QueueSummary};
 
     /// Returns queue `q` on topic `t`, which has one partition of 100 records.
     pub(in crate::transfer) fn view(start_offset: u64, counts: QueueCounts) -> QueueView {
@@ -218,5 +251,16 @@ pub(super) mod tests {
         assert_eq!(queues.on_topics(&ids("t", 1))["q"].topics["t"], StartOffsets::from([(0, 7)]));
         assert!(queues.on_topics(&ids("t", 2))["q"].topics["t"].is_empty());
         assert!(queues.on_topics(&ids("other", 3)).is_empty());
+    }
+
+    #[test]
+    fn a_partition_without_a_status_is_reported() {
+        let topic_ids = [("t".to_owned(), Uuid::nil())].into();
+        let views = [("q".to_owned(), view(7, QueueCounts::default()))].into();
+        let mut queues = ClusterQueues { views, topic_ids, statuses: Statuses::new() };
+        let key = ProgressKey { queue: "q".to_owned(), topic: "t".to_owned(), partition: 0 };
+        assert!(queues.without_progress().eq([key.clone()]));
+        queues.statuses.insert(key, ProgressStatus::default());
+        assert_eq!(queues.without_progress().count(), 0);
     }
 }

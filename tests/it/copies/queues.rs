@@ -2,8 +2,13 @@
 //! workers is not undone.
 
 use super::site::{Site, backup_dir};
+use crate::harness::cli::run_at;
 use crate::harness::eventually;
+use crate::harness::proxy::Proxy;
 use serde_json::{Value, json};
+use tokio::io::{self, AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
 
 async fn finish(site: &Site, offset: u64) {
     let receipt = site.receive_offset(offset).await;
@@ -50,6 +55,62 @@ async fn a_restored_queue_resumes_at_its_first_unfinished_record() {
     target.run_ok(&format!("queue ack q {receipt}")).await;
     target.run_ok(&rewind).await;
     target.receive_offset(1).await;
+}
+
+/// Forwards a connection. A request for the statuses of `q` sets `held`, and waits for `released`.
+async fn hold_status_request(
+    mut client: TcpStream,
+    mut server: TcpStream,
+    held: CancellationToken,
+    released: CancellationToken,
+) -> io::Result<()> {
+    let (mut client_reader, mut client_writer) = client.split();
+    let (mut server_reader, mut server_writer) = server.split();
+    let requests = async {
+        let mut buf = vec![0; 64 << 10];
+        while let count @ 1.. = client_reader.read(&mut buf).await? {
+            if buf[..count].starts_with(b"GET /v1/queues/q/progress ") {
+                held.cancel();
+                released.cancelled().await;
+            }
+            server_writer.write_all(&buf[..count]).await?;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        end = requests => end,
+        end = io::copy(&mut server_reader, &mut client_writer) => end.map(drop),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_has_the_progress_of_a_partition_that_fails_over_meanwhile() {
+    let (mut source, target) = tokio::join!(Site::start(3, &[]), Site::start(1, &[]));
+    let (_dir, path) = backup_dir();
+    source.create_work_queue().await;
+    source.receive_offset(0).await;
+    finish(&source, 1).await;
+    source.cluster.wait_until_in_sync("t").await;
+    let leader = source.cluster.leader("t", 0).await;
+    let (held, released) = (CancellationToken::new(), CancellationToken::new());
+    let tokens = (held.clone(), released.clone());
+    let forward = move |client, server| {
+        hold_status_request(client, server, tokens.0.clone(), tokens.1.clone())
+    };
+    let proxy = Proxy::start(&source.cluster.nodes[(leader + 1) % 3].http, forward).await;
+    let fail_over = async {
+        eventually("the backup asks for the statuses", async || held.is_cancelled().then_some(()))
+            .await;
+        source.cluster.kill(leader);
+        released.cancel();
+    };
+    let backup = ["backup", "create", &path];
+    let (output, ()) = tokio::join!(run_at(&proxy.address, &backup), fail_over);
+    assert!(output.status.success(), "{output:?}");
+
+    target.run_ok(&format!("backup restore {path}")).await;
+    target.receive_offset(0).await;
+    target.receive_offset(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
