@@ -233,7 +233,7 @@ async fn starts_with_other_records(name: &TopicName, replicas: &Replicas) -> Res
     };
     let is_line = |value: &[u8]| {
         serde_json::from_slice::<serde_json::Value>(value)
-            .is_ok_and(|line| line["interface"].is_string() && line["outcome"].is_string())
+            .is_ok_and(|line| line.get("interface").is_some() && line.get("outcome").is_some())
     };
     let batches = replicas.fetch(fetch).await?.batches;
     let mut records =
