@@ -118,6 +118,27 @@ async fn a_late_worker_gets_the_jobs_of_a_key_in_the_order_of_their_times() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn jobs_behind_a_due_one_count_as_delayed_in_an_ordered_queue() {
+    let (cluster, worker) = start_with_queue(json!({ "order_by_key": true })).await;
+    let start = now_ms() - HOUR;
+    let overdue =
+        json!({ "key": "overdue", "value": "", "timestamp": start, "deliver_at": start + 1 });
+    worker.call("POST topics/t/records", json!({ "records": [overdue] })).await;
+    let later = now_ms() + HOUR;
+    schedule(&worker, &[("a", later), ("b", later), ("c", later)]).await;
+    worker.enqueue(&["plain"]).await;
+    worker.wait_for_counts(json!({ "ready": 2, "delayed": 3 })).await;
+
+    assert_eq!(change(&worker, "cancel", at(&[1])).await[0], "cancelled");
+    assert_eq!(change(&worker, "run", at(&[2])).await[0], "ready");
+    worker.wait_for_counts(json!({ "ready": 3, "delayed": 1 })).await;
+    assert_eq!(change(&worker, "cancel", at(&[0])).await[0], "cancelled");
+    worker.wait_for_counts(json!({ "ready": 2, "delayed": 1 })).await;
+    assert_eq!(each(&worker.receive(2).await, "value"), json!(["b", "plain"]));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn jobs_that_are_due_in_any_order_cost_few_reads() {
     const JOBS: i64 = 4000;
     let (cluster, worker) =

@@ -93,7 +93,9 @@ impl Queues {
         let measure = |leader: Arc<QueueLeader>| async move {
             drop(self.count_expired(&leader).await);
             drop(timeout(SCHEDULE_TIMEOUT, Box::pin(self.update_schedule(&leader))).await);
-            leader.count_backlog().await;
+            let deadline = Instant::now() + SCHEDULE_TIMEOUT;
+            let scheduled = Box::pin(self.count_blocked_schedule(&leader, deadline)).await;
+            leader.count_backlog(scheduled.unwrap_or(0)).await;
             Box::pin(self.read_first_ready(&leader)).await;
         };
         let measured = stream::iter(leaders).for_each_concurrent(COUNTS_IN_FLIGHT_MAX, measure);

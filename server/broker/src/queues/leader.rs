@@ -290,12 +290,12 @@ impl QueueLeader {
     }
 
     /// Counts the unread records, so that the dispatcher's backlog is exact. After a failure, the
-    /// previous count remains.
-    pub(super) async fn count_backlog(&self) {
+    /// previous count remains. `scheduled` of them are known to wait for their delivery time.
+    pub(super) async fn count_backlog(&self, scheduled: u64) {
         let mut unread = self.update(|dispatcher, end| dispatcher.unread(end));
         let Ok(records) = self.count_records(&unread.offsets).await else { return };
         unread.records = records;
-        unread.too_recent = self.count_too_recent(&unread.offsets).await;
+        unread.too_recent = self.count_too_recent(&unread.offsets).await.max(scheduled);
         let log_start = self.replica.watermark().log_start.get();
         // After a trim, the count includes records that have expired.
         if log_start <= unread.offsets.start {

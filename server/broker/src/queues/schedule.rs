@@ -86,6 +86,31 @@ impl Queues {
         Ok(true)
     }
 
+    /// Counts the unread records that are not due yet, as far as the leader would look ahead. An
+    /// ordered queue cannot admit them while a due record has to go first, and taking that record
+    /// without a receiver would make it too late to cancel.
+    pub(super) async fn count_blocked_schedule(
+        &self,
+        leader: &QueueLeader,
+        deadline: Instant,
+    ) -> Result<u64, NotServed> {
+        let window = leader.update(|dispatcher, end| {
+            let unread = dispatcher.unread(end).offsets;
+            let window = unread.start..unread.end.min(unread.start + dispatcher.room());
+            let is_blocked =
+                dispatcher.settings.order_by_key && dispatcher.next_unread(end).is_none();
+            (is_blocked && !window.is_empty()).then_some(window)
+        });
+        let Some(window) = window else { return Ok(0) };
+        let wall_ms = leader.wall_ms();
+        let mut scheduled = 0;
+        self.visit_jobs(leader, vec![window], deadline, |dispatcher, job| {
+            scheduled += u64::from(job.slot.due_ms > wall_ms && dispatcher.is_waiting(job.slot));
+        })
+        .await?;
+        Ok(scheduled)
+    }
+
     /// Reads a chunk that is not for a receiver.
     pub(super) async fn inspect(
         &self,
