@@ -9,7 +9,7 @@ use raft::{
 };
 use raft_testkit::invariants;
 use raft_testkit::workload::{command, records};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -363,14 +363,18 @@ async fn a_deposed_leader_confirms_no_reads() {
 async fn leaders_of_many_groups_spread_when_a_node_dies() {
     const TRIALS_MAX: usize = 4;
     for _ in 0..TRIALS_MAX {
-        if both_survivors_gain_leaderships().await {
+        let (elapsed, leader_counts) = fail_over_thirty_groups().await;
+        println!("30 groups led again {elapsed:?} after the kill: {leader_counts:?}");
+        if leader_counts.len() == 2 && leader_counts.values().all(|count| *count > 10) {
             return;
         }
     }
     panic!("one node gained all leaderships in each of {TRIALS_MAX} trials");
 }
 
-async fn both_survivors_gain_leaderships() -> bool {
+/// Kills one of three nodes. Returns the duration of the failover, and how many groups each
+/// survivor leads.
+async fn fail_over_thirty_groups() -> (Duration, BTreeMap<NodeId, usize>) {
     let mut cluster = Cluster::new(3);
     cluster.start_all().await;
     for group in 1..=30 {
@@ -381,12 +385,11 @@ async fn both_survivors_gain_leaderships() -> bool {
     }
     let killed_at = Instant::now();
     cluster.kill(NodeId(3)).await;
-    let mut leader_counts = std::collections::BTreeMap::<NodeId, usize>::new();
+    let mut leader_counts = BTreeMap::<NodeId, usize>::new();
     for group in 1..=30 {
         *leader_counts.entry(cluster.leader(group).await).or_default() += 1;
     }
-    println!("30 groups led again {:?} after the kill: {leader_counts:?}", killed_at.elapsed());
-    leader_counts.len() == 2 && leader_counts.values().all(|count| *count > 10)
+    (killed_at.elapsed(), leader_counts)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
