@@ -10,7 +10,7 @@ use std::ops::Range;
 pub struct UnreadCount {
     pub offsets: Range<u64>,
     pub records: u64,
-    /// How many of them the queue's delay holds back.
+    /// How many of them the queue's delay or their own delivery time holds back.
     pub too_recent: u64,
     /// The number of records that were admitted before that moment.
     admitted: u64,
