@@ -139,7 +139,8 @@ fn rows(
 }
 
 /// Describes those of the named queues that exist, and reads the statuses of their partitions.
-/// Both responses omit a partition without a leader, so it repeats them until they agree.
+/// Either response may omit a partition without a leader, so the requests are repeated for up to
+/// [`LEADER_WAIT`] until every described partition has a status.
 pub(crate) async fn describe_with_statuses(
     remote: &RemoteCluster,
     names: Vec<String>,

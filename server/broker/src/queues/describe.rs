@@ -94,7 +94,7 @@ impl Queues {
             drop(self.count_expired(&leader).await);
             drop(timeout(SCHEDULE_TIMEOUT, Box::pin(self.update_schedule(&leader))).await);
             let deadline = Instant::now() + SCHEDULE_TIMEOUT;
-            let scheduled = Box::pin(self.count_blocked_schedule(&leader, deadline)).await;
+            let scheduled = Box::pin(self.count_unread_scheduled(&leader, deadline)).await;
             leader.count_backlog(scheduled.unwrap_or(0)).await;
             Box::pin(self.read_first_ready(&leader)).await;
         };

@@ -89,7 +89,7 @@ impl Queues {
     /// Counts the unread records that are not due yet, as far as the leader would look ahead. An
     /// ordered queue cannot admit them while a due record has to go first, and taking that record
     /// without a receiver would make it too late to cancel.
-    pub(super) async fn count_blocked_schedule(
+    pub(super) async fn count_unread_scheduled(
         &self,
         leader: &QueueLeader,
         deadline: Instant,
