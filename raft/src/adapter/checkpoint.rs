@@ -20,6 +20,7 @@ pub(crate) struct Checkpoint {
     pub(crate) log_start: Offset,
     pub(crate) next_offset: Offset,
     /// The serialized state of the state machine.
+    #[serde(with = "serde_bytes")]
     pub(crate) machine: Vec<u8>,
 }
 

@@ -227,7 +227,7 @@ pub(crate) struct ExportProgress {
 
 /// An encoded progress.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Exported(pub(super) Vec<u8>);
+pub(crate) struct Exported(#[serde(with = "serde_bytes")] pub(super) Vec<u8>);
 
 impl Call for ExportProgress {
     type Reply = Exported;
@@ -246,6 +246,7 @@ pub(crate) struct ImportProgress {
     pub(super) source: CopySource,
     /// Whether the work of this cluster's workers may be undone.
     pub(super) rewinds: bool,
+    #[serde(with = "serde_bytes")]
     pub(super) progress: Vec<u8>,
 }
 

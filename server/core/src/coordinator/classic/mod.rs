@@ -20,6 +20,7 @@
 
 mod consumer;
 mod messages;
+mod protocol_bytes;
 mod rebalancer;
 #[cfg(test)]
 mod tests;
@@ -69,8 +70,10 @@ pub struct ClassicMember {
     /// The time allowed for rejoining during a rebalance, in milliseconds.
     pub rebalance_timeout_ms: u32,
     /// The supported protocols in order of preference, each with its metadata for the group leader.
+    #[serde(with = "protocol_bytes")]
     pub protocols: Vec<(String, Vec<u8>)>,
     /// The member's assignment, as the group leader encoded it.
+    #[serde(with = "serde_bytes")]
     pub assignment: Vec<u8>,
 }
 
