@@ -139,6 +139,21 @@ async fn jobs_behind_a_due_one_count_as_delayed_in_an_ordered_queue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn more_jobs_than_can_be_unfinished_count_as_delayed_behind_a_due_one() {
+    let (cluster, worker) = start_with_queue(json!({ "order_by_key": true })).await;
+    let start = now_ms() - HOUR;
+    let overdue =
+        json!({ "key": "overdue", "value": "", "timestamp": start, "deliver_at": start + 1 });
+    worker.call("POST topics/t/records", json!({ "records": [overdue] })).await;
+    let jobs = vec![("later", now_ms() + HOUR); 1000];
+    for _ in 0..21 {
+        schedule(&worker, &jobs).await;
+    }
+    worker.wait_for_counts(json!({ "ready": 1, "delayed": 21_000 })).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn jobs_that_are_due_in_any_order_cost_few_reads() {
     const JOBS: i64 = 4000;
     let (cluster, worker) =

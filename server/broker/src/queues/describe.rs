@@ -95,7 +95,7 @@ impl Queues {
             drop(timeout(SCHEDULE_TIMEOUT, Box::pin(self.update_schedule(&leader))).await);
             let deadline = Instant::now() + SCHEDULE_TIMEOUT;
             let scheduled = Box::pin(self.count_unread_scheduled(&leader, deadline)).await;
-            leader.count_backlog(scheduled.unwrap_or(0)).await;
+            leader.count_backlog(scheduled).await;
             Box::pin(self.read_first_ready(&leader)).await;
         };
         let measured = stream::iter(leaders).for_each_concurrent(COUNTS_IN_FLIGHT_MAX, measure);

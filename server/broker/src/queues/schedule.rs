@@ -9,6 +9,7 @@ use super::leader::QueueLeader;
 use super::reader::Chunk;
 use crate::replicas::ReadPurpose;
 use crate::routing::NotServed;
+use server_core::queue::UNFINISHED_MAX;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -86,29 +87,39 @@ impl Queues {
         Ok(true)
     }
 
-    /// Counts the unread records that are not due yet, as far as the leader would look ahead. An
-    /// ordered queue cannot admit them while a due record has to go first, and taking that record
-    /// without a receiver would make it too late to cancel.
+    /// Counts the unread records that are not due yet. An ordered queue cannot admit them while a
+    /// due record has to go first, and taking that record without a receiver would make it too late
+    /// to cancel.
+    ///
+    /// Like the look-ahead, the count ends at a window without scheduled records, so it does not
+    /// read a whole backlog. After a failed or slow read, the result is a lower bound.
     pub(super) async fn count_unread_scheduled(
         &self,
         leader: &QueueLeader,
         deadline: Instant,
-    ) -> Result<u64, NotServed> {
-        let window = leader.update(|dispatcher, end| {
-            let unread = dispatcher.unread(end).offsets;
-            let window = unread.start..unread.end.min(unread.start + dispatcher.room());
+    ) -> u64 {
+        let unread = leader.update(|dispatcher, end| {
             let is_blocked =
                 dispatcher.settings.order_by_key && dispatcher.next_unread(end).is_none();
-            (is_blocked && !window.is_empty()).then_some(window)
+            is_blocked.then(|| dispatcher.unread(end).offsets)
         });
-        let Some(window) = window else { return Ok(0) };
+        let mut unread = unread.unwrap_or_default();
         let wall_ms = leader.wall_ms();
         let mut scheduled = 0;
-        self.visit_jobs(leader, vec![window], deadline, |dispatcher, job| {
-            scheduled += u64::from(job.slot.due_ms > wall_ms && dispatcher.is_waiting(job.slot));
-        })
-        .await?;
-        Ok(scheduled)
+        while !unread.is_empty() {
+            let window = unread.start..unread.end.min(unread.start + UNFINISHED_MAX);
+            unread.start = window.end;
+            let mut has_jobs = false;
+            let visited = self.visit_jobs(leader, vec![window], deadline, |dispatcher, job| {
+                has_jobs = true;
+                scheduled +=
+                    u64::from(job.slot.due_ms > wall_ms && dispatcher.is_waiting(job.slot));
+            });
+            if visited.await.is_err() || !has_jobs {
+                break;
+            }
+        }
+        scheduled
     }
 
     /// Reads a chunk that is not for a receiver.
