@@ -129,13 +129,11 @@ pub(crate) async fn apply(
     {
         output.confirm(args.sure.yes, &question).await?;
     }
-    if args.prune
-        && let Some(user) = acls::locked_out_caller(&current, &desired, client).await?
-    {
+    if let Some(user) = acls::locked_out_caller(&current, &desired, args.prune, client).await? {
         output.warn(format!(
-            "the file does not let {user} alter the cluster, so only another user can undo this change"
+            "the file does not let {user} alter the cluster from every host that it can now, so another user may have to undo this change"
         ));
-        output.confirm(args.sure.yes || args.dry_run, "Remove your own ACLs?").await?;
+        output.confirm(args.sure.yes || args.dry_run, "Restrict your own access?").await?;
     }
     for difference in &differences {
         if let ApplyStep::Configure(topic, changes) = &difference.step

@@ -1,13 +1,15 @@
-//! Detects a `--prune` that would leave its caller unable to restore the ACLs.
+//! Detects a declaration that would leave its caller unable to restore the ACLs.
 
 use crate::cli::failure::Failure;
 use client::{AccessRule, Client};
 use copy::declaration::Declaration;
+use std::collections::BTreeSet;
 
-/// Returns the caller's name if `desired` removes its last ACL that allows `Alter` on the cluster.
+/// Returns the caller's name if `desired` restricts its permission to change ACLs.
 pub(super) async fn locked_out_caller(
     current: &Declaration,
     desired: &Declaration,
+    prune: bool,
     client: &Client,
 ) -> Result<Option<String>, Failure> {
     if current.access_rules.is_empty() {
@@ -18,28 +20,54 @@ pub(super) async fn locked_out_caller(
         Err(client::Error::Refused { status: 403..=405, .. }) => None,
         inventory => inventory?.user,
     };
-    Ok(caller.filter(|name| is_locked_out(name, current, desired)))
+    Ok(caller.filter(|name| is_locked_out(name, current, desired, prune)))
 }
 
-fn is_locked_out(name: &str, current: &Declaration, desired: &Declaration) -> bool {
-    let may_alter = |state: &Declaration| {
-        // A user that the file omits stays unchanged.
-        let user = state.users.get(name).or(current.users.get(name));
+/// The caller does not know which address the brokers see, so the loss of any host counts.
+fn is_locked_out(name: &str, current: &Declaration, desired: &Declaration, prune: bool) -> bool {
+    let before = Access::of(name, current, &current.access_rules);
+    // A user that the file omits stays unchanged.
+    let users = if desired.users.contains_key(name) { desired } else { current };
+    let kept = current.access_rules.iter().filter(|_| !prune);
+    let after = Access::of(name, users, desired.access_rules.iter().chain(kept));
+    let is_narrower = !after.allowed.contains("*") && !before.allowed.is_subset(&after.allowed);
+    !before.allowed.is_empty() && (is_narrower || !after.denied.is_subset(&before.denied))
+}
+
+/// The hosts from which a user is allowed and denied to alter the cluster.
+#[derive(Default)]
+struct Access<'a> {
+    allowed: BTreeSet<&'a str>,
+    denied: BTreeSet<&'a str>,
+}
+
+impl<'a> Access<'a> {
+    fn of(
+        name: &str,
+        state: &Declaration,
+        rules: impl IntoIterator<Item = &'a AccessRule>,
+    ) -> Self {
+        let mut access = Self::default();
+        let user = state.users.get(name);
+        if user.is_some_and(|user| user.admin) {
+            access.allowed.insert("*");
+            return access;
+        }
         let roles = user.map(|user| user.roles.as_slice()).unwrap_or_default();
-        user.is_some_and(|user| user.admin)
-            || state.access_rules.iter().any(|rule| allows_alter(rule, name, roles))
-    };
-    may_alter(current) && !may_alter(desired)
+        for rule in rules.into_iter().filter(|rule| governs_alter(rule, name, roles)) {
+            let hosts =
+                if rule.permission == "allow" { &mut access.allowed } else { &mut access.denied };
+            hosts.insert(&rule.host);
+        }
+        access
+    }
 }
 
-fn allows_alter(rule: &AccessRule, name: &str, roles: &[String]) -> bool {
+fn governs_alter(rule: &AccessRule, name: &str, roles: &[String]) -> bool {
     let is_own = match rule.principal.split_once(':') {
         Some(("User", user)) => user == name || user == "*",
         Some(("Role", granted)) => roles.iter().any(|own| own == granted),
         _ => false,
     };
-    is_own
-        && rule.permission == "allow"
-        && rule.resource == "cluster"
-        && matches!(rule.operation.as_str(), "alter" | "all")
+    is_own && rule.resource == "cluster" && matches!(rule.operation.as_str(), "alter" | "all")
 }

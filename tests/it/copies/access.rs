@@ -68,6 +68,12 @@ async fn apply_warns_before_it_prunes_the_right_of_its_caller() {
     };
 
     assert_eq!(prune(&own, "").await, (true, false, 2));
+    let mut elsewhere = own.clone();
+    elsewhere[0]["host"] = json!("192.0.2.1");
+    assert_eq!(prune(&elsewhere, "--dry-run").await, (true, true, 2));
+    let mut denial = allow_acl("*", "alter", "cluster", "kafka-cluster");
+    denial["permission"] = json!("deny");
+    assert_eq!(prune(&[&own[..], &[denial]].concat(), "--dry-run").await, (true, true, 2));
     assert_eq!(prune(&own[1..], "--dry-run").await, (true, true, 2));
     assert_eq!(prune(&own[1..], "").await, (true, true, 1));
 }
