@@ -47,13 +47,8 @@ pub(super) async fn export(
     let mut results: Vec<_> =
         exports.buffered(CONCURRENT_REQUESTS_MAX).filter_map(std::future::ready).collect().await;
     if cluster.supports_queue_progress() {
-        for key in queues.without_progress().filter(|key| is_selected(&key.topic)) {
-            let ProgressKey { queue, topic, partition } = key;
-            let message = format!(
-                "the progress of queue {queue:?} in {topic}-{partition}: the partition is unavailable"
-            );
-            results.push(Err(Error::new(ErrorKind::Unavailable, message)));
-        }
+        let missing = queues.without_progress().filter(|key| is_selected(&key.topic));
+        results.extend(missing.map(|key| Err(key.unavailable())));
     }
     results
 }

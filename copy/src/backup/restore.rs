@@ -20,6 +20,7 @@ use crate::transfer::offsets::{self, CommittedPosition, GroupPartitionKey};
 use crate::transfer::partition::PartitionCopy;
 use crate::transfer::plan::{Planner, TopicPlan};
 use crate::transfer::queue_plan::{QueueCopyMode, QueuePlan, QueuePlanner};
+use crate::transfer::queue_progress::ProgressKey;
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::transfer::schemas;
 use crate::transfer::session::{Session, SessionOptions};
@@ -745,7 +746,11 @@ impl<'a> Restore<'a> {
         let queues = self.plan_queues(&plan.offset_topics).await?;
         let new_notes = queues.notes.iter().filter(|note| !plan.lines.contains(note));
         new_notes.filter_map(|note| note.strip_prefix("! ")).for_each(|note| reporter.warn(note));
+        let unavailable = queues.unavailable.first().map(ProgressKey::unavailable);
         combine_failures(queues.apply(None, target).await)?;
+        if let Some(failure) = unavailable {
+            return Err(failure.hint("restore again before the workers start"));
+        }
         let records = records.into_inner();
         let bytes = bytes.into_inner();
         Ok(RestoreSummary {

@@ -3,7 +3,7 @@
 use super::engine::{Mirror, TargetView};
 use super::source::Cluster;
 use super::stale_queues::remove_stale;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::kafka::KafkaCluster;
 use crate::transfer::plan::is_promoted;
 use crate::transfer::queue_plan::{QueueCopyMode, QueuePlan, QueuePlanner, QueueStep};
@@ -85,6 +85,8 @@ async fn plan_from_ottla(
     source.exclude_readers(|topic| target.topics.get(topic).is_some_and(is_promoted));
     let mut progress = source.progress(mirror.source.cluster_id());
     progress.retain(|key, it| copied.get(&key.topic).is_some_and(|(id, _)| *id == it.topic_id));
+    let lacks_progress = mirror.source.ottla().is_some_and(RemoteCluster::supports_queue_progress)
+        && source.without_progress().any(|key| copied.contains_key(&key.topic));
     let source =
         source.on_topics(&copied.iter().map(|(name, (id, _))| (name.clone(), *id)).collect());
     let planner = QueuePlanner {
@@ -94,7 +96,9 @@ async fn plan_from_ottla(
         target_topics: target.topics.keys().cloned().collect(),
         progress,
     };
-    planner.plan(&source, mirror.session.target()).await
+    let mut plan = planner.plan(&source, mirror.session.target()).await?;
+    plan.is_incomplete |= lacks_progress;
+    Ok(plan)
 }
 
 /// Removes what the source no longer has, and plans its queues for the records that are copied so
@@ -127,7 +131,18 @@ fn copied_topics(mirror: &Mirror<'_>) -> CopiedTopics {
 pub(super) async fn copy_queues(mirror: &Mirror<'_>) -> Result<Vec<Error>, Error> {
     let plan = plan_current(mirror).await?.unwrap_or_default();
     mirror.reporter.plan(&plan.lines())?;
-    Ok(plan.apply(mirror.source.ottla(), mirror.session.target()).await)
+    let is_incomplete = plan.is_incomplete;
+    let mut failures = plan.apply(mirror.source.ottla(), mirror.session.target()).await;
+    // A promotion relies on this copy. The cutover from Kafka copies the share groups again.
+    if is_incomplete && mirror.source.ottla().is_some() {
+        let message =
+            "the progress of a queue is not copied, because one of its partitions is unavailable";
+        failures.push(
+            Error::new(ErrorKind::Unavailable, message)
+                .hint("check `ottla cluster health` in both clusters, and repeat the command"),
+        );
+    }
+    Ok(failures)
 }
 
 /// What a running mirror remembers between its rounds.

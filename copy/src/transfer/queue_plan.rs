@@ -76,6 +76,9 @@ pub(crate) struct QueuePlan {
     pub(crate) conflicts: Vec<Error>,
     /// Whether a partition is skipped because its start offset is unknown on either side.
     pub(crate) is_incomplete: bool,
+    /// The partitions that do not get the source's progress because they are unavailable in the
+    /// target.
+    pub(crate) unavailable: Vec<ProgressKey>,
 }
 
 /// The creation of a queue, or all changes to it.
@@ -193,7 +196,10 @@ impl QueuePlanner {
                     (_, Some(_)) if is_whole => PartitionAction::Keep,
                     (None, _) => PartitionAction::KeepUnknown,
                     (Some(start), Some(row)) => self.mode.action(start, end, row),
-                    (Some(_), None) if has_unavailable && !is_added => PartitionAction::KeepUnknown,
+                    (Some(_), None) if has_unavailable && !is_added => {
+                        plan.unavailable.push(key);
+                        PartitionAction::KeepUnknown
+                    }
                     (Some(_), None) if offset == 0 => PartitionAction::Keep,
                     (Some(_), None) => PartitionAction::Reset,
                 };
@@ -247,6 +253,7 @@ impl QueuePlanner {
                     "! queue {queue} gets only its start offsets in partitions of {topic} whose progress is unavailable"
                 ));
                 plan.is_incomplete = true;
+                plan.unavailable.push(key);
                 return false;
             };
             if status.copied_from == Some(source.cluster_id)
@@ -558,5 +565,6 @@ mod tests {
         current.summary.unavailable_partitions = 1;
         planner.plan_queue("q", &source, Some(&current), None, &mut plan).unwrap();
         assert!(plan.steps.is_empty() && plan.is_incomplete);
+        assert_eq!(plan.unavailable.len(), 1);
     }
 }

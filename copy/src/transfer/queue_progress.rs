@@ -2,6 +2,7 @@
 //! records, and their delivery counts. Both clusters need feature level 4.
 
 use super::remote::RemoteCluster;
+use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
 use client::Call;
 use protocol::api::ProgressStatus;
@@ -71,6 +72,15 @@ pub(crate) async fn statuses(
 }
 
 impl ProgressKey {
+    /// Returns the error for a progress that is not copied because its partition has no leader.
+    pub(crate) fn unavailable(&self) -> Error {
+        let Self { queue, topic, partition } = self;
+        let message = format!(
+            "the progress of queue {queue:?} in {topic}-{partition}: the partition is unavailable"
+        );
+        Error::new(ErrorKind::Unavailable, message)
+    }
+
     fn path(&self, query: &str) -> String {
         let Self { queue, topic, partition } = self;
         format!("/v1/queues/{}/progress/{topic}/{partition}?{query}", segment(queue))
@@ -84,9 +94,26 @@ impl ProgressKey {
     ) -> Result<Option<Bytes>, client::Error> {
         let call = Call::get(self.path(&format!("topic_id={topic_id}"))).accept(MEDIA_TYPE);
         match source.retry(|| source.client().call(&call)).await {
-            Err(client::Error::Refused { status: 404, .. }) => Ok(None),
+            // A new leader whose metadata lags also responds with 404.
+            Err(error @ client::Error::Refused { status: 404, .. }) => {
+                if self.exists(source, topic_id).await? { Err(error) } else { Ok(None) }
+            }
             response => Ok(Some(response?.body().clone())),
         }
+    }
+
+    /// Returns whether the queue still reads the topic with this id.
+    async fn exists(&self, source: &RemoteCluster, topic_id: Uuid) -> Result<bool, client::Error> {
+        let queue = source.client().queue(&self.queue);
+        let topics = match source.retry(|| queue.describe()).await {
+            Err(client::Error::Refused { status: 404, .. }) => return Ok(false),
+            view => view?.summary.topics,
+        };
+        if !topics.contains(&self.topic) {
+            return Ok(false);
+        }
+        let topics = source.retry(|| source.client().topics()).await?;
+        Ok(topics.iter().any(|topic| topic.id == topic_id))
     }
 }
 

@@ -54,7 +54,9 @@ impl World {
         self.note(format!("restore until {until:?}"));
         let (target, dir) = self.restored.as_ref().unwrap();
         for topic in TOPICS.into_iter().chain(["dead"]) {
-            target.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
+            let (status, body) =
+                target.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
+            assert!(status.is_success() || status == 404, "deleting {topic}: {body}");
         }
         let flag = until.map(|until| format!("--until {until}")).unwrap_or_default();
         target.run_ok(&format!("backup restore {} {flag}", dir.path().display())).await;

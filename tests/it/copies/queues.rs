@@ -113,6 +113,73 @@ async fn a_backup_has_the_progress_of_a_partition_that_fails_over_meanwhile() {
     target.receive_offset(2).await;
 }
 
+/// Starts a proxy that makes the requests which start with `GET /v1/queues/q` and `suffix` name an
+/// unknown queue, as `q` is to a node whose metadata lags.
+async fn hide_queue(site: &Site, suffix: &'static str) -> Proxy {
+    const PREFIX: &str = "GET /v1/queues/";
+    Proxy::start(site.address(), move |mut client, mut server| async move {
+        let (mut client_reader, mut client_writer) = client.split();
+        let (mut server_reader, mut server_writer) = server.split();
+        let requests = async {
+            let mut buf = vec![0; 64 << 10];
+            while let count @ 1.. = client_reader.read(&mut buf).await? {
+                if buf[..count].starts_with(format!("{PREFIX}q{suffix}").as_bytes()) {
+                    buf[PREFIX.len()] = b'x';
+                }
+                server_writer.write_all(&buf[..count]).await?;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            end = requests => end,
+            end = io::copy(&mut server_reader, &mut client_writer) => end.map(drop),
+        }
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_and_a_restore_fail_if_they_omit_the_progress_of_a_queue() {
+    let (source, target) = Site::pair().await;
+    let (_dir, path) = backup_dir();
+    source.create_work_queue().await;
+    source.run_ok(&format!("backup create {path}")).await;
+    target.run_ok(&format!("backup restore {path}")).await;
+    source.receive_offset(0).await;
+    finish(&source, 1).await;
+
+    for (site, command, hidden) in
+        [(&source, "create", "/progress/"), (&target, "restore", "/progress ")]
+    {
+        let proxy = hide_queue(site, hidden).await;
+        let output = run_at(&proxy.address, &["backup", command, &path]).await;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success(), "{command}: {stderr}");
+        assert!(stderr.contains("the progress of queue \"q\" in t-0"), "{command}: {stderr}");
+        site.run_ok(&format!("backup {command} {path}")).await;
+    }
+    target.receive_offset(0).await;
+    target.receive_offset(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failover_is_refused_while_the_progress_of_a_queue_cannot_be_copied() {
+    let (source, target) = Site::pair().await;
+    source.create_work_queue().await;
+    target.run_ok(&source.mirror_command("--once")).await;
+    source.receive_offset(0).await;
+    finish(&source, 1).await;
+
+    let proxy = hide_queue(&source, "/progress ").await;
+    for command in ["mirror --once", "mirror promote"] {
+        let output = target.run(&format!("{command} --from {}", proxy.address)).await;
+        assert!(output.code != 0 && output.stderr.contains("is not copied"), "{output:?}");
+    }
+    target.run_ok(&format!("mirror promote --from {}", source.address())).await;
+    target.receive_offset(0).await;
+    target.receive_offset(2).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_neither_undoes_work_in_the_target_nor_changes_a_queue_needlessly() {
     let (source, target) = Site::pair().await;
