@@ -434,8 +434,14 @@ public class Client extends Parts {
         specs.put(OffsetSpec.latest(), List.of(10L, -1L));
         specs.put(OffsetSpec.maxTimestamp(), List.of(8L, time + 8000));
         specs.put(OffsetSpec.forTimestamp(time + 1), List.of(1L, time + 1000));
-        specs.put(OffsetSpec.earliestLocal(), List.of(0L, -1L));
-        specs.put(OffsetSpec.latestTiered(), List.of(-1L, -1L));
+        // tests/clients/tiered evicts every record soon after it is written.
+        boolean isTiered = System.getenv("OTTLA_TIER_LOCATION") != null;
+        if (isTiered) {
+            var local = Map.of(partition, OffsetSpec.earliestLocal());
+            Parts.until("the records are evicted", () -> get(admin.listOffsets(local).partitionResult(partition)).offset() == 10);
+        }
+        specs.put(OffsetSpec.earliestLocal(), List.of(isTiered ? 10L : 0L, -1L));
+        specs.put(OffsetSpec.latestTiered(), List.of(isTiered ? 9L : -1L, -1L));
         for (var spec : specs.entrySet()) {
             var info = get(admin.listOffsets(Map.of(partition, spec.getKey())).partitionResult(partition));
             require(spec.getValue().equals(List.of(info.offset(), info.timestamp())),
