@@ -53,8 +53,8 @@ impl<'a> Access<'a> {
             access.allowed.insert("*");
             return access;
         }
-        let roles = user.map(|user| user.roles.as_slice()).unwrap_or_default();
-        for rule in rules.into_iter().filter(|rule| governs_alter(rule, name, roles)) {
+        let granted = user.map(|user| user.roles.as_slice()).unwrap_or_default();
+        for rule in rules.into_iter().filter(|rule| governs_alter(rule, name, granted)) {
             let hosts =
                 if rule.permission == "allow" { &mut access.allowed } else { &mut access.denied };
             hosts.insert(&rule.host);
