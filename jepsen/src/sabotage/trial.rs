@@ -324,16 +324,17 @@ pub const TRIALS: &[Trial] = &[
         ],
         &[Symptom::Anomaly(Name::G1a)],
     ),
-    log(
-        "retry-unknown",
-        &[
-            (1_500, Kind::PauseLeader, 500),
-            (2_000, Kind::KillLeader, 300),
-            (2_500, Kind::PauseLeader, 500),
-            (3_000, Kind::KillLeader, 300),
-        ],
-        &[Symptom::Anomaly(Name::Duplicate)],
-    ),
+    // The leader must fail after it has replicated a forwarded write and before it responds. Without
+    // network delay, that interval is shorter than a millisecond. With one partition, all clients
+    // would be pinned to the leader.
+    Trial {
+        partitions: 2,
+        ..log(
+            "retry-unknown",
+            &[(1_500, Kind::FullWindow, 300); 3],
+            &[Symptom::Anomaly(Name::Duplicate)],
+        )
+    },
     Trial {
         partitions: 1,
         flags: &["--segment-bytes", "65536", "--retention-check-ms", "500"],
@@ -443,11 +444,17 @@ pub const TRIALS: &[Trial] = &[
         &[(1_500, Kind::QuorumLost, 300)],
         &[Symptom::Anomaly(Name::UntoldQuorumLoss)],
     ),
-    log(
-        "shortage-stays",
-        &[(1_500, Kind::Descriptors, 1_500)],
-        &[Symptom::Anomaly(Name::LastingShortage)],
-    ),
+    // A running replica must roll a segment during the shortage. The fault's new replicas do not
+    // show the bug, because reconciliation retries a replica that has never opened.
+    Trial {
+        partitions: 1,
+        flags: &["--segment-bytes", "65536"],
+        ..log(
+            "shortage-stays",
+            &[(1_500, Kind::Descriptors, 6_000)],
+            &[Symptom::Anomaly(Name::LastingShortage)],
+        )
+    },
     transactions("lso-is-hw", &[], UNCOMMITTED),
     transactions("aborts-unlisted", &[], UNCOMMITTED),
     transactions("aborts-lost-on-restart", RESTARTS, UNCOMMITTED),
