@@ -156,7 +156,11 @@ impl BugSearch<'_> {
                 let planted = (VARIABLE.to_owned(), trial.bug.to_owned());
                 (trial.workload, trial.partitions, trial.flags, vec![planted], trial.load)
             }
-            Self::Control(workload, _) => (*workload, 4, no_flags, Vec::new(), LOAD_SECONDS),
+            Self::Control(workload, trials) => {
+                // A shorter run could end while a client stalls on purpose, and prove nothing.
+                let loads = trials.iter().filter(|it| it.workload == *workload).map(|it| it.load);
+                (*workload, 4, no_flags, Vec::new(), loads.max().unwrap_or(LOAD_SECONDS))
+            }
         };
         let schedule = self.schedule(seed);
         if schedule.kinds().contains(&fault::Kind::BucketOutage) {
