@@ -324,9 +324,9 @@ pub const TRIALS: &[Trial] = &[
         ],
         &[Symptom::Anomaly(Name::G1a)],
     ),
-    // The leader must fail after it has replicated a forwarded write and before it responds. Without
-    // network delay, that interval is shorter than a millisecond. With one partition, all clients
-    // would be pinned to the leader.
+    // The leader must fail after it has replicated a forwarded write and before it responds.
+    // Without network delay, that interval is shorter than a millisecond. With one partition, all
+    // clients would be pinned to the leader.
     Trial {
         partitions: 2,
         ..log(
