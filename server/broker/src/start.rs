@@ -195,6 +195,7 @@ impl Broker {
     /// stays open.
     pub async fn shutdown(&self) {
         self.components.cluster.begin_shutdown();
+        self.components.access.flush_audit().await;
         self.components.tasks.close(TASKS_STOP_TIMEOUT).await;
         self.components.router.node().shutdown().await;
     }

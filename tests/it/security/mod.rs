@@ -1,6 +1,7 @@
 //! Tests of TLS, authentication and authorization.
 
 pub mod access_control;
+mod audit_shutdown;
 pub mod audit_topic;
 pub mod authorization;
 pub mod certificates;

@@ -23,8 +23,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, timeout_at};
 
 /// The maximum number of lines queued for one sink.
 const QUEUE_MAX: usize = 4096;
@@ -40,6 +40,8 @@ const ACTION_BYTES_MAX: usize = 1024;
 const TOPIC_BYTES_MAX: u64 = 1 << 30;
 /// The timeout for writing lines to the audit topic.
 const TOPIC_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a stopping node waits for its queued lines to be written.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The largest batch, once decompressed, that is searched for an application's records.
 const SAMPLE_BYTES_MAX: usize = 4 << 20;
 
@@ -89,8 +91,19 @@ pub(super) struct AuditLog(Vec<Queue>);
 
 #[derive(Debug)]
 struct Queue {
+    /// The kind of sink, for messages.
+    sink: &'static str,
     lines: mpsc::Sender<Line>,
-    dropped: Arc<AtomicU64>,
+    unwritten: Arc<Unwritten>,
+}
+
+/// The numbers of lines that a sink neither has nor counts in a `left_out`.
+#[derive(Debug, Default)]
+struct Unwritten {
+    /// The dropped lines, which the next queued line will count.
+    dropped: AtomicU64,
+    /// The lines that are queued or being written, and the dropped ones that they count.
+    pending: watch::Sender<u64>,
 }
 
 impl Line {
@@ -105,9 +118,10 @@ impl AuditLog {
     pub(super) fn start(sinks: impl Iterator<Item = Sink>, tasks: &Tasks) -> Self {
         let start_sink = |sink| {
             let (lines, receiver) = mpsc::channel(QUEUE_MAX);
-            let dropped = Arc::default();
-            tasks.spawn("audit", run_sink(sink, receiver, Arc::clone(&dropped)));
-            Queue { lines, dropped }
+            let unwritten = Arc::default();
+            let kind = if matches!(sink, Sink::File(_)) { "file" } else { "topic" };
+            tasks.spawn("audit", run_sink(sink, receiver, Arc::clone(&unwritten)));
+            Queue { sink: kind, lines, unwritten }
         };
         Self(sinks.map(start_sink).collect())
     }
@@ -129,16 +143,33 @@ impl AuditLog {
         let time = Timestamp::now().to_string();
         let user = user.to_string();
         let line = Line { time, user, from, interface, action, outcome, left_out: 0 };
-        for queue in &self.0 {
-            let dropped = queue.dropped.swap(0, Ordering::Relaxed);
-            if queue.lines.try_send(Line { left_out: dropped, ..line.clone() }).is_err() {
-                queue.dropped.fetch_add(dropped + 1, Ordering::Relaxed);
+        for Queue { lines, unwritten, .. } in &self.0 {
+            let Ok(slot) = lines.try_reserve() else {
+                unwritten.dropped.fetch_add(1, Ordering::Relaxed);
+                continue;
+            };
+            let left_out = unwritten.dropped.swap(0, Ordering::Relaxed);
+            unwritten.pending.send_modify(|pending| *pending += left_out + 1);
+            slot.send(Line { left_out, ..line.clone() });
+        }
+    }
+
+    /// Waits for the queued lines before the node stops. Logs the number of unwritten ones, because
+    /// no later line will count them.
+    pub(super) async fn flush(&self) {
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
+        for Queue { sink, unwritten, .. } in &self.0 {
+            let mut pending = unwritten.pending.subscribe();
+            drop(timeout_at(deadline, pending.wait_for(|pending| *pending == 0)).await);
+            let left_out = *pending.borrow() + unwritten.dropped.load(Ordering::Relaxed);
+            if left_out > 0 {
+                tracing::error!(left_out, "the audit {sink} may lack the last lines of this node");
             }
         }
     }
 }
 
-async fn run_sink(sink: Sink, mut receiver: mpsc::Receiver<Line>, dropped: Arc<AtomicU64>) {
+async fn run_sink(sink: Sink, mut receiver: mpsc::Receiver<Line>, unwritten: Arc<Unwritten>) {
     let mut lines = Vec::new();
     let mut is_error_logged = false;
     let mut is_sampled = false;
@@ -146,11 +177,12 @@ async fn run_sink(sink: Sink, mut receiver: mpsc::Receiver<Line>, dropped: Arc<A
         let count = lines.iter().map(|line| line.left_out + 1).sum();
         let written = sink.write(std::mem::take(&mut lines)).await;
         if let Err(error) = &written {
-            dropped.fetch_add(count, Ordering::Relaxed);
+            unwritten.dropped.fetch_add(count, Ordering::Relaxed);
             if !is_error_logged {
                 tracing::error!("the audit log cannot be written: {error}");
             }
         }
+        unwritten.pending.send_modify(|pending| *pending -= count);
         is_error_logged = written.is_err();
         if let (Sink::Topic(name, replicas, _), Ok(()), false) = (&sink, &written, is_sampled) {
             // Only a warning, because several systems may share an audit topic on purpose.

@@ -181,6 +181,11 @@ impl Access {
         self.audit.is_enabled()
     }
 
+    /// Writes the queued audit lines. The broker's tasks and replicas must still be running.
+    pub(crate) async fn flush_audit(&self) {
+        self.audit.flush().await;
+    }
+
     /// Records an action in the audit log, with its user, client address and outcome.
     pub fn audit(
         &self,
