@@ -86,3 +86,18 @@ export async function fullDisk(browser, ottla) {
     }
     console.log('console: full disk (shown on its broker)');
 }
+
+export async function unreplicatedPartitions(browser, ottla) {
+    const node = await startNode(ottla);
+    const page = await browser.open();
+    try {
+        await api(`${node.base}/v1/topics/single`, 'PUT', { partitions: 1 });
+        await page.goto(`${node.base}/#/brokers`);
+        await page.getByRole('button', { name: /^Drain/ }).click();
+        await page.getByText(/without another replica will be unavailable: .*single-0/).waitFor();
+    } finally {
+        await page.context().close();
+        await node.stop();
+    }
+    console.log('console: drain (names the partitions that become unavailable)');
+}

@@ -10,7 +10,7 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { api, browse, cluster, PATIENCE } from './browser.mjs';
-import { failedBroker, fullDisk, lostQuorum, memberIdentities, steadyRates } from './health.mjs';
+import { failedBroker, fullDisk, lostQuorum, memberIdentities, steadyRates, unreplicatedPartitions } from './health.mjs';
 import { scheduledJobs } from './jobs.mjs';
 import { layout } from './layout.mjs';
 import { restrictedUser } from './permissions.mjs';
@@ -92,6 +92,7 @@ try {
     await allPages(base, 'dark');
     await lostQuorum(page, base, others[1].pid);
     await fullDisk(browser, positionals[0]);
+    await unreplicatedPartitions(browser, positionals[0]);
     await decodedRecords(browser, positionals[0]);
     await subjects(browser, positionals[0], accessible);
     await schemaChanges(browser, positionals[0], accessible);

@@ -11,10 +11,13 @@ import { useLive } from '../live.js';
 import { Action, Empty, Failure, Pill } from '../parts.js';
 import { SettingsTable } from './settings.js';
 
+/** The maximum number of partitions that a dialog names. */
+const NAMED_MAX = 10;
+
 /** What can be done with a broker: the state that it gets, and what that means. */
 const CHANGES = {
     draining: ['Drain', 'For maintenance: the broker hands off leadership where possible and gets no new replicas. Its replicas stay.'],
-    active: ['Reactivate', 'The broker leads partitions and receives new replicas again.'],
+    active: ['Reactivate', 'The broker leads partitions and receives new replicas again. Moves that have started continue.'],
     leaving: [
         'Decommission',
         'The replicas move to other brokers, then the broker leaves the cluster permanently. The Moves page shows the progress.',
@@ -29,9 +32,13 @@ function Effects({ broker, state }) {
         const asked = {
             draining: async () => {
                 const stop = await get(`v1/brokers/${broker.id}/safe-to-stop`);
-                return stop.safe
-                    ? 'The broker can be stopped now: every partition keeps its quorum.'
+                const verdict = stop.safe
+                    ? 'The broker can be stopped now: every replicated partition keeps its quorum.'
                     : `The broker cannot be stopped yet: ${(stop.reasons ?? stop.in_the_way).join('; ')}.`;
+                if (!stop.unavailable?.length) return verdict;
+                const names = stop.unavailable.slice(0, NAMED_MAX).join(', ') + (stop.unavailable.length > NAMED_MAX ? ' and more' : '');
+                const partitions = plural(stop.unavailable.length, 'partition');
+                return `${verdict} While it is stopped, ${partitions} without another replica will be unavailable: ${names}.`;
             },
             leaving: async () => {
                 const { moves } = await call('POST', 'v1/moves', { body: { away_from: [broker.id], dry_run: true } });
