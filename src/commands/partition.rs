@@ -124,6 +124,7 @@ async fn cancel(args: CancelArgs, client: &Client, output: &mut Output) -> Resul
     if args.plan.dry_run {
         let mut moves = client.moves().await?;
         moves.retain(|it| partition.is_none_or(|(topic, id)| it.name == format!("{topic}-{id}")));
+        check_cancellable(&moves, client).await?;
         output.result(&moves, |moves| format_moves(moves))?;
         return Ok(Exit::Done);
     }
@@ -138,6 +139,20 @@ async fn cancel(args: CancelArgs, client: &Client, output: &mut Output) -> Resul
             .await?;
     }
     Ok(Exit::Done)
+}
+
+/// Makes the controller's check for a dry run, which the route for cancellations lacks.
+async fn check_cancellable(moves: &[MoveView], client: &Client) -> Result<(), Failure> {
+    for broker in client.cluster().await?.brokers.iter().filter(|it| it.state == "leaving") {
+        let id = broker.id;
+        if let Some(MoveView { name, .. }) = moves.iter().find(|it| it.from.contains(&id)) {
+            let message =
+                format!("{name} would move again, because broker {id} is being decommissioned");
+            return Err(Failure::new(Exit::Failed, message)
+                .hint(format!("run `ottla broker recommission {id}` first")));
+        }
+    }
+    Ok(())
 }
 
 async fn move_partitions(

@@ -506,6 +506,28 @@ async fn a_majority_of_the_metadata_voters_leaves_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_move_off_a_leaving_broker_cannot_be_cancelled() {
+    let mut cluster = Cluster::start(options_with_nodes(3)).await;
+    ottla_json(&cluster, 0, &["topic", "create", "t", "-p", "1", "--replication-factor", "1"])
+        .await;
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "3", "--wait"]).await;
+    // The move cannot finish without its only replica.
+    cluster.kill(2);
+    ottla_json(&cluster, 0, &["broker", "decommission", "3"]).await;
+    eventually("the move starts", async || {
+        cluster.get(0, "/v1/moves").await?["moves"].get(0).map(drop)
+    })
+    .await;
+    let cancel = ["partition", "cancel", "--all", "--dry-run"];
+    for args in [&cancel[..], &cancel[..3]] {
+        let stderr = ottla_error(&cluster, args).await;
+        assert!(stderr.contains("ottla broker recommission 3"), "{stderr}");
+    }
+    ottla_json(&cluster, 0, &["broker", "recommission", "3"]).await;
+    assert_eq!(ottla_json(&cluster, 0, &cancel[..3]).await[0]["to"], json!([3]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_reassignment_to_a_dead_broker_waits_and_can_be_cancelled() {
     let mut cluster = Cluster::start(options_with_nodes(3)).await;
     cluster.create_topic("t", 1, json!({})).await;

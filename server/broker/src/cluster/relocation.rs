@@ -205,16 +205,21 @@ fn plan_cancel(
     image: &Image,
     partitions: &[(TopicName, PartitionId)],
 ) -> Result<Vec<NewPlacement>, Error> {
-    let unchanged = |current: &Placement| NewPlacement {
-        group: current.group,
-        replicas: current.replicas.clone(),
+    let unchanged = |current: &Placement| {
+        let is_leaving = |broker: &&NodeId| image.state_of(**broker) == BrokerState::Leaving;
+        if let Some(broker) = current.replicas.iter().find(is_leaving) {
+            let message = format!(
+                "{} would move again, because broker {broker} is being decommissioned. Run `ottla \
+                 broker recommission {broker}` first",
+                image.name_of(current.group)
+            );
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+        Ok(NewPlacement { group: current.group, replicas: current.replicas.clone() })
     };
     if partitions.is_empty() {
-        return Ok(image
-            .moves()
-            .filter_map(|(group, _)| image.placement(group))
-            .map(unchanged)
-            .collect());
+        let moving = image.moves().filter_map(|(group, _)| image.placement(group));
+        return moving.map(unchanged).collect();
     }
     let moves = partitions.iter().map(|(topic, partition)| {
         let (_, current) = image.partition(topic, *partition)?;
@@ -222,7 +227,7 @@ fn plan_cancel(
             let message = format!("{topic}-{partition} is not moving");
             return Err(Error::new(ErrorKind::NotFound, message));
         }
-        Ok(unchanged(current))
+        unchanged(current)
     });
     moves.collect()
 }
@@ -531,6 +536,25 @@ mod tests {
         let original = [NewPlacement { group, replicas: nodes(&[1, 2, 3]) }];
         for request in [cancel(0), MoveRequest::CallOff(Vec::new())] {
             assert_eq!(plan(&image, &capacity, &request).unwrap(), original);
+        }
+    }
+
+    #[test]
+    fn a_move_off_a_leaving_broker_is_cancelled_only_after_its_recommission() {
+        let mut image = image(4);
+        let capacity = PlacementCapacity::with_live(&[1, 2, 3, 4]);
+        let group = image.topic(&topic()).unwrap().partitions[0].group;
+        let moves = vec![NewPlacement { group, replicas: nodes(&[1, 2, 4]) }];
+        let cause = MoveCause::Decommission;
+        image.apply(Command::MoveReplicas { placed_at: image.revision(), moves, cause }).unwrap();
+        let broker = NodeId(3);
+        for partitions in [vec![(topic(), PartitionId(0))], Vec::new()] {
+            let request = MoveRequest::CallOff(partitions);
+            image.apply(Command::SetBrokerState { broker, state: BrokerState::Leaving }).unwrap();
+            let error = plan(&image, &capacity, &request).unwrap_err();
+            assert!(error.message.contains("ottla broker recommission 3"), "{error}");
+            image.apply(Command::SetBrokerState { broker, state: BrokerState::Active }).unwrap();
+            assert_eq!(replicas(&plan(&image, &capacity, &request).unwrap()), [nodes(&[1, 2, 3])]);
         }
     }
 
