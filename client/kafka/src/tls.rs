@@ -252,7 +252,8 @@ pub(crate) fn explain(error: &rustls::Error) -> Error {
             format!(
                 "the broker requires a client certificate that it trusts (TLS alert {alert:?})"
             ),
-            "set ssl.keystore.location, or ssl.certificate.location and ssl.key.location",
+            "set ssl.keystore.location, or ssl.certificate.location and ssl.key.location, to a \
+             current certificate from a CA in the broker's trust store",
         ),
         AlertReceived(Alert::HandshakeFailure | Alert::ProtocolVersion) | PeerIncompatible(_) => (
             format!("the TLS handshake failed: {error}"),

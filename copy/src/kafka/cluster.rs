@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 /// Version 4 can forbid the creation of a topic that the request names.
-const METADATA_VERSIONS: RangeInclusive<i16> = 4..=12;
+pub(super) const METADATA_VERSIONS: RangeInclusive<i16> = 4..=12;
 
 /// A connection to a cluster that speaks the Kafka protocol.
 #[derive(Debug)]

@@ -12,6 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use uuid::Uuid;
 
+/// The hint for a group that may read the selected topics, but cannot be examined.
+pub(super) const DENIED_HINT: &str =
+    "grant the permission, or leave out the groups of others with --exclude-groups";
+
 /// The protocol that a group's members speak.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GroupKind {
@@ -128,7 +132,7 @@ impl KafkaCluster {
                 Ok(response) => response.unwrap_or_default().topics,
                 Err(error) if is_denied(&error) => {
                     result.offsets.hidden_groups += 1;
-                    result.denied.push(error);
+                    result.denied.push(error.hint(DENIED_HINT));
                     continue;
                 }
                 Err(error) => return Err(error),

@@ -17,6 +17,7 @@
 //!   access        ACLs, quotas and users
 //!   principals    the names of certificate users
 //!   sizes         the disk space of topics
+//!   visibility    whether a topic or group is hidden from the user
 //! ```
 
 mod access;
@@ -34,6 +35,7 @@ mod producers;
 mod settings;
 mod share_groups;
 mod sizes;
+mod visibility;
 
 pub use cluster::KafkaCluster;
 pub(crate) use codes::{denied, is_denied};

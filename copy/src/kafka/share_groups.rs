@@ -3,7 +3,7 @@
 
 use super::cluster::KafkaCluster;
 use super::codes::{check, is_denied, omitted};
-use super::groups::{Group, GroupKind};
+use super::groups::{DENIED_HINT, Group, GroupKind};
 use super::settings::{self, Translated};
 use crate::error::Error;
 use crate::transfer::queues::{SourceQueue, StartOffsets};
@@ -52,7 +52,7 @@ impl KafkaCluster {
                         result.add(&group, offsets, settings, topics)?;
                     }
                     Ok(None) => {}
-                    Err(error) if is_denied(&error) => result.denied.push(error),
+                    Err(error) if is_denied(&error) => result.denied.push(error.hint(DENIED_HINT)),
                     Err(error) => return Err(error),
                 }
             }

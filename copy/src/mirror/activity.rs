@@ -170,6 +170,7 @@ pub(super) fn end_offsets(topic: &InventoryTopic) -> Vec<u64> {
 
 /// Returns the error for a copy that cannot be checked, because its source is gone.
 pub(super) fn missing_topic_failure(topic: &str) -> Error {
-    Error::new(ErrorKind::Conflict, format!("the source has no topic {topic}"))
+    let message = format!("the source has no topic {topic}, or this user may not describe it");
+    Error::new(ErrorKind::Conflict, message)
         .hint("exclude it with --exclude-topics, or pass --force to promote it as it is")
 }

@@ -7,7 +7,7 @@ use super::activity::{Snapshot, end_offsets};
 use super::engine::{Mode, Options};
 use super::failures::combine_failures;
 use super::losses::Account;
-use super::queues::plan_share_groups;
+use super::queues::{plan_share_groups, queues_on};
 use super::run::run;
 use super::source::Source;
 use super::status::status;
@@ -83,6 +83,7 @@ impl Cutover<'_> {
         combine_failures(std::mem::take(&mut idle.groups.denied))?;
         self.warn_about_selection().await?;
         self.warn_about_connect().await?;
+        self.warn_about_queues(&idle).await?;
         self.check_share_groups(&idle)?;
 
         let copies = Box::pin(self.await_copies(&idle.topics, stop)).await;
@@ -91,6 +92,7 @@ impl Cutover<'_> {
         if let Ok(copies) = &copies {
             let mut account = Account::new(self.source, self.target);
             Box::pin(account.assess(&|name| self.names.contains(name), false)).await?;
+            Box::pin(account.check_selection(self.pattern)).await?;
             account.settle(self.reporter)?;
             self.commit_offsets(&idle, copies).await?;
             Box::pin(self.copy_share_groups(&idle)).await?;
@@ -131,6 +133,19 @@ impl Cutover<'_> {
                 "the Kafka Connect cluster {:?} is running, and its connectors may use these topics",
                 group.name
             ));
+        }
+        Ok(())
+    }
+
+    /// Nothing tells the copy of a deleted share group from a queue of the target's own users.
+    async fn warn_about_queues(&self, source: &Snapshot) -> Result<(), Error> {
+        for queue in queues_on(self.target, &self.names).await? {
+            let name = &queue.name;
+            if self.source.has_group(name) && !source.queues.contains_key(name) {
+                self.reporter.warn(&format!(
+                    "queue {name:?} is kept as it is, although Kafka shows no such share group on these topics"
+                ));
+            }
         }
         Ok(())
     }
@@ -303,7 +318,7 @@ impl Cutover<'_> {
     }
 
     /// Returns the partitions, by group, in which only the target has an offset. A group with
-    /// members in the target has committed its own.
+    /// members in the target has committed its own, and one that Kafka hides may still exist.
     async fn deleted_offsets(
         &self,
         current: &BTreeMap<GroupPartitionKey, CommittedPosition>,
@@ -322,6 +337,11 @@ impl Cutover<'_> {
         if !deleted.is_empty() {
             for active in self.target.client().groups().await?.iter().filter(|it| it.members > 0) {
                 deleted.remove(active.group.as_str());
+            }
+        }
+        for group in deleted.keys().cloned().collect::<Vec<String>>() {
+            if Box::pin(self.kafka.hides_group(&group)).await? {
+                deleted.remove(&group);
             }
         }
         Ok(deleted)

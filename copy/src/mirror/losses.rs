@@ -36,8 +36,8 @@ pub(super) struct Loss {
 
 /// The findings about some topics of a source.
 pub(super) struct Account<'a> {
-    source: &'a Source,
-    target: &'a RemoteCluster,
+    pub(super) source: &'a Source,
+    pub(super) target: &'a RemoteCluster,
     pub(super) losses: Vec<Loss>,
     /// The lines of a plan about the differences that lose nothing.
     pub(super) lines: Vec<String>,
@@ -66,11 +66,14 @@ impl<'a> Account<'a> {
             let reason = "this user lacks Describe on the source cluster, and sees";
             let ids: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
             if committed.rows.keys().any(|(_, topic, _)| ids.contains(topic)) {
-                self.lines.push(format!("! {reason} only the groups that it may describe"));
+                self.lines
+                    .push(format!("! {reason} only the groups and topics that it may describe"));
             } else {
                 self.add(LossKind::Offsets, format!("{reason} no group of these topics"));
             }
         }
+        let copies = self.copies(&inventory.topics, is_selected);
+        Box::pin(self.check_hidden_groups(kafka, &copies, &committed, &positions)).await?;
         self.check_acls(kafka, &inventory, copies_acls).await?;
         if let Some(topic) = topics.iter().find(|topic| topic.name == registry::TOPIC) {
             Box::pin(self.check_registry(topic)).await?;
@@ -79,7 +82,23 @@ impl<'a> Account<'a> {
         Ok(())
     }
 
+    /// Returns the selected `topics` of the target that were copied from the source.
+    pub(super) fn copies<'t>(
+        &self,
+        topics: &'t [InventoryTopic],
+        is_selected: &dyn Fn(&str) -> bool,
+    ) -> Vec<&'t InventoryTopic> {
+        let is_copy = |topic: &&InventoryTopic| {
+            topic.origin.as_ref().is_some_and(|it| it.source_cluster_id == self.source.cluster_id())
+        };
+        topics.iter().filter(is_copy).filter(|topic| is_selected(&topic.name)).collect()
+    }
+
+    /// Records a loss, unless another check has found it.
     pub(super) fn add(&mut self, kind: LossKind, mut description: String) {
+        if self.losses.iter().any(|loss| loss.description == description) {
+            return;
+        }
         let count = self.losses.iter().filter(|loss| loss.kind == kind).count();
         if count == LISTED_MAX {
             description = format!("there are more losses of {}", kind.name());
@@ -244,7 +263,9 @@ impl<'a> Account<'a> {
         let copies = self.target.inventory().await?.topics;
         let copies: BTreeMap<&String, _> = copies.iter().map(|copy| (&copy.name, copy)).collect();
         let source = if self.source.kafka().is_some() { "Kafka" } else { "the source" };
-        for topic in self.source.poll(&|name| names.contains(name)).await?.topics {
+        let topics = self.source.poll(&|name| names.contains(name)).await?.topics;
+        self.check_hidden_topics(names.clone(), &topics).await?;
+        for topic in topics {
             let Some(copy) = copies.get(&topic.name) else { continue };
             if Box::pin(self.has_grown(topic, copy)).await? {
                 self.add(LossKind::Records, format!(

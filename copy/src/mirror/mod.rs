@@ -9,6 +9,7 @@
 //!   dry_run   its plan
 //!   readiness the further checks of a Kafka source
 //!   losses    what does not carry over from such a source
+//!   visibility the losses that missing permissions would hide
 //!   follow    the tasks of a running mirror
 //!   schemas   when records with a schema id are safe to copy
 //!   offsets   when group offsets are safe to copy
@@ -48,6 +49,7 @@ mod status;
 mod sync;
 mod throttle;
 mod verify;
+mod visibility;
 
 pub use cutover::LaterOffsets;
 pub use dry_run::MirrorDryRun;

@@ -5,6 +5,7 @@ use super::cutover::{Cutover, LaterOffsets, POLL_INTERVAL, QUIET_PERIOD};
 use super::engine::{Mode, Options};
 use super::hidden::Hidden;
 use super::losses::Account;
+use super::queues::queues_on;
 use super::run::{Outcome, run};
 use super::source::{Cluster, Source};
 use super::status::status;
@@ -19,7 +20,7 @@ use crate::transfer::source::{TopicPattern, parse_topic_name};
 use crate::transfer::{cut, queue_progress};
 use client::{Client, PartitionId, TopicName};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::api::{MirrorView, QueueSummary};
+use protocol::api::MirrorView;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Instant, sleep};
@@ -335,19 +336,6 @@ async fn warn_about_queues(
             reporter.warn(&format!("queue {name}: {jobs} that workers of the source had not finished will be delivered again"));
         }
     }
-}
-
-/// Returns the queues that read one of `topics`.
-async fn queues_on(
-    cluster: &RemoteCluster,
-    topics: &BTreeSet<&str>,
-) -> Result<Vec<QueueSummary>, Error> {
-    if !cluster.supports_queues() {
-        return Ok(Vec::new());
-    }
-    let mut queues = cluster.retry(|| cluster.client().queues()).await?;
-    queues.retain(|queue| queue.topics.iter().any(|topic| topics.contains(topic.as_str())));
-    Ok(queues)
 }
 
 /// Returns the number of jobs that the queues on `topics` have finished, which grows while their

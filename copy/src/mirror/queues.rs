@@ -9,6 +9,7 @@ use crate::transfer::plan::is_promoted;
 use crate::transfer::queue_plan::{QueueCopyMode, QueuePlan, QueuePlanner, QueueStep};
 use crate::transfer::queues::{ClusterQueues, SourceQueue, topic_ids};
 use crate::transfer::remote::RemoteCluster;
+use protocol::api::QueueSummary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -186,4 +187,17 @@ impl QueueFollower {
         }
         Ok(())
     }
+}
+
+/// Returns the queues that read one of `topics`.
+pub(super) async fn queues_on(
+    cluster: &RemoteCluster,
+    topics: &BTreeSet<&str>,
+) -> Result<Vec<QueueSummary>, Error> {
+    if !cluster.supports_queues() {
+        return Ok(Vec::new());
+    }
+    let mut queues = cluster.retry(|| cluster.client().queues()).await?;
+    queues.retain(|queue| queue.topics.iter().any(|topic| topics.contains(topic.as_str())));
+    Ok(queues)
 }

@@ -3,13 +3,13 @@
 
 use super::throttle::Throttle;
 use crate::error::{Error, ErrorKind};
-use crate::kafka::{KafkaCluster, KafkaLog, PendingCommits};
+use crate::kafka::{KafkaCluster, KafkaLog, PendingCommits, is_denied};
 use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState};
 use crate::transfer::log::{ClusterLog, History, Log, Page, RemoteLog};
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::remote::{RemoteCluster, is_deleted};
 use crate::transfer::schemas;
-use crate::transfer::source::{SourceTopic, TopicPattern};
+use crate::transfer::source::{SourceTopic, TopicPattern, parse_topic_name};
 use client::{PartitionId, TopicName};
 use protocol::api::InventoryTopic;
 use protocol::levels::REGISTRY_LEVEL;
@@ -207,6 +207,22 @@ impl Source {
             },
             // A topic that was created again stays an error, because its records are not migrated.
             Cluster::Kafka(cluster) => cluster.topic_id(&topic.name).is_none(),
+        }
+    }
+
+    /// Returns whether the user may not describe a topic of this name.
+    pub(super) async fn hides_topic(&self, name: &str) -> Result<bool, Error> {
+        match &self.cluster {
+            Cluster::Ottla(cluster) => {
+                let name = parse_topic_name(name)?;
+                let described = cluster.retry(|| cluster.client().describe(&name)).await;
+                match described.map_err(Error::from) {
+                    Err(error) if is_denied(&error) => Ok(true),
+                    Err(error) if !is_deleted(&error) => Err(error),
+                    Ok(_) | Err(_) => Ok(false),
+                }
+            }
+            Cluster::Kafka(cluster) => cluster.hides_topic(name).await,
         }
     }
 

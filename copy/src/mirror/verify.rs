@@ -36,7 +36,7 @@ pub struct Verification {
     pub differences: Vec<Difference>,
     /// The partitions with records that only one cluster has, although they count as equal.
     excused: Vec<ExcusedRecords>,
-    /// What else does not carry over from a Kafka source.
+    /// What else does not carry over, or cannot be checked.
     losses: Vec<Loss>,
 }
 
@@ -76,6 +76,9 @@ pub async fn verify(
     }
     let deadline = Instant::now() + CATCH_UP_WAIT;
     let copies = target.inventory().await?.topics;
+    let mut account = Account::new(source, target);
+    let names = account.copies(&copies, &is_selected).into_iter().map(|copy| copy.name.as_str());
+    account.check_hidden_topics(names.collect(), &view.topics).await?;
     let copies: BTreeMap<&String, _> = copies.iter().map(|copy| (&copy.name, copy)).collect();
     let mut result = Verification { topics: view.topics.len(), ..Verification::default() };
     let mut pairs = Vec::new();
@@ -127,7 +130,7 @@ pub async fn verify(
     }
     result.differences.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     result.excused.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    let mut account = Account::new(source, target);
+    Box::pin(account.check_selection(pattern)).await?;
     Box::pin(account.assess(&is_selected, false)).await?;
     for warning in account.lines.iter().filter_map(|line| line.strip_prefix("! ")) {
         reporter.warn(warning);

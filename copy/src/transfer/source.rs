@@ -70,21 +70,28 @@ pub struct TopicPattern {
     text: String,
     regex: Regex,
     excluded: Option<Regex>,
+    only_excludes: bool,
 }
 
 impl TopicPattern {
     /// Parses the value of `--topics`.
     pub fn parse(text: &str) -> Result<Self, regex_lite::Error> {
         let regex = Regex::new(&format!("^(?s:{text})$"))?;
-        Ok(Self { text: text.to_owned(), regex, excluded: None })
+        Ok(Self { text: text.to_owned(), regex, excluded: None, only_excludes: false })
     }
 
     /// Combines `--topics` and `--exclude-topics`. `None` selects all topics.
     pub fn select(included: Option<&Self>, excluded: Option<&Self>) -> Option<Self> {
         let Some(excluded) = excluded else { return included.cloned() };
+        let only_excludes = included.is_none();
         let included = included.cloned().or_else(|| Self::parse(".*").ok())?;
         let text = format!("{} except {}", included.text, excluded.text);
-        Some(Self { text, excluded: Some(excluded.regex.clone()), ..included })
+        Some(Self { text, excluded: Some(excluded.regex.clone()), only_excludes, ..included })
+    }
+
+    /// Returns whether this is `--exclude-topics` without `--topics`.
+    pub(crate) fn only_excludes(&self) -> bool {
+        self.only_excludes
     }
 
     /// Returns the pattern as the user wrote it.

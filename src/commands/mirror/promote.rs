@@ -98,7 +98,7 @@ pub(super) async fn run(
                     reporter.warn(&format!("--from is not checked: {}", failure.message));
                 }
                 Err(failure) if failure.exit == Exit::Unavailable => {
-                    return Err(failure.hint(FORCE_HINT));
+                    return Err(failure.hint(format!("try again when it responds; {FORCE_HINT}")));
                 }
                 Err(failure) => return Err(failure),
             }

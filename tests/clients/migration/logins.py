@@ -14,7 +14,7 @@ from harness.tokens import CLIENT_ID, CLIENT_SECRET, SCOPE
 SECRET_MARK = "hunter2"
 PASSWORD = "a=b;hunter2 #c,d"
 WRONG = "wrong-hunter2"
-USERS = ["mirror", "limited", "groupless", "exact"]
+USERS = ["mirror", "limited", "groupless", "exact", "tenant"]
 PASSWORD_MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
 LISTENERS = {"TLS": "SSL", "MISNAMED": "SSL", "MUTUAL": "SSL", "SASL": "SASL_SSL", "CLEAR": "SASL_PLAINTEXT"}
 SESSION_SECONDS = 5

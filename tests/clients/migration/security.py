@@ -140,8 +140,39 @@ def a_dry_run_names_hidden_groups(kafka, ottla, _):
     kafka.commit("private", [TopicPartition("shared", 0, 0)])
     on_topic = [acl("groupless", operation, "topic", "shared") for operation in ("read", "describe_configs")]
     add_acls(kafka, acl("groupless", "describe", "broker", "kafka-cluster"), *on_topic)
-    report = ottla.fail("mirror", *source(kafka, logins.of_user("groupless"), "shared"), "--dry-run")
-    assert_mentions(report, "Describe", "private")
+    flags = source(kafka, logins.of_user("groupless"), "shared")
+    assert_mentions(ottla.fail("mirror", *flags, "--dry-run"), "Describe", "private", "--exclude-groups")
+    ottla.run("mirror", *source(kafka, logins.of_user("mirror"), "shared"), "--once")
+    assert_mentions(ottla.fail("mirror", "verify", *flags), "private")
+    assert_mentions(ottla.fail("mirror", "promote", *flags), "private", "--exclude-groups")
+
+
+def a_weaker_user_does_not_take_hidden_for_deleted(kafka, ottla, _):
+    for topic in ("tenant-open", "tenant-closed"):
+        kafka.create(topic)
+        Writer(kafka).write(topic, range(5))
+    for group in ("seen", "unseen"):
+        kafka.commit(group, [TopicPartition("tenant-open", 0, 3)])
+    on_topic = [acl("tenant", operation, "topic", "tenant-open") for operation in ("read", "describe_configs")]
+    add_acls(kafka, acl("tenant", "describe", "group", "seen"), *on_topic)
+    full, weak = logins.of_user("mirror"), logins.of_user("tenant")
+    ottla.run("mirror", *source(kafka, full, "tenant-.*"), "--once")
+
+    promote = ["mirror", "promote", *source(kafka, weak, "tenant-open"), "--later-offsets", "rewind"]
+    assert_mentions(ottla.fail(*promote), "unseen", "may not describe")
+    ottla.run(*promote, "--accept-loss", "offsets")
+    assert_equal(ottla.committed("unseen"), {("tenant-open", 0): (3, "")})
+
+    ottla.run("mirror", "promote", *source(kafka, full, "tenant-closed"))
+    for command in ("verify", "promote"):
+        assert_mentions(ottla.fail("mirror", command, *source(kafka, weak, "tenant-.*")), "tenant-closed", "may not describe")
+    ottla.run("mirror", "verify", *source(kafka, weak, "tenant-open"))
+    without_topics = source(kafka, weak)[:-2]
+    assert_mentions(ottla.fail("mirror", "verify", *without_topics, "--accept-loss", "records"), "Describe on the cluster")
+
+    results(kafka.admin.delete_topics(["tenant-closed"]))
+    until("the topic is deleted", lambda: "tenant-closed" not in kafka.topics())
+    ottla.run("mirror", "verify", *source(kafka, full, "tenant-.*"))
 
 
 def the_documented_permissions_suffice(kafka, ottla, programs):
@@ -240,6 +271,7 @@ STEPS = [
     wrong_settings_are_explained,
     a_dry_run_names_missing_permissions,
     a_dry_run_names_hidden_groups,
+    a_weaker_user_does_not_take_hidden_for_deleted,
     the_documented_permissions_suffice,
     acls_and_quotas_are_copied,
     revoking_write_in_kafka_keeps_it_in_ottla,

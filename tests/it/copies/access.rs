@@ -324,6 +324,32 @@ async fn a_mirror_follows_users_acls_and_quotas_including_their_removal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_verification_fails_on_a_copy_whose_source_is_hidden_but_not_deleted() {
+    let (source, target) = tokio::join!(Node::start(&[]), Node::start(&[]));
+    let (home, _) = backup_dir();
+    target.run("topic delete t --yes").await;
+    source.run("topic create closed -p 1").await;
+    source.add_user("weak").await;
+    let acls = ["read", "describe-configs"].map(|it| allow_acl("weak", it, "topic", "t"));
+    add_acls(&source, &acls).await;
+    let credentials = home.path().join("weak.password");
+    std::fs::write(&credentials, format!("weak:{PASSWORD}")).unwrap();
+    let add = command_as(&source, &credentials, home.path(), "context add weak");
+    assert_eq!(CommandOutput::capture(add).await.code, 0);
+    as_admin(&source, home.path(), "context add full").await;
+    as_admin(&target, home.path(), "mirror --from full --once").await;
+
+    let admin = target.security_dir.join("admin.password");
+    let verify = command_as(&target, &admin, home.path(), "mirror verify --from weak");
+    let failed = CommandOutput::capture(verify).await;
+    assert_eq!(failed.code, 1, "{failed:?}");
+    assert!(failed.result["losses"].to_string().contains("topic closed"), "{failed:?}");
+    as_admin(&target, home.path(), "mirror verify --from weak --exclude-topics closed").await;
+    source.run("topic delete closed --yes").await;
+    as_admin(&target, home.path(), "mirror verify --from full").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn expired_tokens_are_removed_and_any_number_of_valid_ones_is_restored() {
     const TOKENS: usize = 1001;
     let flags = ["--retention-check-ms", "100"];

@@ -222,10 +222,13 @@ async fn a_deleted_group_is_treated_like_a_reset_one_and_excluded_ones_stay_behi
     let command = |it: &str| {
         source.migration_command(&format!("{it} --exclude-topics can.* --exclude-groups probe"))
     };
+    source.run_ok("queue create gone -t t").await;
     target.run_ok(&command("--once")).await;
     source.call("DELETE /v1/groups/deleted", Value::Null).await;
+    source.call("DELETE /v1/queues/gone", Value::Null).await;
     target.run_failing(&command("promote"), 5, "that the source lacks").await;
-    target.run_ok(&command("promote --later-offsets rewind")).await;
+    let promoted = target.run_ok(&command("promote --later-offsets rewind")).await;
+    assert!(promoted.stderr.contains("no such share group"), "{promoted:?}");
     target.run_ok(&command("verify")).await;
     assert_eq!(target.topic("canary").await, None);
     for (group, count) in [("deleted", 0), ("kept", 1), ("probe", 0)] {
