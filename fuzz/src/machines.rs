@@ -12,6 +12,11 @@ use storage::codec::VALUE_BYTES_MAX;
 const COMMAND_BOUND: MemoryBound =
     MemoryBound { per_byte: 2000, fixed: VALUE_BYTES_MAX + (8 << 20) };
 
+/// The same for a metadata checkpoint that is rejected. Its decoder has a higher limit than the
+/// codec's default, `REPAIRED_BOUND_MAX`, so that all partitions can move at once.
+const REJECTED_IMAGE_BOUND: MemoryBound =
+    MemoryBound { fixed: (128 << 20) + (8 << 20), ..COMMAND_BOUND };
+
 /// Applies length-prefixed commands to the metadata state machine.
 pub fn metadata(input: &[u8]) {
     apply_commands(input, || MetadataMachine::new(Software::current(u32::MAX)).0);
@@ -31,7 +36,12 @@ pub fn partition(input: &[u8]) {
 pub fn checkpoints(input: &[u8]) {
     let Some((selector, state)) = input.split_first() else { return };
     match selector % 3 {
-        0 => check_restore(state, || MetadataMachine::new(Software::current(u32::MAX)).0),
+        0 => {
+            let new_machine = || MetadataMachine::new(Software::current(u32::MAX)).0;
+            if REJECTED_IMAGE_BOUND.enforce(state.len(), || new_machine().restore(state)).is_ok() {
+                check_restore(state, new_machine);
+            }
+        }
         1 => check_restore(state, || CoordinatorMachine::new().0),
         _ => check_restore(state, || PartitionMachine::with_state(ReplicatedState::default())),
     }
