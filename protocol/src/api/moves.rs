@@ -34,7 +34,7 @@ pub struct MoveView {
     pub from: Vec<u64>,
     /// The brokers that will hold the replicas after the reassignment.
     pub to: Vec<u64>,
-    /// The cause of the reassignment: `operator`, `decommission` or `repair`.
+    /// The cause of the reassignment: `operator`, `balance`, `decommission` or `repair`.
     pub cause: String,
     /// The id of the current leader, if there is one.
     pub leader: Option<u64>,
