@@ -12,8 +12,8 @@ use storage::codec::VALUE_BYTES_MAX;
 const COMMAND_BOUND: MemoryBound =
     MemoryBound { per_byte: 2000, fixed: VALUE_BYTES_MAX + (8 << 20) };
 
-/// The same for a metadata checkpoint that is rejected. Its decoder has a higher limit than the
-/// codec's default, `REPAIRED_BOUND_MAX`, so that all partitions can move at once.
+/// The memory bound for an invalid metadata checkpoint. Its decoder preallocates up to
+/// `REPAIRED_BOUND_MAX`, which exceeds the codec's default limit.
 const REJECTED_IMAGE_BOUND: MemoryBound =
     MemoryBound { fixed: (128 << 20) + (8 << 20), ..COMMAND_BOUND };
 

@@ -141,7 +141,7 @@ async fn cancel(args: CancelArgs, client: &Client, output: &mut Output) -> Resul
     Ok(Exit::Done)
 }
 
-/// Makes the controller's check for a dry run, which the route for cancellations lacks.
+/// Repeats the controller's validation, because `DELETE /v1/moves` has no dry run.
 async fn check_cancellable(moves: &[MoveView], client: &Client) -> Result<(), Failure> {
     for broker in client.cluster().await?.brokers.iter().filter(|it| it.state == "leaving") {
         let id = broker.id;

@@ -1,5 +1,5 @@
-//! Tells a hidden topic or group from a deleted one. Kafka's listings omit both, but a request that
-//! names a hidden one is denied. It is also denied if no such resource exists.
+//! Distinguishes unauthorized topics and groups from deleted ones. Kafka's listings omit both, but
+//! a request for an unauthorized name returns an authorization error, even if it does not exist.
 
 use super::cluster::{KafkaCluster, METADATA_VERSIONS};
 use super::codes::omitted;

@@ -137,7 +137,8 @@ impl Cutover<'_> {
         Ok(())
     }
 
-    /// Nothing tells the copy of a deleted share group from a queue of the target's own users.
+    /// Warns about queues without a share group in Kafka. They are kept, because users may have
+    /// created them in the target.
     async fn warn_about_queues(&self, source: &Snapshot) -> Result<(), Error> {
         for queue in queues_on(self.target, &self.names).await? {
             let name = &queue.name;

@@ -36,7 +36,7 @@ pub struct Verification {
     pub differences: Vec<Difference>,
     /// The partitions with records that only one cluster has, although they count as equal.
     excused: Vec<ExcusedRecords>,
-    /// What else does not carry over, or cannot be checked.
+    /// The other losses, including topics and groups that the user may not describe.
     losses: Vec<Loss>,
 }
 

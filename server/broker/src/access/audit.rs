@@ -97,7 +97,7 @@ struct Queue {
     unwritten: Arc<Unwritten>,
 }
 
-/// The numbers of lines that a sink neither has nor counts in a `left_out`.
+/// Counts the lines that are neither written to a sink nor reported there in `left_out`.
 #[derive(Debug, Default)]
 struct Unwritten {
     /// The dropped lines, which the next queued line will count.
