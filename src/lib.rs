@@ -60,7 +60,10 @@ use cli::failure::Failure;
 use cli::output::{Colour, Format, Notes, Output};
 use cli::stop::or_interrupt;
 use client::Client;
+use commands::backup::BackupCommand;
 use commands::connection::ConnectionArgs;
+use commands::recover::RecoverCommand;
+use commands::security::SecurityCommand;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -175,15 +178,15 @@ enum Command {
     Partition(commands::partition::PartitionCommand),
     /// Back up a cluster to a directory or a bucket, and restore it
     #[command(subcommand)]
-    Backup(commands::backup::BackupCommand),
+    Backup(BackupCommand),
     /// Continuously copy topics from another cluster, preserving offsets
     Mirror(Box<commands::mirror::MirrorArgs>),
     /// Recover from a permanent loss of quorum
     #[command(subcommand)]
-    Recover(commands::recover::RecoverCommand),
+    Recover(RecoverCommand),
     /// Create TLS certificates and the first administrator for a secured cluster
     #[command(subcommand)]
-    Security(commands::security::SecurityCommand),
+    Security(SecurityCommand),
     /// List, create, alter and delete the users of a secured cluster
     #[command(subcommand, alias = "users")]
     User(commands::user::UserCommand),
@@ -335,6 +338,27 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
     }
 }
 
+impl Command {
+    /// Returns whether the command works without the selected cluster. It must then run even if the
+    /// CA or credentials file is missing, because it may be the command that creates that file.
+    fn is_local(&self) -> bool {
+        match self {
+            Self::Security(SecurityCommand::ReplaceCa(args)) => args.offline,
+            Self::Security(_)
+            | Self::Backup(BackupCommand::List(_) | BackupCommand::Verify(_))
+            | Self::Recover(RecoverCommand::Metadata(_))
+            | Self::Tour
+            | Self::Demo(_)
+            | Self::Inspect(_)
+            | Self::Log(_)
+            | Self::Generate(_)
+            | Self::Completions(_)
+            | Self::Version => true,
+            _ => false,
+        }
+    }
+}
+
 impl GlobalArgs {
     async fn run(&self, mut command: Command, output: &mut Output) -> Result<Exit, Failure> {
         if let Command::Context(command) = command {
@@ -343,7 +367,11 @@ impl GlobalArgs {
         if let Command::Doctor(args) = &mut command {
             args.is_cluster_optional = self.connection.is_default()?;
         }
-        let connection = self.connection.resolved()?;
+        let connection = if command.is_local() {
+            ConnectionArgs::unused()
+        } else {
+            self.connection.resolved()?
+        };
         let client = connection.start(self.timeout, output)?;
         let result = Box::pin(run(command, &client, output)).await;
         ConnectionArgs::finish(&client, result).await

@@ -105,6 +105,11 @@ pub(crate) fn client_for(name: &str, timeout: Duration) -> Result<Client, Failur
 }
 
 impl ConnectionArgs {
+    /// Returns settings that read no file, for a command that does not use the selected cluster.
+    pub(crate) fn unused() -> Self {
+        Self { server: vec![DEFAULT_SERVER.to_owned()], ca: None, credentials: None, context: None }
+    }
+
     /// Returns these flags with missing values filled in from the context. An explicit `--server`
     /// disables the current context, but not one selected with `--context`.
     pub(crate) fn resolved(&self) -> Result<Self, Failure> {

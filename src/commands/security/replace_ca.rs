@@ -27,7 +27,7 @@ pub(crate) struct ReplaceCaArgs {
     folder: PathBuf,
     /// Skip the checks that query the cluster
     #[arg(long)]
-    offline: bool,
+    pub(crate) offline: bool,
     /// Finish even if that locks out users who still depend on the old CA
     #[arg(long)]
     force: bool,

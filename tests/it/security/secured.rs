@@ -379,6 +379,33 @@ async fn the_cli_connects_through_a_saved_context_without_flags() {
     assert!(run(&["context", "list"]).await.1.lines().count() <= 1);
 }
 
+#[tokio::test]
+async fn local_commands_run_before_the_connection_files_exist() {
+    let directory = tempfile::tempdir().unwrap();
+    let run = async |line: &str| {
+        let mut command = ottla();
+        command.current_dir(directory.path()).args(line.split(' '));
+        command.env("OTTLA_CA", "ottla-security/ca.crt").env("OTTLA_CREDENTIALS", "missing");
+        let output = output_of(command).await;
+        (output.status.success(), String::from_utf8(output.stderr).unwrap())
+    };
+    for line in [
+        "version",
+        "completions bash",
+        "security init --node 1=localhost",
+        "security issue --user reader",
+        "security list",
+        "security replace-ca start --offline",
+    ] {
+        let (has_succeeded, errors) = run(line).await;
+        assert!(has_succeeded, "{line}: {errors}");
+    }
+    for line in ["topic list", "security replace-ca switch"] {
+        let (has_succeeded, errors) = run(line).await;
+        assert!(!has_succeeded && errors.contains("missing"), "{line}: {errors}");
+    }
+}
+
 /// A peer that treats any certificate as that of node 1, so that only node 1 can reject the
 /// connection.
 #[derive(Debug)]
