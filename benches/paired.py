@@ -45,6 +45,7 @@ LOADS = {
     "single-http": Load("single", 1, protocol="http"),
     "lone": Load("end-to-end", 1, rate=100),
     "small-transactions": Load("small-transactions", 6),
+    "queue-1": Load("queue-1", 1, protocol="http"),
     "queue-10": Load("queue-10", 1, protocol="http"),
 }
 
