@@ -342,20 +342,22 @@ impl Command {
     /// Returns whether the command works without the selected cluster. It must then run even if the
     /// CA or credentials file is missing, because it may be the command that creates that file.
     fn is_local(&self) -> bool {
-        match self {
-            Self::Security(SecurityCommand::ReplaceCa(args)) => args.offline,
-            Self::Security(_)
-            | Self::Backup(BackupCommand::List(_) | BackupCommand::Verify(_))
-            | Self::Recover(RecoverCommand::Metadata(_))
-            | Self::Tour
-            | Self::Demo(_)
-            | Self::Inspect(_)
-            | Self::Log(_)
-            | Self::Generate(_)
-            | Self::Completions(_)
-            | Self::Version => true,
-            _ => false,
+        if let Self::Security(SecurityCommand::ReplaceCa(args)) = self {
+            return args.offline;
         }
+        matches!(
+            self,
+            Self::Security(_)
+                | Self::Backup(BackupCommand::List(_) | BackupCommand::Verify(_))
+                | Self::Recover(RecoverCommand::Metadata(_))
+                | Self::Tour
+                | Self::Demo(_)
+                | Self::Inspect(_)
+                | Self::Log(_)
+                | Self::Generate(_)
+                | Self::Completions(_)
+                | Self::Version
+        )
     }
 }
 
