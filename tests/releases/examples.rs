@@ -111,3 +111,29 @@ mod release_e3ae931c {
     #[path = "work_queue.rs"]
     mod work_queue;
 }
+
+#[path = "1acc75d7/examples"]
+mod release_1acc75d7 {
+    #[path = "activity.rs"]
+    mod activity;
+    #[path = "broadcast.rs"]
+    mod broadcast;
+    #[path = "embedded.rs"]
+    mod embedded;
+    #[path = "etl.rs"]
+    mod etl;
+    #[path = "exactly_once.rs"]
+    mod exactly_once;
+    #[path = "notification.rs"]
+    mod notification;
+    #[path = "pipeline.rs"]
+    mod pipeline;
+    #[path = "produce.rs"]
+    mod produce;
+    #[path = "tail.rs"]
+    mod tail;
+    #[path = "word_count.rs"]
+    mod word_count;
+    #[path = "work_queue.rs"]
+    mod work_queue;
+}

@@ -2,7 +2,7 @@
 
 use super::contents::{self, append};
 use super::deployment::{Binary, Deployment, Layout, TIER_DIR, release_dir};
-use super::{interface, level_five};
+use super::{interface, level_five, level_six};
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,6 +39,11 @@ async fn write_data(release: &str, binary: Binary, layout: Layout) {
         client_state["due_ms"] = level_five::schedule_jobs(&deployment).await.into();
         client_state["schema"] = level_five::register_schemas(&deployment).await;
     }
+    let has_level_six = deployment.get("/v1/cluster").await["feature_level"].as_u64() >= Some(6);
+    if has_level_six {
+        level_six::control_jobs(&deployment).await;
+        level_six::fill_tier(&deployment).await;
+    }
     if layout.nodes == 1 {
         contents::force_checkpoints(&deployment).await;
     }
@@ -47,6 +52,9 @@ async fn write_data(release: &str, binary: Binary, layout: Layout) {
         deployment.stop().await;
         deployment.start().await;
         level_five::repack_transactions(&deployment).await;
+    }
+    if has_level_six {
+        client_state["deleted_topic_id"] = level_six::delete_tiered_topic(&deployment).await;
     }
     let contents = if layout.nodes == 1 {
         let contents = contents::read_contents(&deployment).await;
@@ -64,16 +72,21 @@ async fn write_data(release: &str, binary: Binary, layout: Layout) {
     };
     let expected = json!({ "kept": client_state, "contents": contents });
     fs::write(layout.file(release, "json"), format!("{expected}\n")).unwrap();
+    let archive = archive(&deployment, has_level_five.then_some(TIER_DIR));
+    fs::write(layout.file(release, "tar.zst"), archive).unwrap();
+}
+
+/// Returns a compressed archive of the data directories, and of another directory beside them.
+pub fn archive(deployment: &Deployment, other_dir: Option<&str>) -> Vec<u8> {
     let tar = Command::new("tar")
         .args(["--create", "--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"])
-        .args((1..=layout.nodes).map(|id| format!("node-{id}")))
-        .args(has_level_five.then_some(TIER_DIR))
+        .args((1..=deployment.cluster.nodes.len()).map(|id| format!("node-{id}")))
+        .args(other_dir)
         .current_dir(deployment.data())
         .output()
         .unwrap();
     assert!(tar.status.success(), "{}", String::from_utf8_lossy(&tar.stderr));
-    let archive = zstd::encode_all(tar.stdout.as_slice(), 0).unwrap();
-    fs::write(layout.file(release, "tar.zst"), archive).unwrap();
+    zstd::encode_all(tar.stdout.as_slice(), 0).unwrap()
 }
 
 /// Returns the journals and segment files of the nodes that have a journal, with their current

@@ -43,6 +43,15 @@ async fn backups_and_mirrors_written_by_e3ae931c_can_be_continued() {
     assert_copies_continue("e3ae931c").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_and_mirrors_written_by_1acc75d7_can_be_continued() {
+    assert_copies_continue("1acc75d7").await;
+}
+
+async fn has_level(site: &Site, level: u64) -> bool {
+    site.get("/v1/cluster").await["feature_level"].as_u64() >= Some(level)
+}
+
 async fn assert_copies_continue(release: &str) {
     let archive = std::fs::read(release_dir(release).join("copies.tar.zst")).unwrap();
     let ((source, _source_files), (target, _target_files), fresh) = tokio::join!(
@@ -57,7 +66,7 @@ async fn assert_copies_continue(release: &str) {
         2
     );
     source.run_ok(&format!("backup verify {location}")).await;
-    let has_level_five = source.get("/v1/cluster").await["feature_level"].as_u64() >= Some(5);
+    let has_level_five = has_level(&source, 5).await;
     // Such a backup records that it ends inside a transaction, which holds the offsets of groups
     // back.
     let flags = if has_level_five { "--latest-offsets billing" } else { "" };
@@ -80,6 +89,15 @@ async fn assert_copies_continue(release: &str) {
     if has_transactions {
         assert_eq!(fresh.partition("ledger", 0).await.records[0]["value"], "committed");
         assert_eq!(fresh.get("/v1/queues/q").await["partitions"][0]["start_offset"], 1);
+    }
+    if has_level(&source, 6).await {
+        let listed = fresh.get("/v1/queues/q/scheduled").await;
+        let has_job = |offset: u64| {
+            listed["jobs"].as_array().unwrap().iter().any(|it| it["offset"] == offset)
+        };
+        let written_ms = fresh.partition("jobs", 0).await.records[0]["timestamp"].as_i64().unwrap();
+        assert!(has_job(3) || now_ms() >= written_ms + YEAR_MS, "a job is lost: {listed}");
+        assert!(!has_job(4), "the cancelled job is back: {listed}");
     }
 
     // The mirror continues before and after both clusters finish their upgrade.
@@ -157,6 +175,11 @@ async fn write_release_backup_and_mirror_fixtures() {
         source.call("POST /subjects/orders-value/versions", avro_schema(&["cents"])).await;
         let job = json!({ "value": "scheduled", "deliver_at": now_ms() + YEAR_MS });
         source.call("POST /v1/topics/jobs/records", json!({ "records": [job] })).await;
+    }
+    if has_level(&source, 6).await {
+        let job = json!({ "key": "d", "value": "cancelled", "deliver_at": now_ms() + YEAR_MS });
+        source.call("POST /v1/topics/jobs/records", json!({ "records": [job] })).await;
+        source.call("POST /v1/queues/q/scheduled/cancel", json!({ "key": "d" })).await;
     }
     run_release(&source, &backup);
     run_release(&target, &source.mirror_command("--once"));

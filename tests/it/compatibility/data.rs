@@ -2,7 +2,7 @@
 
 use super::contents::{self, PASSWORD, append, idempotent_requests};
 use super::deployment::{Binary, Deployment, Layout};
-use super::{level_five, unfinished};
+use super::{level_five, level_six, unfinished};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
@@ -35,6 +35,7 @@ release!(written_by_86fdaec, Release { name: "86fdaec", feature_level: 1, topics
 release!(written_by_b5cbde0, Release { name: "b5cbde0", feature_level: 1, topics: 4 });
 release!(written_by_0ca5845a, Release { name: "0ca5845a", feature_level: 3, topics: 7 });
 release!(written_by_e3ae931c, Release { name: "e3ae931c", feature_level: 5, topics: 12 });
+release!(written_by_1acc75d7, Release { name: "1acc75d7", feature_level: 6, topics: 14 });
 
 async fn assert_opens_without_loss(release: Release, layout: Layout) {
     let Release { name: release, feature_level, topics } = release;
@@ -49,6 +50,9 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
     deployment.run_json(&format!("inspect --data {data} --engine {}", layout.engine)).await;
     if expected.get("user").is_some() {
         deployment.secure(expected["cluster_id"].as_str());
+    }
+    if feature_level >= 6 {
+        level_six::check_manifests(&deployment).await;
     }
 
     deployment.start().await;
@@ -90,6 +94,11 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
         level_five::check_repacked(&deployment).await;
         level_five::check_schedule(&deployment, client_state["due_ms"].as_i64().unwrap()).await;
         level_five::check_schemas(&deployment, &client_state["schema"]).await;
+    }
+    if feature_level >= 6 {
+        level_six::check_jobs(&deployment).await;
+        let deleted_topic_id = client_state["deleted_topic_id"].as_str().unwrap();
+        level_six::check_ownership(&deployment, deleted_topic_id).await;
     }
 }
 

@@ -53,7 +53,7 @@ async fn everything_that_a_release_offered_still_exists() {
     command.build();
     parsed_commands(&command, "ottla", &mut current);
     let mut missing = Vec::new();
-    for release in ["86fdaec", "b5cbde0", "0ca5845a", "e3ae931c"] {
+    for release in ["86fdaec", "b5cbde0", "0ca5845a", "e3ae931c", "1acc75d7"] {
         let text = std::fs::read_to_string(release_dir(release).join("interface.txt")).unwrap();
         for kind in ["command", "output", "route", "request", "response", "metric", "settings"] {
             assert!(text.lines().any(|line| line.starts_with(kind)), "{release} lists no {kind}");

@@ -8,6 +8,7 @@ mod data;
 mod deployment;
 mod interface;
 mod level_five;
+mod level_six;
 mod names;
 mod ports;
 mod rust_api;

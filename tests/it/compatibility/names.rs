@@ -14,7 +14,7 @@ use std::path::Path;
 #[test]
 fn released_log_targets_and_openapi_names_still_exist() {
     let current = names(root(), &serde_json::to_value(server::http::description()).unwrap());
-    let released = std::fs::read_to_string(release_dir("e3ae931c").join("names.txt")).unwrap();
+    let released = std::fs::read_to_string(release_dir("1acc75d7").join("names.txt")).unwrap();
     for kind in ["target ", "schema ", "operation ", "type "] {
         assert!(released.lines().any(|line| line.starts_with(kind)), "no {kind}is listed");
     }

@@ -13,6 +13,8 @@ use std::process::Command;
 
 /// The last release that recorded no serial numbers and gave all CAs of a cluster one subject.
 const RELEASE: &str = "e3ae931c";
+/// The first release that recorded every certificate that it issued.
+const RECORDING_RELEASE: &str = "1acc75d7";
 const ARCHIVE: &str = "security.tar.zst";
 const CLUSTER: &str = "6f9619ff-8b86-4d11-b42d-00c04fc964ff";
 
@@ -52,8 +54,8 @@ fn write_release_security() {
     fs::write(target.join(ARCHIVE), zstd::encode_all(tar.stdout.as_slice(), 0).unwrap()).unwrap();
 }
 
-fn unpack(dir: &Path) {
-    let archive = fs::read(release_dir(RELEASE).join(ARCHIVE)).unwrap();
+fn unpack(release: &str, dir: &Path) {
+    let archive = fs::read(release_dir(release).join(ARCHIVE)).unwrap();
     let tar = tempfile::NamedTempFile::new().unwrap();
     fs::write(&tar, zstd::decode_all(archive.as_slice()).unwrap()).unwrap();
     let mut extract = Command::new("tar");
@@ -63,16 +65,30 @@ fn unpack(dir: &Path) {
 
 #[test]
 fn an_earlier_directory_still_issues_and_revokes() {
-    let dir = tempfile::tempdir().unwrap();
-    unpack(dir.path());
-    let folder = ClusterFolder::open(dir.path()).unwrap();
-    folder.issue_node(raft::NodeId(3), &[]).unwrap();
-    folder.revoke_node(raft::NodeId(2)).unwrap();
+    for release in [RELEASE, RECORDING_RELEASE] {
+        let dir = tempfile::tempdir().unwrap();
+        unpack(release, dir.path());
+        let folder = ClusterFolder::open(dir.path()).unwrap();
+        folder.issue_node(raft::NodeId(3), &[]).unwrap();
+        folder.revoke_node(raft::NodeId(2)).unwrap();
+    }
+}
+
+#[test]
+fn a_revocation_ends_the_overwritten_certificates_that_an_earlier_release_recorded() {
+    let folder = Folder::empty();
+    unpack(RECORDING_RELEASE, folder.path());
+    assert!(!folder.run("list").contains("may be incomplete"));
+    assert_eq!(folder.listed("gone", "state"), ["revoked"]);
+    for (kind, name) in [("user", "shop"), ("node", "2")] {
+        folder.run(&format!("revoke --{kind} {name}"));
+        assert_eq!(folder.listed(name, "state"), ["revoked"; 2]);
+    }
 }
 
 fn earlier_folder() -> Folder {
     let folder = Folder::empty();
-    unpack(folder.path());
+    unpack(RELEASE, folder.path());
     folder
 }
 

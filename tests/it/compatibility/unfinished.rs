@@ -117,7 +117,7 @@ pub async fn receive(deployment: &Deployment, queue: &str) -> Value {
     .await
 }
 
-async fn settle_until_known(deployment: &Deployment, action: &str, body: Value) {
+pub async fn settle_until_known(deployment: &Deployment, action: &str, body: Value) {
     let results = eventually("the result is known", async || {
         let response = deployment.call(Method::POST, &format!("/v1/queues/{action}"), &body).await;
         (response["results"] != json!(["unknown"])).then_some(response)
