@@ -132,7 +132,14 @@ impl Deployment {
 
     /// Starts all nodes, and waits until they are ready and the cluster is healthy.
     pub async fn start(&mut self) {
-        for node in 0..self.cluster.nodes.len() {
+        let nodes: Vec<usize> = (0..self.cluster.nodes.len()).collect();
+        self.start_nodes(&nodes).await;
+        self.cluster.wait_until_healthy().await;
+    }
+
+    /// Starts some nodes, and waits until they are ready.
+    pub async fn start_nodes(&mut self, nodes: &[usize]) {
+        for &node in nodes {
             let mut command = self.binary.command();
             let default_command = self.cluster.command(node);
             let mut args = default_command.get_args();
@@ -158,7 +165,7 @@ impl Deployment {
             }
             self.cluster.start_node_with(node, command);
         }
-        for node in 0..self.cluster.nodes.len() {
+        for &node in nodes {
             let ready = async || {
                 let response =
                     self.cluster.client.get(self.cluster.url(node, "/readyz")).send().await;
@@ -166,7 +173,6 @@ impl Deployment {
             };
             eventually("the node is ready", ready).await;
         }
-        self.cluster.wait_until_healthy().await;
     }
 
     /// Stops all nodes with SIGTERM.

@@ -9,6 +9,7 @@ mod deployment;
 mod interface;
 mod level_five;
 mod level_six;
+mod lost_packs;
 mod names;
 mod ports;
 mod rust_api;
