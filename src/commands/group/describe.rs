@@ -4,7 +4,7 @@ use super::or_dash;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::Count;
+use crate::cli::size::{Count, pluralize};
 use crate::cli::table::Table;
 use crate::commands::held_back;
 use client::Client;
@@ -48,6 +48,11 @@ fn format_group(group: &GroupView) -> String {
         group.coordinator,
         Count(group.lag),
     );
+    let unknown = group.offsets.iter().filter(|row| row.lag.is_none()).count();
+    if unknown > 0 {
+        text += ", plus an unknown number in ";
+        text += &pluralize(unknown, "partition");
+    }
     for table in [members_table(group), offsets_table(group)].into_iter().flatten() {
         text += "\n\n";
         text += &table;

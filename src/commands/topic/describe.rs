@@ -8,8 +8,8 @@ use crate::cli::size::{Count, Size, pluralize};
 use crate::cli::table::Table;
 use crate::commands::held_back;
 use client::Client;
-use protocol::TopicName;
 use protocol::api::{PartitionView, TopicView};
+use protocol::{ErrorKind, TopicName};
 use serde::Serialize;
 use server::tier::PartitionTierStatus;
 
@@ -36,11 +36,12 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let topic = super::describe_existing(client, &args.name).await?;
-    // A broker of an earlier release cannot count.
-    let counts = client.count_records(&args.name).await.ok();
+    let counts = client.count_records(&args.name).await;
     let records_of = |partition: &PartitionView| match &counts {
-        Some(counts) => counts.iter().find(|it| it.partition == partition.partition)?.records,
-        None => Some(partition.high_watermark?.saturating_sub(partition.log_start_offset?)),
+        Ok(counts) => counts.iter().find(|it| it.partition == partition.partition)?.records,
+        Err(error) if error.code() == Some(ErrorKind::PartitionBroken.row().code) => None,
+        // A broker of an earlier release cannot count.
+        Err(_) => Some(partition.high_watermark?.saturating_sub(partition.log_start_offset?)),
     };
     let records: Vec<Option<u64>> = topic.partitions.iter().map(records_of).collect();
     let tiering = TopicTiering::read(client, &topic).await;
@@ -64,12 +65,13 @@ fn format_topic(topic: &TopicView, records: &[Option<u64>], tiering: &TopicTieri
     let tables = [Some(partitions_table(topic)), tiering.table(), Some(settings_table(topic))];
     let unknown = records.iter().filter(|records| records.is_none()).count();
     let records = Count(records.iter().flatten().sum()).to_string();
+    let has_leader = topic.partitions.iter().any(|partition| partition.leader.is_some());
     let records = match unknown {
         0 => records,
-        _ if unknown == topic.partitions.len() && tiering.partitions.is_empty() => {
+        _ if unknown == topic.partitions.len() && !has_leader => {
             "unknown: no partition has a leader".to_owned()
         }
-        // A count can also fail because it needs an object from the tier location.
+        // A count can also fail because the leader lacks records, or cannot read the tier.
         _ if unknown == topic.partitions.len() => "unknown".to_owned(),
         _ => {
             format!("{records}, plus an unknown number in {}", pluralize(unknown, "partition"))
