@@ -146,6 +146,7 @@ bugs! {
     AbortWithoutMarker  = "abort-without-marker"  "a Kafka fetch lists an aborted transaction whose marker a repack has removed";
     CloneUsesLocation   = "clone-uses-location"   "a cluster that runs on copies of another's disks writes and deletes in its location";
     EvictUnverified     = "evict-unverified"      "local records are evicted although only the index of their object was read";
+    PacksPurged         = "packs-purged"          "a replica that starts from a snapshot purges the packs that it is receiving";
 }
 
 impl Bug {

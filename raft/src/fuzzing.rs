@@ -5,6 +5,7 @@ use crate::adapter::codec::{
     SnapshotMarker, decode_append, decode_reply, encode_append, encode_reply,
 };
 use crate::adapter::config::{Membership, Vote};
+use crate::adapter::gap::GapReport;
 use crate::adapter::messages::{AppendReply, MarkerReply, TransferMessage, VoteMessage, VoteReply};
 use crate::liveness::claims::QuiescenceClaim;
 use bytes::Bytes;
@@ -29,6 +30,7 @@ pub const MESSAGES: &[(&str, Reread)] = &[
     ("stored membership", round_trip_value::<Membership>),
     ("claims", round_trip_value::<Vec<QuiescenceClaim>>),
     ("claims reply", round_trip_reply::<Vec<bool>>),
+    ("gap report", round_trip_value::<GapReport>),
 ];
 
 fn round_trip_value<T: Serialize + DeserializeOwned>(bytes: Bytes) -> io::Result<Vec<u8>> {

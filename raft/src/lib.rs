@@ -38,6 +38,7 @@ mod watermark;
 pub use counters::{GroupCounters, PipelineCounters};
 pub use followers::{FollowerObserver, StoredBy};
 pub use group::handle::{Group, GroupSpec, ReplicaProgress};
+pub use group::incomplete::MissingRecords;
 pub use group::membership::{Membership, Step};
 pub use group::outcome::{Acks, Appended, NotAppended, Outcome, ReadRefused};
 pub use group::proposal::{Ordered, Payload, Proposal};

@@ -12,6 +12,7 @@ use crate::adapter::runtime::ReplicaTask;
 use crate::counters::{GroupCounters, PipelineCounters, RaftCounters};
 use crate::group::announcer::{self, LeadershipChangeLogger};
 use crate::group::budget::ProposalBudget;
+use crate::group::incomplete::receive_gap_report;
 use crate::group::loss::LostEntries;
 use crate::group::round;
 use crate::group::service::{reject, serve};
@@ -194,6 +195,9 @@ impl Handler for GroupRegistry {
                     group.inner.liveness.send_heartbeat();
                 }
                 return Ok(Vec::new());
+            }
+            if request.kind == RpcKind::GAP_REPORT {
+                return receive_gap_report(self.group(request.group), request.from, &request.body);
             }
             let Some(kind) = RpcKind::from_byte(request.kind) else {
                 return Ok(reject(format!("unknown request {}", request.kind)));

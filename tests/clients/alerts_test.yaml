@@ -15,6 +15,16 @@ tests:
         exp_samples:
           - { labels: '{alertname="OttlaMetadataWithoutLeader",cluster="b"}', value: 1 }
           - { labels: '{alertname="OttlaUnderReplicated",cluster="b"}', value: 1 }
+  - name: a lasting loss fires, and one that replication repairs does not
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_raft_groups_with_lost_entries{job="ottla",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_raft_groups_with_lost_entries{job="ottla",instance="n2"}', values: 0+0x8 1 1 0 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{ labels: '{alertname="OttlaReplicaLostRecords",instance="n1"}', value: 1 }]
   - name: one reachable node is enough, and a cluster without any fires once
     interval: 1m
     input_series:

@@ -546,7 +546,8 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
     /// they are detected by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 36] = [
+    const DETECTED_ELSEWHERE: [Bug; 37] = [
+        Bug::PacksPurged,
         Bug::InboxReordered,
         Bug::CloneUsesLocation,
         Bug::EvictUnverified,

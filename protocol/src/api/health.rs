@@ -39,8 +39,8 @@ pub struct HealthReport {
     /// The replicas that have stopped or whose log is partly unreadable, each as
     /// `topic-partition on node: reason`.
     pub broken: Vec<String>,
-    /// The replicas whose log was missing committed entries after a restart, each as
-    /// `topic-partition on node: details`.
+    /// The replicas whose log was missing committed entries after a restart, or lacks records at
+    /// its start, each as `topic-partition on node: details`.
     #[serde(default)]
     pub lost: Vec<String>,
 }

@@ -57,6 +57,9 @@ impl RpcKind {
     /// The `kind` byte of a follower's subscription, which has no body: see
     /// [`crate::prompt_commits`].
     pub(crate) const PROMPT_COMMITS: u8 = 7;
+    /// The `kind` byte of an incomplete follower's report: see [`crate::adapter::gap`]. Nodes
+    /// before version 0.6 reject it as unknown.
+    pub(crate) const GAP_REPORT: u8 = 9;
 
     pub(crate) fn byte(self) -> u8 {
         match self {

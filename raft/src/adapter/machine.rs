@@ -2,10 +2,11 @@
 //! segment boundaries.
 //!
 //! Invariants, besides those of the [applied state](super::applied):
-//! - `log_start <= high watermark`, and neither decreases. Only the published log start of a
-//!   replica that has installed a snapshot can, when it receives the [packs](storage::pack) with
-//!   the records before that snapshot, or learns that they are
-//!   [offloaded](Machine::offloaded_below);
+//! - `log_start <= high watermark`, and neither decreases;
+//! - only trims move the log start, so it is the same on all replicas at the same entry. Where this
+//!   replica's own records begin shows only in its [gap](super::gap), and never releases anything:
+//!   [packs](storage::pack) take no offsets, so their segments can end at exactly that offset;
+//! - an index of packs never takes records from a replica that the group has not released;
 //! - a checkpoint is taken at the end of a sealed segment that is durable on this node, so after a
 //!   crash it is never ahead of the log (openraft would close such a gap by purging the whole log).
 //!
@@ -28,7 +29,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use storage::{Index, Offset, SealedEnd, pack};
+use storage::{Index, Offset, Position, SealedEnd, pack};
 
 /// The maximum number of entries applied between two watermark updates.
 const APPLY_MAX: usize = 256;
@@ -48,8 +49,9 @@ pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 pub(crate) struct StateMachine {
     replica: Arc<Replica>,
     state: AppliedState,
-    /// The first offset that this replica has, as of its last start, snapshot or index of packs.
-    local_start: Offset,
+    /// The next offset of a snapshot that was installed after the last index of packs, or 0. The
+    /// log itself is purged up to it only later.
+    snapshot_end: Offset,
     /// The bytes by which the log must still grow before the next checkpoint.
     growth_due: u64,
     /// Checkpoints taken at a segment boundary that are not durable yet.
@@ -69,7 +71,7 @@ impl StateMachine {
         let mut restored = Self {
             replica: Arc::clone(replica),
             state: AppliedState::new(replica.log.name(), machine),
-            local_start: replica.log.first_offset(),
+            snapshot_end: Offset::ZERO,
             growth_due: 0,
             pending: VecDeque::new(),
             current: Arc::default(),
@@ -108,23 +110,17 @@ impl StateMachine {
 
     fn publish(&self) {
         let replica = &self.replica;
-        let AppliedState { last, log_start: trimmed, next_offset, .. } = self.state;
-        let local_start = self.local_start.max(replica.released_by_leader());
+        let AppliedState { last, log_start, next_offset, .. } = self.state;
         let offloaded = self.state.machine.lock().offloaded_below();
-        let log_start = match offloaded {
-            // Records that are missing here must not hide the earlier ones in the other storage.
-            Some(_) => trimmed,
-            None => trimmed.max(local_start),
-        };
-        // The packs of a restarted replica may be ahead of the entries that it has applied again.
-        let log_start = log_start.min(next_offset);
-        let offloaded = offloaded.unwrap_or(Offset::ZERO);
-        let lacks_log_start = local_start > trimmed.max(offloaded);
-        // Readers check the flag before the watermark, so it is set first and cleared last.
-        replica.lacks_log_start.fetch_or(lacks_log_start, Ordering::AcqRel);
-        replica.watermark.send_replace(Watermark::new(log_start, next_offset, last));
-        replica.lacks_log_start.store(lacks_log_start, Ordering::Release);
+        let local_start = self.snapshot_end.max(replica.log.first_offset());
+        // Under the watermark's lock, no reader sees the new gap and then the old watermark, or the
+        // reverse.
+        replica.watermark.send_modify(|watermark| {
+            replica.gap.update(log_start, offloaded, local_start);
+            *watermark = Watermark::new(log_start, next_offset, last);
+        });
         self.release_below(log_start);
+        let offloaded = offloaded.unwrap_or(Offset::ZERO);
         if replica.offloaded.swap(offloaded.get(), Ordering::AcqRel) < offloaded.get() {
             replica.purgeable.notify_one();
         }
@@ -156,12 +152,31 @@ impl StateMachine {
             self.replica.update_voters(&self.state.membership);
         }
         if is_pack_index {
-            let log = &self.replica.log;
-            log.activate_packs(at)?;
-            self.local_start = log.first_offset();
-            self.replica.purgeable.notify_one();
+            self.activate_packs(at)?;
         }
         Ok(result)
+    }
+
+    /// Switches to the packs of the index at `position`, unless that would lose records. A leader
+    /// before version 0.6 repacks from its own first offset, even if it lacks earlier ones.
+    fn activate_packs(&mut self, position: Position) -> io::Result<()> {
+        let log = &self.replica.log;
+        let Some(index) = log.pack_index_at(position)? else { return Ok(()) };
+        let offloaded = self.state.machine.lock().offloaded_below().unwrap_or(Offset::ZERO);
+        let kept_from = self.state.log_start.max(offloaded).max(log.first_offset());
+        if index.start() > kept_from {
+            tracing::warn!(
+                "{}: a leader has repacked the log without offsets {kept_from} to {}; this replica \
+                 keeps them",
+                log.name(),
+                index.start().get() - 1
+            );
+            return Ok(());
+        }
+        log.activate_packs(position)?;
+        self.snapshot_end = Offset::ZERO;
+        self.replica.purgeable.notify_one();
+        Ok(())
     }
 
     /// Captures a checkpoint if the last applied entry ends a sealed segment, and one is due.
@@ -298,8 +313,7 @@ impl RaftStateMachine<Types> for StateMachine {
         }
         self.pending.clear();
         self.restore(&checkpoint)?;
-        // The records below the checkpoint are about to be purged on this replica.
-        self.local_start = checkpoint.next_offset;
+        self.snapshot_end = checkpoint.next_offset;
         self.publish();
         self.set_current(checkpoint);
         Ok(())

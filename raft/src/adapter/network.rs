@@ -11,6 +11,8 @@ use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::{Types, Vote, position};
 use crate::adapter::full_followers::DISK_FULL;
+use crate::adapter::gap::may_close_gap;
+use crate::adapter::log_store::blocking;
 use crate::adapter::messages::{
     AppendReply, MarkerReply, TransferMessage, TransferRefusal, VoteMessage, VoteReply,
 };
@@ -229,6 +231,27 @@ impl PeerClient {
         drop(self.call_control::<()>(RpcKind::Release, &codec::Release { vote, below }).await);
     }
 
+    /// Returns whether a snapshot, which replaces the follower's log, would give it this leader's
+    /// gap although the records may still exist.
+    async fn would_spread_gap(&self, vote: Vote) -> bool {
+        let replica = Arc::clone(&self.network.replica);
+        let watermark = *replica.watermark.borrow();
+        let leader = Member::from_raft_id(vote.leader_id.voted_for);
+        let may_lack_less =
+            |member| member != leader && replica.follower_gaps.end_of(member) < replica.gap.end();
+        // A new replica has nothing to lose, but it would keep the gap under a better leader.
+        let holders = if self.is_voter() { vec![self.target] } else { replica.voters() };
+        if !holders.into_iter().any(may_lack_less) {
+            return false;
+        }
+        if watermark.term.get() == vote.leader_id.term || replica.gap.is_lasting() {
+            return true;
+        }
+        // A new leader may need this follower to commit the very entry that closes its gap.
+        let may_close = blocking(move || may_close_gap(&replica.log, watermark.applied));
+        !may_close.await.unwrap_or(false)
+    }
+
     /// Records the duration of a successful request, of which the follower spent `store_time` on
     /// storing `entries`.
     fn record_timing(
@@ -404,6 +427,10 @@ impl RaftNetworkV2<Types> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        if self.would_spread_gap(vote).await {
+            let reason = "another replica may have records that this leader lacks";
+            return Err(RPCError::from(Unreachable::from_string(reason)).into());
+        }
         let marker = codec::SnapshotMarker { vote, checkpoint: snapshot.snapshot };
         let body = vec![storage::codec::encode(&marker).into()];
         let reply =

@@ -3,6 +3,7 @@
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config::StoredMembership;
 use crate::adapter::full_followers::FullFollowers;
+use crate::adapter::gap::{FollowerGaps, Gap};
 use crate::adapter::pipeline::Window;
 use crate::counters::Counter;
 use crate::followers::{FollowerObserver, Followers};
@@ -10,7 +11,7 @@ use crate::prompt_commits::PromptCommits;
 use crate::{Machine, Member, Watermark};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 use storage::{GroupId, Index, Log, Marker, Offset, Position, surplus_checkpoints};
@@ -23,9 +24,8 @@ pub(crate) struct Replica {
     pub(crate) log: Log,
     /// Written only by the state machine.
     pub(crate) watermark: watch::Sender<Watermark>,
-    /// Whether this replica cannot serve all records from the group's log start on. Cleared only by
-    /// the state machine.
-    pub(crate) lacks_log_start: AtomicBool,
+    pub(crate) gap: Gap,
+    pub(crate) follower_gaps: FollowerGaps,
     /// The offset below which records are no longer needed. Written only by the state machine.
     pub(crate) released: AtomicU64,
     /// The offset below which other storage has the records, or 0. Written only by the state
@@ -34,9 +34,6 @@ pub(crate) struct Replica {
     /// The new start of the log after a snapshot marker was installed, until the log is purged up
     /// to it.
     installed_marker: Mutex<Option<Marker>>,
-    /// The offset below which the leader has purged its records, or 0. It tells only a replica that
-    /// is too full to receive the entries which release them.
-    released_by_leader: AtomicU64,
     checkpoints: Mutex<Checkpoints>,
     /// A detached machine in its initial state, from which those for replays are made.
     prototype: Mutex<Option<Box<dyn Machine>>>,
@@ -74,17 +71,16 @@ const UNPOISONED: &str = "no one panics while holding a replica's small locks";
 
 impl Replica {
     pub(crate) fn new(log: Log) -> Self {
-        let start = log.first_offset();
-        let watermark = Watermark::new(start, start, None);
+        let watermark = Watermark::new(Offset::ZERO, Offset::ZERO, None);
         Self {
             group: log.group(),
             log,
             watermark: watch::Sender::new(watermark),
             offloaded: AtomicU64::new(0),
-            lacks_log_start: AtomicBool::new(false),
+            gap: Gap::default(),
+            follower_gaps: FollowerGaps::default(),
             released: AtomicU64::new(0),
             installed_marker: Mutex::default(),
-            released_by_leader: AtomicU64::new(0),
             checkpoints: Mutex::default(),
             prototype: Mutex::default(),
             full_followers: FullFollowers::default(),
@@ -130,6 +126,10 @@ impl Replica {
         self.followers.observe(index, followers, observer);
     }
 
+    pub(crate) fn voters(&self) -> Vec<Member> {
+        self.voters.read().expect(UNPOISONED).iter().copied().map(Member::from_raft_id).collect()
+    }
+
     /// Returns the number of voters.
     pub(crate) fn voter_count(&self) -> usize {
         self.voters.read().expect(UNPOISONED).len()
@@ -142,16 +142,11 @@ impl Replica {
         released.min(log_start).max(Offset::new(self.offloaded.load(Ordering::Acquire)))
     }
 
-    pub(crate) fn released_by_leader(&self) -> Offset {
-        Offset::new(self.released_by_leader.load(Ordering::Acquire))
-    }
-
     /// Lets the log be purged up to `below`, although the entries that allow it have not arrived.
     /// Until they do, the replica lacks the start of its log, as it does after a snapshot.
     pub(crate) fn release_early(&self, below: Offset) {
-        if below > self.released_by_entries().max(self.released_by_leader()) {
-            self.released_by_leader.fetch_max(below.get(), Ordering::AcqRel);
-            self.lacks_log_start.store(true, Ordering::Release);
+        if below > self.released_by_entries().max(self.gap.released_by_leader()) {
+            self.gap.release_early(below);
             self.purgeable.notify_one();
         }
     }

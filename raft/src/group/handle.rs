@@ -18,7 +18,6 @@ use protocol::batch::RecordBatch;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::pack::{self, PackIndex};
 use storage::{Fault, FlushPolicy, GroupId, Header, Index, Log, Offset, Roll, Term, planted};
@@ -72,7 +71,7 @@ pub struct ReplicaProgress {
     /// Whether the follower responded to its leader within `Timing::election_max`.
     pub alive: bool,
     /// Whether the follower is alive and has all committed entries, except for at most 4 MiB
-    /// committed in the last few seconds.
+    /// committed in the last few seconds, and lacks none of the leader's earlier records.
     pub in_sync: bool,
 }
 
@@ -194,9 +193,10 @@ impl Group {
     }
 
     /// Describes the committed entries that were missing from this replica's log when it was
-    /// opened. Returns `None` once they are recovered.
+    /// opened, or the records that it still lacks after catching up. Returns `None` once they are
+    /// recovered.
     pub fn loss(&self) -> Option<String> {
-        self.inner.loss.describe()
+        self.inner.loss.describe().or_else(|| self.describe_lasting_gap())
     }
 
     /// Returns the follower that most recently lost entries it had acknowledged to this leader, and
@@ -363,13 +363,6 @@ impl Group {
         }
     }
 
-    /// Returns whether this replica has every record from the group's log start offset on. After a
-    /// snapshot it lacks earlier records, and its own log start is too high, until it has applied
-    /// the trim or the packs that replace them.
-    pub fn has_log_start(&self) -> bool {
-        !self.inner.replica.lacks_log_start.load(Ordering::Acquire)
-    }
-
     /// Confirms that this replica leads now and has applied everything committed before the call
     /// (Raft §6.4, ReadIndex): the watermark then is linearizable.
     pub async fn linearize(&self, deadline: Instant) -> Result<Watermark, ReadRefused> {
@@ -402,7 +395,8 @@ impl Group {
 
     /// Reads committed record batches, starting with the one that contains `from`, up to
     /// `bytes_max` bytes. Returns at least one batch if `from` is below the high watermark, and
-    /// none if it is below the log start offset.
+    /// none if it is below the log start offset. Fails if this replica
+    /// [lacks](Self::has_log_start) the offset.
     pub async fn read(&self, from: Offset, bytes_max: usize) -> io::Result<Vec<RecordBatch>> {
         self.read_below(from, Offset::new(u64::MAX), bytes_max).await
     }
@@ -418,6 +412,10 @@ impl Group {
         let below = below.min(watermark.high_watermark);
         if from < watermark.log_start || from >= below {
             return Ok(Vec::new());
+        }
+        if self.inner.replica.gap.offsets().is_some_and(|missing| missing.contains(&from)) {
+            let message = format!("{}: offset {from} is missing on this replica", self.name());
+            return Err(io::Error::other(message));
         }
         let log = self.inner.log.clone();
         let is_cached = log.is_offset_cached(from);
@@ -471,19 +469,22 @@ impl Group {
             acked_at.and_then(Option::as_ref).is_some_and(|acked_at| acked_at.elapsed() < window)
         };
         let followers = replication.iter().filter(|(id, _)| **id != self.inner.member.raft_id());
+        let replica = &self.inner.replica;
+        let own_gap_end = replica.gap.end();
         Some(
             followers
                 .map(|(node, matching)| {
                     let matching = matching.map(|matching| Index::new(matching.index));
-                    let alive =
-                        acked_recently(node) || confirming.contains(&Member::from_raft_id(*node));
+                    let member = Member::from_raft_id(*node);
+                    let alive = acked_recently(node) || confirming.contains(&member);
                     let committed = Index::new(committed);
                     ReplicaProgress {
-                        member: Member::from_raft_id(*node),
+                        member,
                         voter: voters.contains(node),
                         matching,
                         alive,
                         in_sync: alive
+                            && replica.follower_gaps.end_of(member) <= own_gap_end
                             && matching.is_some_and(|last| self.is_within_lag(last, committed)),
                     }
                 })

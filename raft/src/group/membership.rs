@@ -10,6 +10,7 @@
 //! | has the target voters | [`Step::Settle`] until that is committed, then [`Step::Done`] |
 //! | new members are lagging, or the target would have no live quorum | [`Step::CatchUp`]: wait |
 //! | the leader is to be removed and another voter stays | [`Step::HandOver`] to that voter |
+//! | the leader lacks records that another voter may have | [`Step::CatchUp`]: wait for that voter to lead |
 //! | all target members are ready | [`Step::Replace`] the voters, through joint consensus if more than one changes |
 //!
 //! A voter is removed in the same step that adds its replacement. The group never has fewer voters
@@ -224,7 +225,14 @@ impl Group {
         let followers = self.replicas().unwrap_or_default();
         let in_sync = followers.iter().filter(|replica| replica.in_sync);
         let caught_up: Vec<Member> = in_sync.map(|replica| replica.member).collect();
-        (next_step(&current, target, self.inner.member, &caught_up), log_id)
+        let step = next_step(&current, target, self.inner.member, &caught_up);
+        // A replaced voter deletes its files, which may be the last copy of what the leader lacks.
+        if matches!(step, Step::Replace(_))
+            && self.missing_records().is_some_and(|missing| !missing.is_lost_everywhere())
+        {
+            return (Step::CatchUp(vec![self.inner.member]), log_id);
+        }
+        (step, log_id)
     }
 
     /// Returns the newest membership in the log and its log id.

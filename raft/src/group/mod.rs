@@ -12,6 +12,7 @@
 //!   service     passes a peer's request to the core
 //!   guard       validates a peer's message
 //!   supervisor  publishes the role and bootstraps the group
+//!   incomplete  keeps a replica that lacks records from leading and from counting as in sync
 //!   purger      purges the log as its records are released
 //!   state       the state that all of the above share
 //!   inbox       the order of proposals, and when they start a round
@@ -29,6 +30,7 @@ pub(crate) mod budget;
 mod guard;
 pub(crate) mod handle;
 mod inbox;
+pub(crate) mod incomplete;
 pub(crate) mod loss;
 pub(crate) mod membership;
 mod merge;

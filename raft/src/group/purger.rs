@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{Index, SealedEnd};
+use storage::{Index, SealedEnd, planted};
 use tokio::time::timeout;
 
 /// The delay between purge attempts. A leader postpones a purge while it is still replicating the
@@ -50,7 +50,10 @@ struct Purger<'a> {
 impl Purger<'_> {
     async fn step(&mut self) -> Next {
         let Inner { replica, log, .. } = self.group;
-        let log_start = replica.released_by_entries().max(replica.released_by_leader());
+        let mut log_start = replica.released_by_entries().max(replica.gap.released_by_leader());
+        if planted!(PacksPurged) {
+            log_start = log_start.max(log.first_offset());
+        }
         let watermark = Watermark { log_start, ..*replica.watermark.borrow() };
         let ends = log.sealed_ends();
         let packs = log.packs();

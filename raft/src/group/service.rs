@@ -2,6 +2,7 @@
 //! reply.
 
 use super::guard::MessageValidator;
+use super::incomplete::report_gap;
 use super::state::Inner;
 use crate::NodeId;
 use crate::adapter::append::{catch_up_bytes, has_produced_records};
@@ -100,7 +101,9 @@ pub(crate) async fn serve(
             let snapshot = marker.checkpoint.snapshot();
             let install =
                 raft.call(|raft| async move { raft.install_full_snapshot(vote, snapshot).await });
-            encode_result(install.await.map(MarkerReply::from))
+            let installed = install.await;
+            Box::pin(report_gap(group, vote, None)).await;
+            encode_result(installed.map(MarkerReply::from))
         }
         RpcKind::Release => {
             let release: codec::Release = decode_body(group, &body)?;
@@ -134,6 +137,7 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
         }
         Some(_) | None => None,
     };
+    let AppendEntriesRequest { vote, leader_commit, .. } = request;
     let started = (!request.entries.is_empty()).then(Instant::now);
     let storing = started.map(|started| group.pending_appends.begin(started));
     let result = raft.call(|raft| async move { raft.append_entries(request).await }).await;
@@ -157,6 +161,9 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
         Ok(AppendReply::HigherVote(_)) | Err(_) => {}
         Ok(AppendReply::Success | AppendReply::PartialSuccess(_) | AppendReply::Conflict) => {
             group.liveness.heartbeat.record_contact();
+            if group.replica.gap.has_reports() {
+                Box::pin(report_gap(group, vote, leader_commit)).await;
+            }
             if started.is_none() && group.pending_appends.is_stalled(group.timing.election_min) {
                 return reject(STALLED);
             }

@@ -1,6 +1,7 @@
 //! The supervisor of each group. It watches openraft's state, publishes the role, purges the
 //! log, bootstraps a new group, and detects when the core stops.
 
+use super::incomplete::hand_over_continually;
 use super::purger::purge_continually;
 use super::state::Inner;
 use crate::adapter::config::Types;
@@ -30,6 +31,7 @@ pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bo
     let mut watermarks = group.replica.watermark.subscribe();
     let mut bootstrap_at = bootstrap_or_defer(&group, &voters, is_new).await;
     let mut purging = Box::pin(purge_continually(&group));
+    let mut handing_over = Box::pin(hand_over_continually(&group));
     let mut first_election =
         (is_new && voters.first() == Some(&group.node)).then(FirstElection::new);
     loop {
@@ -47,6 +49,7 @@ pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bo
             changed = metrics.changed() => if changed.is_err() { break },
             changed = watermarks.changed(), if is_taking_over || group.loss.is_missing() => if changed.is_err() { break },
             () = &mut purging => break,
+            () = &mut handing_over => break,
             () = sleep_until(first_election.as_ref().map_or(far_future, |it| it.next_attempt)), if first_election.is_some() => {
                 // An error means that the core has stopped, which is reported after the loop.
                 drop(group.raft.elect(true).await);

@@ -101,7 +101,8 @@ impl QuiescenceClaims {
 }
 
 /// Responds to a peer's claims. A claim is confirmed if the local replica follows that peer in the
-/// claimed term and has applied the claimed entry.
+/// claimed term and has applied the claimed entry. An incomplete replica disputes it, because it
+/// reports its gap when a heartbeat arrives.
 pub(crate) fn handle_claims(
     from: NodeId,
     body: &[u8],
@@ -115,6 +116,7 @@ pub(crate) fn handle_claims(
             group.member.incarnation == claim.incarnation
                 && group.role() == Role::Following { term: claim.last.term, leader: Some(from) }
                 && group.replica.watermark.borrow().applied == Some(claim.last.index)
+                && !group.replica.gap.has_reports()
         };
         group(claim.group).filter(agrees).inspect(|it| it.heartbeat.confirm(now)).is_some()
     };

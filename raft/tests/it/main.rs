@@ -12,6 +12,7 @@
 mod cluster;
 mod faults;
 mod harness;
+mod incomplete;
 mod members;
 mod merged;
 mod ordered;

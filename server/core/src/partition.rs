@@ -18,7 +18,8 @@
 //!
 //! Invariants: no record at or above the high watermark is ever returned. Only a replica in the
 //! `Leading` role serves requests, so the high watermark that it reports covers every acknowledged
-//! record. The exception is a read under a follower's lease, which may be stale.
+//! record. The exception is a read under a follower's lease, which may be stale. A replica that
+//! lacks records fails their reads and counts, and never reports them as removed.
 
 mod aborts;
 mod append;
@@ -58,10 +59,12 @@ use isolation::StoredBatches;
 use protocol::api::Isolation;
 use protocol::batch::{BatchError, RecordBatch};
 use raft::{
-    FlushPolicy, Group, GroupHealth, NodeId, Offset, Outcome, ReadRefused, Role, Term, Watermark,
+    FlushPolicy, Group, GroupHealth, MissingRecords, NodeId, Offset, Outcome, ReadRefused, Role,
+    Term, Watermark,
 };
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use storage::planted;
 use tokio::time::{Instant, sleep_until};
@@ -135,6 +138,8 @@ pub enum PartitionReadError {
     Damaged(String),
     /// The tier has failed. The replica is intact, and another attempt may succeed.
     Tier(TierReadError),
+    /// The leader lacks the requested records, and no replica that has them can take over.
+    Missing(MissingRecords),
 }
 
 impl From<ReadRefused> for PartitionReadError {
@@ -387,6 +392,7 @@ impl Partition {
         bytes_max: usize,
         isolation: Isolation,
     ) -> Result<StoredBatches, PartitionReadError> {
+        self.check_present(&(from.get()..below.get()))?;
         let is_local = || from.get() >= self.local_start();
         if is_local() {
             let stored = match isolation {
@@ -403,6 +409,20 @@ impl Partition {
         Box::pin(self.read_remote(from.get()..below.get(), bytes_max)).await
     }
 
+    /// Fails if this replica lacks any of the offsets that it would read from its log.
+    fn check_present(&self, offsets: &Range<u64>) -> Result<(), PartitionReadError> {
+        let Some(missing) = self.group.missing_records() else { return Ok(()) };
+        let first = offsets.start.max(self.local_start()).max(missing.offsets.start.get());
+        if first >= offsets.end.min(missing.offsets.end.get()) {
+            return Ok(());
+        }
+        self.leader_term()?;
+        Err(match missing.successor {
+            Some(successor) => PartitionReadError::NotLeader { leader: Some(successor) },
+            None => PartitionReadError::Missing(missing),
+        })
+    }
+
     /// Returns the batch that contains an offset, or the next one.
     async fn batch_at(&self, offset: Offset) -> Result<Option<RecordBatch>, PartitionReadError> {
         let stored =
@@ -417,6 +437,7 @@ impl Partition {
         timestamp: i64,
         mut from: Offset,
     ) -> Result<Option<RecordBatch>, PartitionReadError> {
+        self.check_present(&(from.get()..u64::MAX))?;
         loop {
             let evicted = from.get()..self.local_start();
             if !evicted.is_empty() {

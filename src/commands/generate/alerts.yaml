@@ -67,6 +67,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} replicas have stopped or have damaged logs."
+      - alert: OttlaReplicaLostRecords
+        expr: ottla_raft_groups_with_lost_entries > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} lack committed records."
       - alert: OttlaDiskLow
         expr: ottla_storage_disk_state >= 1
         for: 1m

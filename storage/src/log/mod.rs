@@ -207,6 +207,12 @@ impl Log {
         self.core.packs()
     }
 
+    /// Reads the index of packs at `position`, if the log has that entry.
+    #[doc(hidden)]
+    pub fn pack_index_at(&self, position: Position) -> io::Result<Option<PackIndex>> {
+        self.core.pack_index_at(position)
+    }
+
     /// Serves the offsets that the committed [`PackIndex`] at `position` covers from its packs,
     /// also after the log is reopened. Does nothing if a later index is active, or if the log was
     /// purged beyond what this one needs.

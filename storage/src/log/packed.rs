@@ -40,15 +40,17 @@ impl LogCore {
         }
     }
 
+    pub(super) fn pack_index_at(&self, position: Position) -> io::Result<Option<PackIndex>> {
+        let entry = self.entries(position.index..position.index.next(), 1)?.pop();
+        let entry = entry.filter(|entry| entry.header.position == position);
+        entry.map(|entry| PackIndex::decode(&entry.payload)).transpose()
+    }
+
     pub(super) fn activate_packs(&self, position: Position) -> io::Result<()> {
         if self.lock().packs.as_ref().is_some_and(|active| active.position >= position) {
             return Ok(());
         }
-        let entry = self.entries(position.index..position.index.next(), 1)?.pop();
-        let Some(entry) = entry.filter(|entry| entry.header.position == position) else {
-            return Ok(());
-        };
-        let index = PackIndex::decode(&entry.payload)?;
+        let Some(index) = self.pack_index_at(position)? else { return Ok(()) };
         let mut inner = self.lock();
         if !is_usable(&index, inner.purged) {
             return Ok(());

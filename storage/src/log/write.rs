@@ -77,7 +77,9 @@ impl LogCore {
                 max_timestamp,
                 payload_len,
             };
-            if pack::is_index(entry.kind, &entry.payload) {
+            // A trim or an index of packs lets replicas delete records. If a power loss took it
+            // back, they would lack records that the log still promises.
+            if entry.kind == EntryKind::Trim && !pack::is_pack(entry.kind, &entry.payload) {
                 policy = FlushPolicy::Always;
             }
             let trims_all = is_trim_of_everything(&entry, inner.next_offset);

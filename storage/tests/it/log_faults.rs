@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use storage::disk::{FaultyDisk, RealDisk};
-use storage::{EngineKind, FlushPolicy, GroupId, Index, Log, Store};
+use storage::{EngineKind, Entry, EntryKind, FlushPolicy, GroupId, Index, Log, Store};
 
 const TIMEOUT: Duration = Duration::from_mins(5);
 
@@ -122,6 +122,19 @@ fn a_failed_vote_is_not_stored() {
     log.save_vote(vec![9], done).unwrap();
     completion.recv_timeout(TIMEOUT).unwrap().unwrap_err();
     assert_eq!(log.vote().unwrap(), None);
+}
+
+#[test]
+fn a_trim_is_durable_under_any_flush_policy() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path(), &FaultyDisk::new(5));
+    let log = store.log(GroupId::new(1)).unwrap();
+    log.set_flush(FlushPolicy::Os);
+    append(&log, vec![data(1, 0, batch(2, 100, 0))]);
+    assert!(!log.is_durable());
+    let trim = Entry { kind: EntryKind::Trim, ..data(1, 1, 1_u64.to_be_bytes().to_vec().into()) };
+    append(&log, vec![trim]);
+    assert!(log.is_durable());
 }
 
 /// Blocks the commit thread in a callback until the returned sender is used or dropped.

@@ -2,8 +2,9 @@
 
 use super::Cluster;
 use super::balance::balance;
-use super::calls::{Change, GroupStatus};
+use super::calls::Change;
 use super::relocation::{self, MoveRequest};
+use super::status::ClusterStatusReports;
 use protocol::api::{MoveView, PlannedMove};
 use raft::{GroupId, NodeId};
 use server_core::error::{Error, ErrorKind};
@@ -144,7 +145,7 @@ impl Cluster {
             return Vec::new();
         }
         let reports = self.gather_status(&image, Some(groups)).await;
-        let view = |(group, pending)| self.move_view(&image, group, pending, reports.leader(group));
+        let view = |(group, pending)| self.move_view(&image, group, pending, &reports);
         image.moves().map(view).collect()
     }
 
@@ -153,8 +154,9 @@ impl Cluster {
         image: &Image,
         group: GroupId,
         pending: &Move,
-        leader: Option<(NodeId, &GroupStatus)>,
+        reports: &ClusterStatusReports,
     ) -> MoveView {
+        let leader = reports.leader(group);
         let location = image.group(group);
         let placement = image.placement(group);
         let is_joining =
@@ -173,6 +175,11 @@ impl Cluster {
         if status.is_none_or(|status| !status.has_quorum) {
             waits_for.push("it has no leader with a quorum".to_owned());
         }
+        let leader_id = leader.map(|(leader, _)| leader);
+        let is_behind = |node: &NodeId| status.is_some_and(|it| !it.in_sync.contains(node));
+        let needed = leader_id.into_iter().chain(pending.target.iter().copied().filter(is_behind));
+        let describe_loss = |node| Some(format!("broker {node}: {}", reports.loss(node, group)?));
+        waits_for.extend(needed.filter_map(describe_loss));
         let size = status.map_or(0, |status| status.size_bytes);
         let count = u64::try_from(joining.len()).unwrap_or(0);
         MoveView {
@@ -182,7 +189,7 @@ impl Cluster {
             from: placement.map_or_else(Vec::new, |placement| ids(&placement.replicas)),
             to: ids(&pending.target),
             cause: pending.cause.name().to_owned(),
-            leader: leader.map(|(leader, _)| leader.0),
+            leader: leader_id.map(|leader| leader.0),
             copied_bytes: joining.iter().map(copied).sum(),
             total_bytes: size * count,
             waits_for,

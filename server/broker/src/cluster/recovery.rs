@@ -17,6 +17,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::metadata::placement::{Candidate, successor};
 use server_core::metadata::{Image, METADATA_GROUP, NewPlacement, Placement};
 use server_core::tasks::blocking;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -145,16 +146,17 @@ impl Cluster {
     /// Returns the log start offset and the high watermark of each group, from the local replica if
     /// there is one and otherwise from other brokers.
     pub(crate) async fn offset_ranges(&self, groups: &BTreeSet<GroupId>) -> GroupOffsetRanges {
-        let range = |end: &ReplicaEnd| (end.group, (end.log_start, end.high_watermark));
-        let requested: Vec<GroupId> = groups.iter().copied().collect();
-        let mut ranges: GroupOffsetRanges =
-            self.local_log_ends(&requested).iter().map(range).collect();
-        let others =
-            requested.into_iter().filter(|group| !ranges.contains_key(group)).collect::<Vec<_>>();
+        let local_range = |id: &GroupId| {
+            let watermark = self.router.node().group(*id)?.watermark();
+            Some((*id, (watermark.log_start.get(), watermark.high_watermark.get())))
+        };
+        let mut ranges: GroupOffsetRanges = groups.iter().filter_map(local_range).collect();
+        let others: Vec<GroupId> =
+            groups.iter().copied().filter(|group| !ranges.contains_key(group)).collect();
         if !others.is_empty() {
             let brokers: Vec<NodeId> = self.image().brokers().map(|broker| broker.id).collect();
             for (group, ends) in self.query_log_ends(&brokers, &others).await.0 {
-                let start = ends.iter().map(|(_, end)| end.log_start).max().unwrap_or(0);
+                let start = most_complete(&ends).map_or(0, |(_, end)| end.log_start);
                 let high_watermark = ends.iter().map(|(_, end)| end.high_watermark).max();
                 ranges.insert(group, (start, high_watermark.unwrap_or(0)));
             }
@@ -164,7 +166,23 @@ impl Cluster {
 
     fn local_log_ends(&self, groups: &[GroupId]) -> Vec<ReplicaEnd> {
         let open = groups.iter().filter_map(|group| self.router.node().group(*group));
-        open.map(|group| log_end(&group)).collect()
+        open.map(|group| self.log_end(&group)).collect()
+    }
+
+    fn log_end(&self, group: &Group) -> ReplicaEnd {
+        let state = group.log().state();
+        let watermark = group.watermark();
+        // A recovery keeps only what this replica can read, from its log or from the tier.
+        let missing = group.missing_records().filter(|_| {
+            self.replicas.local_replica(group.id()).is_none_or(|it| it.tier().evicted().is_none())
+        });
+        ReplicaEnd {
+            group: group.id(),
+            last: state.last.map_or((0, 0), |last| (last.term.get(), last.index.get())),
+            log_start: missing.map_or(watermark.log_start, |missing| missing.offsets.end).get(),
+            high_watermark: watermark.high_watermark.get(),
+            end: state.next_offset.get(),
+        }
     }
 }
 
@@ -179,16 +197,12 @@ impl Serve<GetReplicaEnds> for Cluster {
     }
 }
 
-fn log_end(group: &Group) -> ReplicaEnd {
-    let state = group.log().state();
-    let watermark = group.watermark();
-    ReplicaEnd {
-        group: group.id(),
-        last: state.last.map_or((0, 0), |last| (last.term.get(), last.index.get())),
-        log_start: watermark.log_start.get(),
-        high_watermark: watermark.high_watermark.get(),
-        end: state.next_offset.get(),
-    }
+/// Returns the first of the replicas that have the most records. The log with the later last entry
+/// has every committed entry that either log has (Raft, section 5.4.1).
+fn most_complete<'a>(
+    replicas: impl IntoIterator<Item = &'a (NodeId, ReplicaEnd)>,
+) -> Option<&'a (NodeId, ReplicaEnd)> {
+    replicas.into_iter().min_by_key(|(_, end)| (Reverse(end.last), end.log_start))
 }
 
 fn plan(
@@ -205,15 +219,8 @@ fn plan(
     for placement in without_quorum {
         let name = image.name_of(placement.group);
         let candidates = ends.get(&placement.group).into_iter().flatten();
-        let mut candidates = candidates.filter(|(node, _)| placement.replicas.contains(node));
-        // The log with the later last entry has every committed entry that either log has (Raft,
-        // section 5.4.1).
-        let first = candidates.next();
-        let best = candidates.fold(first, |best, other| match best {
-            Some(best) if best.1.last >= other.1.last => Some(best),
-            Some(_) | None => Some(other),
-        });
-        let Some((survivor, end)) = best else {
+        let candidates = candidates.filter(|(node, _)| placement.replicas.contains(node));
+        let Some((survivor, end)) = most_complete(candidates) else {
             nothing_left.push(name);
             continue;
         };
@@ -258,6 +265,14 @@ mod tests {
     fn end(group: u64, term: u64, index: u64) -> ReplicaEnd {
         let group = GroupId::new(group);
         ReplicaEnd { group, last: (term, index), log_start: 0, high_watermark: 5, end: index }
+    }
+
+    #[test]
+    fn among_equally_long_logs_the_one_with_the_earliest_records_survives() {
+        let incomplete = ReplicaEnd { log_start: 4, ..end(1, 7, 10) };
+        let ends =
+            [(NodeId(1), incomplete), (NodeId(2), end(1, 7, 10)), (NodeId(3), end(1, 7, 10))];
+        assert_eq!(most_complete(&ends).unwrap().0, NodeId(2));
     }
 
     #[test]

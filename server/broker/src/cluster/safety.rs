@@ -210,7 +210,10 @@ impl BrokerReports<'_> {
         } else if !self.status.is_replica_healthy(node, group) {
             Some("has replicas that are stopped, damaged or unresponsive")
         } else if leader.is_some_and(|(_, it)| !it.in_sync.contains(&node) || !has_caught_up) {
-            Some("has replicas that are out of sync")
+            Some(match self.status.loss(node, group) {
+                Some(_) => "has replicas that lack records; `ottla cluster health` names them",
+                None => "has replicas that are out of sync",
+            })
         } else {
             None
         }

@@ -212,6 +212,12 @@ impl ClusterStatusReports {
             && !self.broken.iter().any(|(node, id, _)| (*node, *id) == (broker, group))
     }
 
+    /// Describes the entries or records that a replica has lost.
+    pub(super) fn loss(&self, broker: NodeId, group: GroupId) -> Option<&str> {
+        let loss = self.lost.iter().find(|(node, id, _)| (*node, *id) == (broker, group));
+        loss.map(|(_, _, description)| description.as_str())
+    }
+
     fn add(&mut self, broker: NodeId, status: NodeStatus) {
         for group in status.groups {
             // Two brokers may both claim leadership. The one with the higher term is the leader.

@@ -164,8 +164,9 @@ impl Compactor {
                 let (_, _, topic, _) = image.group(group.id())?;
                 let cleaning = topic.settings.cleaning()?;
                 let state = self.replicas.replicated(group.id())?;
-                // After tiering was disabled, the log lacks its start until the tier has ended.
-                if state.tier.evicted().is_some() {
+                // A pass must see the whole log. After tiering was disabled, the log lacks its
+                // start until the tier has ended.
+                if !group.has_log_start() || state.tier.evicted().is_some() {
                     return None;
                 }
                 let lag = topic.settings.compaction_lag();
@@ -365,10 +366,14 @@ impl Compactor {
             let next = end.marker.next_offset;
             log_start < next && next <= first_kept
         });
+        let Some(replica) = self.replicas.local_replica(group.id()) else { return };
         // Tiering may have begun during the pass, which then has not seen the evicted records.
-        let is_tiered =
-            self.replicas.local_replica(group.id()).is_none_or(|it| it.tier().evicted().is_some());
-        if is_tiered || !frees_segments || !matches!(group.role(), Role::Leading { .. }) {
+        if replica.tier().evicted().is_some() || !frees_segments || !replica.is_leader() {
+            return;
+        }
+        // A pass also misses the records that a snapshot or a repack has relocated meanwhile, so
+        // the prefix is read again before every replica deletes it.
+        if replica.has_records(log_start.get()..first_kept.get()).await != Ok(false) {
             return;
         }
         let outcome = group.trim(first_kept, Instant::now() + PROPOSAL_TIMEOUT).await;

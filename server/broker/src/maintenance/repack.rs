@@ -38,6 +38,10 @@ impl Repack<'_> {
             return Ok(None);
         }
         let Role::Leading { term } = self.group.role() else { return Ok(None) };
+        // The packs replace the records of every replica.
+        if !self.group.has_log_start() {
+            return Ok(None);
+        }
         let decisions = &self.state.compactions;
         let goal = decisions.snapshot().goal();
         if !self.image.has_level(PACKS_LEVEL) || (self.is_compacted && goal != decisions.reached())

@@ -99,10 +99,12 @@ impl RetentionEnforcer {
         // The tier comes last, so that it has whatever was evicted meanwhile.
         let Some(replica) = self.replicas.local_replica(group.id()) else { return Ok(None) };
         let (sealed, active) = replica.tier().snapshot().extent_with(local_start, &sealed, active);
+        // Records that this replica lacks expire only together with a later one that it has.
+        let missing = group.missing_records().filter(|_| replica.tier().evicted().is_none());
         let extent = Extent {
             sealed: &sealed,
             active,
-            log_start: watermark.log_start,
+            log_start: missing.map_or(watermark.log_start, |missing| missing.offsets.end),
             high_watermark: watermark.high_watermark,
         };
         Ok(retention.trim_to(extent, self.cluster.now_ms()))

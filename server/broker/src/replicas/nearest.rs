@@ -106,6 +106,7 @@ impl Replicas {
             Err(
                 reason @ (PartitionReadError::Damaged(_)
                 | PartitionReadError::Broken(_)
+                | PartitionReadError::Missing(_)
                 | PartitionReadError::Tier(_)),
             ) => {
                 // The leader still counts this replica as in sync, so it would send a Kafka client

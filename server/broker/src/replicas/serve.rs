@@ -146,14 +146,12 @@ impl Serve<TrimLog> for Replicas {
         deadline: Instant,
     ) -> Result<LogEnds, NotServed> {
         let (partition, topic) = self.partition(target)?;
-        if topic.settings.is_compacted_only() {
-            let message = format!(
-                "{} cannot be trimmed: cleanup.policy=compact removes records by key only",
-                target.name
-            );
-            return Err(Error::new(ErrorKind::PolicyViolation, message).into());
-        }
         let error = |error| self.router.read_error(target, error);
+        if topic.settings.is_compacted_only() {
+            // Only the leader knows what the other replicas have.
+            partition.log_ends(Freshness::Linearizable, deadline).await.map_err(error)?;
+            check_accepts_loss(target, &partition, call.offset)?;
+        }
         let outcome = partition.trim(Offset::new(call.offset), deadline).await.map_err(error)?;
         self.router.check_appended(target, outcome)?;
         let tail = partition.log_ends(Freshness::Leader, deadline).await;
@@ -164,6 +162,20 @@ impl Serve<TrimLog> for Replicas {
             failed @ (NotServed::Failed(_) | NotServed::Removed(_)) => failed,
         })
     }
+}
+
+/// Allows a trim of a compacted partition only if it gives up exactly the records that no available
+/// replica has.
+fn check_accepts_loss(target: &Target, leader: &Partition, offset: u64) -> Result<(), Error> {
+    let missing = leader.raft_group().missing_records().filter(|it| it.successor.is_none());
+    let refusal = match missing.map(|missing| missing.offsets.end.get()) {
+        Some(end) if end == offset => return Ok(()),
+        Some(end) => format!("can be trimmed only before offset {end}, where its loss ends"),
+        None => "cannot be trimmed".to_owned(),
+    };
+    let message =
+        format!("{} {refusal}: cleanup.policy=compact removes records by key only", target.name);
+    Err(Error::new(ErrorKind::PolicyViolation, message))
 }
 
 impl Replicas {

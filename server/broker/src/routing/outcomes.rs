@@ -50,6 +50,11 @@ impl Router {
             PartitionReadError::Tier(error) => {
                 Error::new(ErrorKind::NotReady, format!("{}: {error}", target.name)).into()
             }
+            PartitionReadError::Missing(missing) => {
+                let is_final = missing.is_lost_everywhere();
+                let kind = if is_final { ErrorKind::PartitionBroken } else { ErrorKind::NotReady };
+                Error::new(kind, format!("{}: {missing}", target.name)).into()
+            }
             PartitionReadError::NotLeader { leader } => self.not_leader(leader),
             PartitionReadError::OutOfRange { offset, start, end } => {
                 let message = format!("{}: offset {offset} is not in {start}..={end}", target.name);

@@ -94,6 +94,14 @@ impl Tiering {
             );
             return Err(refusal(ErrorKind::IllegalState, &reason).into());
         };
+        if let Some(missing) = partition.raft_group().missing_records()
+            && lost.end > missing.offsets.start.get()
+            && !missing.is_lost_everywhere()
+            && !force
+        {
+            let reason = format!("{missing}; to give them up anyway, force the discard");
+            return Err(refusal(ErrorKind::IllegalState, &reason).into());
+        }
         // In a wrong location, every object is missing.
         let reached = self.check_location().await;
         reached

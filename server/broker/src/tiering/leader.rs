@@ -132,9 +132,8 @@ impl Tiering {
         };
         let tier = partition.tier().snapshot();
         let start = group.watermark().log_start.get();
-        // Only on a leader is a missing start of the log final. An earlier recovery has then lost
-        // its trim.
-        if !partition.is_leader() || (!group.has_log_start() && !trim(partition, start).await) {
+        // The tier would begin with offsets that this replica cannot upload.
+        if !partition.is_leader() || !group.has_log_start() {
             return Step::Abandoned(Unconfirmed::NotCommitted);
         }
         // If a recovery loses the whole tier, its objects stay untouched in their own directory.
@@ -149,6 +148,10 @@ impl Tiering {
         let tier = partition.tier().snapshot();
         if !self.is_current(partition, None).await {
             return Step::Abandoned(Unconfirmed::Outdated);
+        }
+        // The trim below would also take what only this replica lacks from the others.
+        if partition.raft_group().missing_records().is_some_and(|it| !it.is_lost_everywhere()) {
+            return Step::Idle;
         }
         // After a recovery, the log may begin above the last eviction that it has applied.
         let below = tier.evicted.max(partition.raft_group().log().first_offset().get());

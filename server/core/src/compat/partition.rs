@@ -87,6 +87,7 @@ impl From<internal::PartitionReadError> for PartitionReadError {
             Internal::Broken(reason) => Self::Broken(reason),
             Internal::Damaged(reason) => Self::Damaged(reason),
             Internal::Tier(error) => Self::Broken(error.to_string()),
+            Internal::Missing(missing) => Self::Broken(missing.to_string()),
         }
     }
 }

@@ -112,6 +112,12 @@ impl Partition {
         self.count_ranges(ranges, Isolation::Committed, STRETCH_SCANS_MAX).await
     }
 
+    /// Returns whether a range has any record, aborted ones included. It reads the log, and relies
+    /// on no cached count.
+    pub async fn has_records(&self, range: Range<u64>) -> Result<bool, PartitionReadError> {
+        Ok(self.count_ranges(vec![range], Isolation::Uncommitted, usize::MAX).await? != [0])
+    }
+
     /// Returns the offset that is `records` records after `from`, or before it if that number is
     /// negative. The result stays within `bounds`.
     pub async fn skip_records(
@@ -142,6 +148,7 @@ impl Partition {
         isolation: Isolation,
         scans_max: usize,
     ) -> Result<Vec<u64>, PartitionReadError> {
+        ranges.iter().try_for_each(|range| self.check_present(range))?;
         loop {
             let local_start = self.local_start();
             let local: Vec<_> = ranges.iter().map(|it| it.start.max(local_start)..it.end).collect();

@@ -9,6 +9,8 @@
 //! | `jobs`, read by the queue `workers` | has never led, and has no record | are intact |
 //! | `spread`, compacted | is the preferred leader, and has repacked later records | have only those too |
 
+mod upgrade;
+
 use super::capture::archive;
 use super::contents::append;
 use super::data::unpack;
@@ -200,7 +202,6 @@ async fn the_intact_replicas_serve_every_key_and_open_job(engine: &'static str) 
     let DamagedCluster { deployment, expected } = DamagedCluster::start(engine, &INTACT).await;
     assert_eq!(read_keys(&deployment, TABLE).await, expected.table.keys);
     assert_eq!(read_keys(&deployment, JOBS).await, expected.jobs.keys);
-    assert_eq!(read_keys(&deployment, SPREAD).await, expected.spread.keys);
     let jobs = receive_jobs(&deployment, expected.open_jobs.len()).await;
     assert_eq!(offsets_of(&jobs), expected.open_jobs);
 }

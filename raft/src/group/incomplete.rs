@@ -1,0 +1,205 @@
+//! What a group does about a replica with a [gap](crate::adapter::gap) at the start of its log.
+//!
+//! | replica | rule |
+//! |---|---|
+//! | any | fails reads of the missing offsets, and still reports the group's log start |
+//! | a follower that lacks more than its leader | is not in sync, so it gets no leadership and completes no move |
+//! | a leader | hands over to an in-sync voter that lacks less |
+//! | a leader, while another voter may lack less | removes no voter, and sends no snapshot to that voter or to a new replica |
+//!
+//! An incomplete replica still votes and stores entries, because its Raft log is intact.
+
+use super::handle::Group;
+use super::state::Inner;
+use crate::adapter::codec::RpcKind;
+use crate::adapter::config::{LogId, Vote};
+use crate::adapter::gap::GapReport;
+use crate::transport::{ConnectionClass, HandlerResult, ProtocolViolation};
+use crate::{Member, NodeId, ReplicaProgress, Role};
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::{Index, Offset, Term};
+use tokio::time::{Instant, sleep};
+
+/// The interval at which an incomplete leader looks for a successor.
+const HAND_OVER_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The records that a replica lacks at the start of its log.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MissingRecords {
+    /// The offsets of the records.
+    pub offsets: Range<Offset>,
+    /// The other voters that may have some of them. Only a leader knows.
+    pub holders: Option<Vec<NodeId>>,
+    /// The holder to which the leader hands over.
+    pub successor: Option<NodeId>,
+}
+
+impl MissingRecords {
+    /// Decides what a leader does, given each follower and the end of its gap.
+    fn on_leader(offsets: Range<Offset>, followers: &[(ReplicaProgress, Option<Offset>)]) -> Self {
+        let holders = followers
+            .iter()
+            .filter(|(follower, gap_end)| follower.voter && *gap_end < Some(offsets.end));
+        let in_sync = holders.clone().filter(|(follower, _)| follower.in_sync);
+        let successor = in_sync.min_by_key(|(_, gap_end)| *gap_end);
+        let successor = successor.map(|(follower, _)| follower.member.node);
+        let holders = Some(holders.map(|(follower, _)| follower.member.node).collect());
+        Self { offsets, holders, successor }
+    }
+
+    /// Returns whether every voter is known to lack the records.
+    pub fn is_lost_everywhere(&self) -> bool {
+        self.holders.as_ref().is_some_and(Vec::is_empty)
+    }
+}
+
+impl fmt::Display for MissingRecords {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Range { start, end } = self.offsets;
+        write!(formatter, "offsets {start} to {} are missing ", end.get() - 1)?;
+        match self.holders.as_deref() {
+            None => write!(formatter, "on this replica"),
+            Some([]) => write!(
+                formatter,
+                "on every replica; to accept the loss, trim the partition before offset {end}"
+            ),
+            Some(holders) => {
+                let holders: Vec<String> = holders.iter().map(NodeId::to_string).collect();
+                write!(formatter, "on the leader; node {} may have them", holders.join(" or "))
+            }
+        }
+    }
+}
+
+impl Group {
+    /// Returns whether this replica has every record from the group's log start offset on. After a
+    /// snapshot it lacks earlier records, until it has applied the trim or the packs that replace
+    /// them.
+    pub fn has_log_start(&self) -> bool {
+        self.inner.replica.gap.end().is_none()
+    }
+
+    /// Returns the records that this replica lacks, unless it [has all](Self::has_log_start).
+    #[doc(hidden)]
+    pub fn missing_records(&self) -> Option<MissingRecords> {
+        let replica = &self.inner.replica;
+        let offsets = replica.gap.offsets()?;
+        let is_leading = matches!(self.role(), Role::Leading { .. });
+        let Some(followers) = self.replicas().filter(|_| is_leading) else {
+            return Some(MissingRecords { offsets, holders: None, successor: None });
+        };
+        let with_gap = |follower: ReplicaProgress| {
+            let gap_end = replica.follower_gaps.end_of(follower.member);
+            (follower, gap_end)
+        };
+        let followers: Vec<_> = followers.into_iter().map(with_gap).collect();
+        Some(MissingRecords::on_leader(offsets, &followers))
+    }
+
+    /// Describes the missing records if catching up will not bring them. With other storage, only
+    /// the machine's owner can tell whether they are lost.
+    pub(super) fn describe_lasting_gap(&self) -> Option<String> {
+        let gap = &self.inner.replica.gap;
+        let missing = self.missing_records().filter(|_| !gap.is_offloading())?;
+        (missing.holders.is_some() || gap.is_lasting()).then(|| missing.to_string())
+    }
+}
+
+/// Gives up each leadership that this replica wins while it is incomplete. Never returns.
+pub(super) async fn hand_over_continually(inner: &Arc<Inner>) {
+    let group = Group { inner: Arc::clone(inner) };
+    let mut roles = group.watch_role();
+    loop {
+        let role = *roles.borrow_and_update();
+        if matches!(role, Role::Leading { .. }) && !group.has_log_start() {
+            Box::pin(hand_over(&group, role)).await;
+        }
+        roles.changed().await.expect("the group owns the sender");
+    }
+}
+
+async fn hand_over(group: &Group, role: Role) {
+    if let Some(description) = group.describe_lasting_gap() {
+        tracing::error!(group = %group.id(), "{}: {description}", group.name());
+    }
+    while let Some(missing) = group.missing_records().filter(|_| group.role() == role) {
+        if let Some(successor) = missing.successor {
+            // The next round repeats a transfer that fails.
+            drop(group.transfer_leader(successor).await);
+        }
+        sleep(HAND_OVER_INTERVAL).await;
+    }
+}
+
+/// Tells the leader with `vote` about this follower's gap, if a report is due.
+pub(super) async fn report_gap(group: &Inner, vote: Vote, leader_commit: Option<LogId>) {
+    let gap = &group.replica.gap;
+    let _reporting = gap.reporting.lock().await;
+    let leader = vote.leader_id();
+    let leader_commit = leader_commit.filter(|commit| commit.leader_id.term == leader.term);
+    let leader_commit = leader_commit.map(|commit| Index::new(commit.index));
+    let applied = group.replica.watermark.borrow().applied;
+    let was_lasting = gap.is_lasting();
+    let now = Instant::now();
+    if !gap.begin_report(Term::new(leader.term), leader_commit, applied, now) {
+        return;
+    }
+    if let Some(offsets) = gap.offsets().filter(|_| gap.is_lasting() && !was_lasting) {
+        let missing = MissingRecords { offsets, holders: None, successor: None };
+        tracing::error!(group = %group.id, "{}: {missing}", group.name);
+    }
+    let report = GapReport { incarnation: group.member.incarnation, gap_end: gap.end() };
+    let body = vec![storage::codec::encode(&report).into()];
+    let to = Member::from_raft_id(leader.voted_for).node;
+    // The heartbeat that waits for this report times out after a lease.
+    let deadline = now + group.timing.lease() / 2;
+    let class = ConnectionClass::Control;
+    // After a failure, or with a leader of an earlier release, this replica counts as in sync. It
+    // still hands over any leadership that it gets.
+    drop(group.transport.call(to, class, RpcKind::GAP_REPORT, group.id, body, deadline).await);
+}
+
+/// Records the report of a follower.
+pub(crate) fn receive_gap_report(group: Option<Group>, from: NodeId, body: &[u8]) -> HandlerResult {
+    let GapReport { incarnation, gap_end } = storage::codec::decode(body)
+        .map_err(|error| ProtocolViolation(format!("gap report: {error}")))?;
+    if let Some(group) = group {
+        let follower = Member { node: from, incarnation };
+        group.inner.replica.follower_gaps.record(follower, gap_end, Instant::now());
+    }
+    Ok(Vec::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_hands_over_to_the_in_sync_voter_that_lacks_least() {
+        // The leader lacks the offsets below 40. Each follower is (voter, in sync, end of its gap).
+        for (followers, holders, successor) in [
+            (vec![], vec![], None),
+            (vec![(true, true, Some(20)), (true, true, None)], vec![1, 2], Some(2)),
+            (vec![(true, true, Some(20)), (true, false, None)], vec![1, 2], Some(1)),
+            (vec![(true, true, Some(40)), (true, false, None)], vec![2], None),
+            (vec![(true, true, Some(40)), (true, false, Some(60))], vec![], None),
+            (vec![(false, true, None)], vec![], None),
+        ] {
+            let follower = |((voter, in_sync, gap_end), node): ((bool, bool, Option<u64>), u64)| {
+                let member = Member::initial(NodeId(node));
+                let progress =
+                    ReplicaProgress { member, voter, matching: None, alive: true, in_sync };
+                (progress, gap_end.map(Offset::new))
+            };
+            let followers: Vec<_> = followers.into_iter().zip(1..).map(follower).collect();
+            let missing = MissingRecords::on_leader(Offset::ZERO..Offset::new(40), &followers);
+            assert_eq!(missing.holders, Some(holders.into_iter().map(NodeId).collect()));
+            assert_eq!(missing.successor, successor.map(NodeId), "{followers:?}");
+        }
+    }
+}
