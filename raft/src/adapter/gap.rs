@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 /// The interval at which an incomplete follower repeats its report.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a report counts. A follower that restarts does not know that it must withdraw it.
+/// The lifetime of a report. Reports must expire, because a restarted follower withdraws none.
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 /// The number of entry headers read at a time.
 const HEADERS_PER_READ: usize = 4096;
@@ -40,10 +40,10 @@ struct State {
     /// The first offset that the replica has.
     local_start: Offset,
     is_offloading: bool,
-    /// The offset below which the leader has purged its records, or 0. It tells only a replica that
-    /// is too full to receive the entries which release them.
+    /// The offset below which the leader has purged its records, or 0. It is set only on a replica
+    /// whose disk is too full to receive the entries that release them.
     released_by_leader: Offset,
-    /// The last report, unless it said that the replica is complete.
+    /// The last report sent, or `None` once it is withdrawn.
     reported: Option<SentReport>,
     /// The end of a gap that catching up has not closed.
     lasting_end: Option<Offset>,
@@ -57,7 +57,7 @@ struct SentReport {
     leader_commit: Option<Index>,
 }
 
-/// What a follower tells its leader.
+/// A follower's report of its gap to the leader.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct GapReport {
     pub(crate) incarnation: u32,

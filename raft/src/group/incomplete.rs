@@ -1,4 +1,4 @@
-//! What a group does about a replica with a [gap](crate::adapter::gap) at the start of its log.
+//! The rules for a replica with a [gap](crate::adapter::gap) at the start of its log.
 //!
 //! | replica | rule |
 //! |---|---|
@@ -33,14 +33,14 @@ const HAND_OVER_INTERVAL: Duration = Duration::from_millis(100);
 pub struct MissingRecords {
     /// The offsets of the records.
     pub offsets: Range<Offset>,
-    /// The other voters that may have some of them. Only a leader knows.
+    /// The other voters that may have some of them. `None` on a follower.
     pub holders: Option<Vec<NodeId>>,
     /// The holder to which the leader hands over.
     pub successor: Option<NodeId>,
 }
 
 impl MissingRecords {
-    /// Decides what a leader does, given each follower and the end of its gap.
+    /// Selects the holders and the successor, given each follower and the end of its gap.
     fn on_leader(offsets: Range<Offset>, followers: &[(ReplicaProgress, Option<Offset>)]) -> Self {
         let holders = followers
             .iter()
@@ -102,7 +102,7 @@ impl Group {
     }
 
     /// Describes the missing records if catching up will not bring them. With other storage, only
-    /// the machine's owner can tell whether they are lost.
+    /// the machine's owner can determine whether they are lost.
     pub(super) fn describe_lasting_gap(&self) -> Option<String> {
         let gap = &self.inner.replica.gap;
         let missing = self.missing_records().filter(|_| !gap.is_offloading())?;
@@ -136,7 +136,7 @@ async fn hand_over(group: &Group, role: Role) {
     }
 }
 
-/// Tells the leader with `vote` about this follower's gap, if a report is due.
+/// Reports this follower's gap to the leader with `vote`, if a report is due.
 pub(super) async fn report_gap(group: &Inner, vote: Vote, leader_commit: Option<LogId>) {
     let gap = &group.replica.gap;
     let _reporting = gap.reporting.lock().await;

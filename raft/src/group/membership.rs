@@ -226,7 +226,7 @@ impl Group {
         let in_sync = followers.iter().filter(|replica| replica.in_sync);
         let caught_up: Vec<Member> = in_sync.map(|replica| replica.member).collect();
         let step = next_step(&current, target, self.inner.member, &caught_up);
-        // A replaced voter deletes its files, which may be the last copy of what the leader lacks.
+        // A replaced voter deletes its files, which may be the last copy of the missing records.
         if matches!(step, Step::Replace(_))
             && self.missing_records().is_some_and(|missing| !missing.is_lost_everywhere())
         {

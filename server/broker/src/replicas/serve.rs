@@ -148,7 +148,7 @@ impl Serve<TrimLog> for Replicas {
         let (partition, topic) = self.partition(target)?;
         let error = |error| self.router.read_error(target, error);
         if topic.settings.is_compacted_only() {
-            // Only the leader knows what the other replicas have.
+            // Only the leader receives the gap reports of the other replicas.
             partition.log_ends(Freshness::Linearizable, deadline).await.map_err(error)?;
             check_accepts_loss(target, &partition, call.offset)?;
         }

@@ -149,7 +149,7 @@ impl Tiering {
         if !self.is_current(partition, None).await {
             return Step::Abandoned(Unconfirmed::Outdated);
         }
-        // The trim below would also take what only this replica lacks from the others.
+        // The trim below would delete this replica's missing records from the intact replicas.
         if partition.raft_group().missing_records().is_some_and(|it| !it.is_lost_everywhere()) {
             return Step::Idle;
         }

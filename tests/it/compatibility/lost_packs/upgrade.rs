@@ -1,4 +1,4 @@
-//! What the current build does with those clusters, before they are finalized.
+//! Upgrades the damaged clusters to the current build, without finalizing them.
 
 use super::{
     DAMAGED, DamagedCluster, Deployment, Expected, JOBS, QUEUE, SPREAD, TABLE, describe,
@@ -42,7 +42,7 @@ async fn health_names_each_loss_until_the_manual_is_followed(engine: &'static st
 
         // This move would delete both intact replicas.
         deployment.run_json(&format!("partition move {topic}-0 --to 3")).await;
-        eventually("the move says why it waits", async || {
+        eventually("the move reports the gap", async || {
             let moves = deployment.get("/v1/moves").await.to_string();
             moves.contains("broker 3: offsets 0 to").then_some(())
         })
