@@ -85,6 +85,9 @@ pub(crate) async fn serve(
         }
         RpcKind::TransferLeader => {
             let message: TransferMessage = decode_body(group, &body)?;
+            if validator.is_from_removed(&message.from) {
+                return reject_removed();
+            }
             with_group_name(group, validator.check_vote(&message.from))?;
             if message.to == group.member.raft_id() {
                 let term = Term::new(message.from.leader_id().term);
@@ -96,6 +99,9 @@ pub(crate) async fn serve(
         }
         RpcKind::Marker => {
             let marker: codec::SnapshotMarker = decode_body(group, &body)?;
+            if validator.is_from_removed(&marker.vote) {
+                return reject_removed();
+            }
             with_group_name(group, validator.check_marker(&marker))?;
             let vote = marker.vote;
             let snapshot = marker.checkpoint.snapshot();

@@ -90,18 +90,10 @@ async fn removed_replica_rejoins_as_a_new_incarnation() {
 /// The `kind` byte of a vote request. `REJECTED` is the first byte of a rejection.
 const VOTE: u8 = 1;
 const REJECTED: u8 = 1;
+/// The `kind` byte of a leadership transfer.
+const TRANSFER: u8 = 3;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_replica_does_not_vote_as_its_previous_incarnation() {
-    let mut cluster = Cluster::new(3);
-    cluster.start_all().await;
-    cluster.open_with(1, FlushPolicy::Always, &[1, 2, 3]).await;
-    cluster.reconfigure(1, &voters(&[1])).await;
-    let group = cluster.group(NodeId(1), 1).id();
-    cluster.node(NodeId(3)).remove(group).await.unwrap();
-    cluster.open_new_replica(NodeId(3), 1, 1).await;
-    // Node 2 has missed the membership change, so a vote from node 3 would make it leader.
-    cluster.kill(NodeId(2)).await;
+async fn connect_second_to_third(cluster: &Cluster) -> Probe {
     let hello = Hello {
         from: NodeId(2),
         to: NodeId(3),
@@ -115,7 +107,36 @@ async fn new_replica_does_not_vote_as_its_previous_incarnation() {
     let address = cluster.address(NodeId(3));
     let secret = ClusterSecret::new(crate::harness::SECRET);
     let connected = Probe::connect(address, ConnectionClass::Control, &hello, &secret).await;
-    let mut probe = connected.unwrap().unwrap();
+    connected.unwrap().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_transfer_from_a_removed_leader_keeps_the_connection_open() {
+    let mut cluster = Cluster::new(3);
+    cluster.start_all().await;
+    cluster.open_with(1, FlushPolicy::Always, &[2, 1, 3]).await;
+    cluster.reconfigure(1, &voters(&[1, 3])).await;
+    cluster.kill(NodeId(2)).await;
+    cluster.produce(1, &["x"]).await;
+    let mut probe = connect_second_to_third(&cluster).await;
+    let transfer = Probe::body(&(((1_u64, Some(2_u64)), true), 3_u64, None::<(u64, u64)>));
+    let request = [&0_u32.to_le_bytes()[..], &transfer].concat();
+    let response = probe.call(TRANSFER, cluster.group(NodeId(3), 1).id(), request.into()).await;
+    assert!(String::from_utf8_lossy(&response.unwrap()).contains("node 2 is no longer a member"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_replica_does_not_vote_as_its_previous_incarnation() {
+    let mut cluster = Cluster::new(3);
+    cluster.start_all().await;
+    cluster.open_with(1, FlushPolicy::Always, &[1, 2, 3]).await;
+    cluster.reconfigure(1, &voters(&[1])).await;
+    let group = cluster.group(NodeId(1), 1).id();
+    cluster.node(NodeId(3)).remove(group).await.unwrap();
+    cluster.open_new_replica(NodeId(3), 1, 1).await;
+    // Node 2 has missed the membership change, so a vote from node 3 would make it leader.
+    cluster.kill(NodeId(2)).await;
+    let mut probe = connect_second_to_third(&cluster).await;
     let vote_request = Probe::body(&(((9_u64, Some(2_u64)), false), None::<(u64, u64)>, false));
     for (incarnation, is_rejected) in [(0_u32, true), (1, false)] {
         let request = [&incarnation.to_le_bytes()[..], &vote_request].concat();
