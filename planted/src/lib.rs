@@ -147,6 +147,8 @@ bugs! {
     CloneUsesLocation   = "clone-uses-location"   "a cluster that runs on copies of another's disks writes and deletes in its location";
     EvictUnverified     = "evict-unverified"      "local records are evicted although only the index of their object was read";
     PacksPurged         = "packs-purged"          "a replica that starts from a snapshot purges the packs that it is receiving";
+    PacksLostUnseen     = "packs-lost-unseen"     "a replica purges the packs that it is receiving, and counts as complete";
+    ExpiredUncompacted  = "expired-uncompacted"   "a tombstone expires although a replica has not compacted the values before it";
 }
 
 impl Bug {

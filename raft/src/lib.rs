@@ -35,6 +35,8 @@ mod timing;
 pub mod transport;
 mod watermark;
 
+#[doc(hidden)]
+pub use adapter::differences::{Difference, Differences, Side, Subject};
 pub use counters::{GroupCounters, PipelineCounters};
 pub use followers::{FollowerObserver, StoredBy};
 pub use group::handle::{Group, GroupSpec, ReplicaProgress};

@@ -2,6 +2,7 @@
 //! in-flight bytes.
 
 use crate::adapter::codec::RpcKind;
+use crate::adapter::differences::Differences;
 use crate::adapter::handle::RaftHandle;
 use crate::adapter::log_store::{LogStore, blocking};
 use crate::adapter::machine::{Raft, StateMachine};
@@ -370,6 +371,7 @@ impl Node {
             log.set_roll(roll);
             let is_new = bootstraps && bootstrap(&log, &initial_members)?;
             let replica = Arc::new(Replica::new(log));
+            replica.differences.send_replace(Differences::load(&replica.log)?);
             // Check for lost entries before openraft overwrites the recorded commit position.
             let lost_entries = LostEntries::detect(&replica.log)?;
             let machine = StateMachine::recover(&replica, machine)?;

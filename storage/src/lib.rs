@@ -49,9 +49,9 @@ pub use entry::{Entry, EntryKind, Header, Marker, StoredEntry};
 pub use fault::Fault;
 pub use flush::FlushPolicy;
 pub use ids::{GroupId, Index, Offset, Position, Term};
-#[doc(hidden)]
-pub use log::surplus_checkpoints;
 pub use log::{CompletionCallback, Log, LogState, SealedEnd};
+#[doc(hidden)]
+pub use log::{Note, surplus_checkpoints};
 pub use memory::MemoryPart;
 pub use planted::{self as sabotage, planted};
 pub use protocol::batch;

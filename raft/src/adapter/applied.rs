@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use protocol::batch::{self, HEADER_BYTES, RecordBatch};
 use std::io;
 use storage::{EntryKind, Index, Offset, Position, pack};
+use twox_hash::XxHash3_64;
 
 /// A machine, and what Raft itself derives from the entries that it has applied.
 pub(crate) struct AppliedState {
@@ -48,6 +49,13 @@ impl AppliedState {
         self.next_offset = checkpoint.next_offset;
         self.log_start = self.log_start.max(checkpoint.log_start);
         Ok(())
+    }
+
+    /// Returns a hash that is equal on all replicas at the same entry.
+    pub(crate) fn digest(&self) -> u64 {
+        let machine = XxHash3_64::oneshot(&self.machine.lock().checkpoint());
+        let parts = [machine, self.log_start.get(), self.next_offset.get()];
+        XxHash3_64::oneshot(parts.map(u64::to_le_bytes).as_flattened())
     }
 
     pub(crate) fn checkpoint(&self) -> Checkpoint {

@@ -29,7 +29,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use storage::{Index, Offset, Position, SealedEnd, pack};
+use storage::{Index, Offset, Position, SealedEnd, pack, planted};
+use tokio::sync::oneshot;
 
 /// The maximum number of entries applied between two watermark updates.
 const APPLY_MAX: usize = 256;
@@ -41,6 +42,8 @@ const PENDING_MAX: usize = 4;
 const GROWTH_PER_CHECKPOINT: u64 = 4;
 /// The least growth that a segment counts for, because each is a file of its own.
 const SEGMENT_BYTES_MIN: u64 = 4 << 10;
+/// The maximum number of requests for a digest that wait for their entry.
+const DIGEST_REQUESTS_MAX: usize = 8;
 
 /// openraft with this state machine.
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
@@ -56,6 +59,8 @@ pub(crate) struct StateMachine {
     growth_due: u64,
     /// Checkpoints taken at a segment boundary that are not durable yet.
     pending: VecDeque<Checkpoint>,
+    /// The requests for the digest of the state after an entry.
+    digest_requests: Vec<(Index, oneshot::Sender<u64>)>,
     /// The snapshot sent to a follower that is too far behind; shared with the snapshot builder.
     current: Arc<Mutex<Option<Arc<Checkpoint>>>>,
 }
@@ -74,6 +79,7 @@ impl StateMachine {
             snapshot_end: Offset::ZERO,
             growth_due: 0,
             pending: VecDeque::new(),
+            digest_requests: Vec::new(),
             current: Arc::default(),
         };
         if let Some(purged) = replica.log.state().purged.map(|marker| marker.position.index)
@@ -112,7 +118,10 @@ impl StateMachine {
         let replica = &self.replica;
         let AppliedState { last, log_start, next_offset, .. } = self.state;
         let offloaded = self.state.machine.lock().offloaded_below();
-        let local_start = self.snapshot_end.max(replica.log.first_offset());
+        let mut local_start = self.snapshot_end.max(replica.log.first_offset());
+        if planted!(PacksLostUnseen) {
+            local_start = self.snapshot_end;
+        }
         // Under the watermark's lock, no reader sees the new gap and then the old watermark, or the
         // reverse.
         replica.watermark.send_modify(|watermark| {
@@ -154,7 +163,27 @@ impl StateMachine {
         if is_pack_index {
             self.activate_packs(at)?;
         }
+        self.answer_digest_requests();
         Ok(result)
+    }
+
+    /// Sends the digest of the state after the entry `at`. Drops `reply` if a later entry is applied
+    /// already, or if too many requests wait.
+    pub(crate) fn request_digest(&mut self, at: Index, reply: oneshot::Sender<u64>) {
+        self.digest_requests.retain(|(_, reply)| !reply.is_closed());
+        if self.digest_requests.len() < DIGEST_REQUESTS_MAX {
+            self.digest_requests.push((at, reply));
+        }
+        self.answer_digest_requests();
+    }
+
+    fn answer_digest_requests(&mut self) {
+        let applied = self.state.last.map(|last| last.index);
+        for (at, reply) in self.digest_requests.extract_if(.., |(at, _)| Some(*at) <= applied) {
+            if Some(at) == applied && !reply.is_closed() {
+                reply.send(self.state.digest()).ok();
+            }
+        }
     }
 
     /// Switches to the packs of the index at `position`, unless that would lose records. A leader

@@ -8,6 +8,7 @@
 //!   local_write the progress of local proposals, as reported by the log
 //!   replica     state shared by the parts of one replica: log, watermark, purge point
 //!   gap         the records that a replica lacks at the start of its log
+//!   differences the known differences between the replicas
 //!   log_store   RaftLogStorage   over storage::Log
 //!   machine     RaftStateMachine over Machine: applies headers, advances watermarks
 //!   applied     the state that the applied entries produce
@@ -26,6 +27,7 @@ pub(crate) mod applied;
 pub(crate) mod checkpoint;
 pub(crate) mod codec;
 pub(crate) mod config;
+pub(crate) mod differences;
 pub(crate) mod full_followers;
 pub(crate) mod gap;
 pub(crate) mod handle;

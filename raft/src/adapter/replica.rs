@@ -2,6 +2,7 @@
 
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config::StoredMembership;
+use crate::adapter::differences::Differences;
 use crate::adapter::full_followers::FullFollowers;
 use crate::adapter::gap::{FollowerGaps, Gap};
 use crate::adapter::pipeline::Window;
@@ -14,7 +15,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
-use storage::{GroupId, Index, Log, Marker, Offset, Position, surplus_checkpoints};
+use storage::{GroupId, Index, Log, Marker, Note, Offset, Position, surplus_checkpoints};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -26,6 +27,9 @@ pub(crate) struct Replica {
     pub(crate) watermark: watch::Sender<Watermark>,
     pub(crate) gap: Gap,
     pub(crate) follower_gaps: FollowerGaps,
+    pub(crate) differences: watch::Sender<Differences>,
+    /// Held while the differences are stored, so that the newest revision is written last.
+    storing_differences: Mutex<()>,
     /// The offset below which records are no longer needed. Written only by the state machine.
     pub(crate) released: AtomicU64,
     /// The offset below which other storage has the records, or 0. Written only by the state
@@ -79,6 +83,8 @@ impl Replica {
             offloaded: AtomicU64::new(0),
             gap: Gap::default(),
             follower_gaps: FollowerGaps::default(),
+            differences: watch::Sender::default(),
+            storing_differences: Mutex::default(),
             released: AtomicU64::new(0),
             installed_marker: Mutex::default(),
             checkpoints: Mutex::default(),
@@ -92,6 +98,13 @@ impl Replica {
             prompt_commits: PromptCommits::default(),
             purgeable: Notify::new(),
         }
+    }
+
+    /// Makes the current differences durable. Blocks on the disk.
+    pub(crate) fn store_differences(&self) -> io::Result<()> {
+        let _storing = self.storing_differences.lock().expect(UNPOISONED);
+        let row = storage::codec::encode(&*self.differences.borrow());
+        self.log.put_note(Note::Differences, &row)
     }
 
     pub(crate) fn update_voters(&self, membership: &StoredMembership) {

@@ -71,7 +71,8 @@ pub struct ReplicaProgress {
     /// Whether the follower responded to its leader within `Timing::election_max`.
     pub alive: bool,
     /// Whether the follower is alive and has all committed entries, except for at most 4 MiB
-    /// committed in the last few seconds, and lacks none of the leader's earlier records.
+    /// committed in the last few seconds, and lacks none of the leader's earlier records. A
+    /// follower whose records or state differ from those of the majority is not in sync.
     pub in_sync: bool,
 }
 
@@ -196,7 +197,7 @@ impl Group {
     /// opened, or the records that it still lacks after catching up. Returns `None` once they are
     /// recovered.
     pub fn loss(&self) -> Option<String> {
-        self.inner.loss.describe().or_else(|| self.describe_lasting_gap())
+        self.inner.loss.describe().or_else(|| Some(self.lasting_gap()?.to_string()))
     }
 
     /// Returns the follower that most recently lost entries it had acknowledged to this leader, and
@@ -456,6 +457,7 @@ impl Group {
 
     /// Returns the progress of each follower, or `None` if this replica is not the leader.
     pub fn replicas(&self) -> Option<Vec<ReplicaProgress>> {
+        let differences = self.inner.differences();
         let confirming =
             self.inner.liveness.quiescence.confirmed_followers(self.inner.timing.election_max);
         let metrics = self.inner.raft.metrics();
@@ -484,12 +486,20 @@ impl Group {
                         matching,
                         alive,
                         in_sync: alive
+                            && !differences.is_distrusted(member)
                             && replica.follower_gaps.end_of(member) <= own_gap_end
                             && matching.is_some_and(|last| self.is_within_lag(last, committed)),
                     }
                 })
                 .collect(),
         )
+    }
+
+    /// Returns whether a follower keeps up with the Raft log, even if its records are wrong.
+    #[doc(hidden)]
+    pub fn is_caught_up(&self, follower: &ReplicaProgress) -> bool {
+        let applied = self.watermark().applied.unwrap_or(Index::ZERO);
+        follower.alive && follower.matching.is_some_and(|last| self.is_within_lag(last, applied))
     }
 
     /// Returns whether a follower whose log ends at `matching` is close enough to `committed` to

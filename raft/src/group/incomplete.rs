@@ -7,7 +7,8 @@
 //! | a leader | hands over to an in-sync voter that lacks less |
 //! | a leader, while another voter may lack less | removes no voter, and sends no snapshot to that voter or to a new replica |
 //!
-//! An incomplete replica still votes and stores entries, because its Raft log is intact.
+//! An incomplete replica still votes and stores entries, because its Raft log is intact. A leader
+//! that a comparison has [distrusted](crate::adapter::differences) hands over in the same way.
 
 use super::handle::Group;
 use super::state::Inner;
@@ -101,34 +102,54 @@ impl Group {
         Some(MissingRecords::on_leader(offsets, &followers))
     }
 
-    /// Describes the missing records if catching up will not bring them. With other storage, only
-    /// the machine's owner can determine whether they are lost.
-    pub(super) fn describe_lasting_gap(&self) -> Option<String> {
+    /// Returns the missing records if catching up will not bring them. With other storage, only the
+    /// machine's owner can determine whether they are lost.
+    #[doc(hidden)]
+    pub fn lasting_gap(&self) -> Option<MissingRecords> {
         let gap = &self.inner.replica.gap;
         let missing = self.missing_records().filter(|_| !gap.is_offloading())?;
-        (missing.holders.is_some() || gap.is_lasting()).then(|| missing.to_string())
+        (missing.holders.is_some() || gap.is_lasting()).then_some(missing)
+    }
+
+    fn is_fit_to_lead(&self) -> bool {
+        self.has_log_start() && !self.inner.differences().is_distrusted(self.inner.member)
+    }
+
+    /// Returns the voter to which this leader hands over if it is unfit.
+    fn fit_successor(&self) -> Option<NodeId> {
+        if !self.inner.differences().is_distrusted(self.inner.member) {
+            return self.missing_records()?.successor;
+        }
+        let successor = self.replicas()?.into_iter().find(|it| it.voter && it.in_sync)?;
+        Some(successor.member.node)
     }
 }
 
-/// Gives up each leadership that this replica wins while it is incomplete. Never returns.
+/// Gives up the leadership whenever this replica is incomplete or distrusted. Never returns.
 pub(super) async fn hand_over_continually(inner: &Arc<Inner>) {
     let group = Group { inner: Arc::clone(inner) };
     let mut roles = group.watch_role();
+    let mut differences = inner.replica.differences.subscribe();
     loop {
         let role = *roles.borrow_and_update();
-        if matches!(role, Role::Leading { .. }) && !group.has_log_start() {
+        if matches!(role, Role::Leading { .. }) && !group.is_fit_to_lead() {
             Box::pin(hand_over(&group, role)).await;
         }
-        roles.changed().await.expect("the group owns the sender");
+        let changed = tokio::select! {
+            biased;
+            changed = roles.changed() => changed,
+            changed = differences.changed() => changed,
+        };
+        changed.expect("the group owns the senders");
     }
 }
 
 async fn hand_over(group: &Group, role: Role) {
-    if let Some(description) = group.describe_lasting_gap() {
-        tracing::error!(group = %group.id(), "{}: {description}", group.name());
+    if let Some(missing) = group.lasting_gap() {
+        tracing::error!(group = %group.id(), "{}: {missing}", group.name());
     }
-    while let Some(missing) = group.missing_records().filter(|_| group.role() == role) {
-        if let Some(successor) = missing.successor {
+    while group.role() == role && !group.is_fit_to_lead() {
+        if let Some(successor) = group.fit_successor() {
             // The next round repeats a transfer that fails.
             drop(group.transfer_leader(successor).await);
         }

@@ -223,8 +223,15 @@ impl Group {
     fn plan(&self, target: &Membership) -> (Step, Option<config::LogId>) {
         let (current, log_id) = self.current_membership();
         let followers = self.replicas().unwrap_or_default();
-        let in_sync = followers.iter().filter(|replica| replica.in_sync);
-        let caught_up: Vec<Member> = in_sync.map(|replica| replica.member).collect();
+        // A voter with wrong records still forms a quorum. Without it, the one right replica of three
+        // could never replace the other two. It must not become the leader's successor, though.
+        let leader_stays = target.voters.contains(&self.inner.member);
+        let is_repairing = leader_stays && !self.inner.differences().condemned.is_empty();
+        let caught_up: Vec<Member> = followers
+            .iter()
+            .filter(|it| it.in_sync || (is_repairing && it.voter && self.is_caught_up(it)))
+            .map(|replica| replica.member)
+            .collect();
         let step = next_step(&current, target, self.inner.member, &caught_up);
         // A replaced voter deletes its files, which may be the last copy of the missing records.
         if matches!(step, Step::Replace(_))

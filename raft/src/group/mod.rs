@@ -5,6 +5,7 @@
 //!
 //! ```text
 //!   membership  the steps of a membership change
+//!   comparison  the digest of the state, and the known differences between replicas
 //!   handle      `Group`: propose, read, watch
 //!   proposal    admits a proposal to the inbox
 //!   round       passes the inbox to the core and determines the outcomes
@@ -27,6 +28,7 @@
 
 pub(crate) mod announcer;
 pub(crate) mod budget;
+mod comparison;
 mod guard;
 pub(crate) mod handle;
 mod inbox;

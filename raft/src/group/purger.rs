@@ -51,7 +51,7 @@ impl Purger<'_> {
     async fn step(&mut self) -> Next {
         let Inner { replica, log, .. } = self.group;
         let mut log_start = replica.released_by_entries().max(replica.gap.released_by_leader());
-        if planted!(PacksPurged) {
+        if planted!(PacksPurged) || planted!(PacksLostUnseen) {
             log_start = log_start.max(log.first_offset());
         }
         let watermark = Watermark { log_start, ..*replica.watermark.borrow() };

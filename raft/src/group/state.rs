@@ -5,6 +5,7 @@ use super::budget::ProposalBudget;
 use super::inbox::Inbox;
 use super::loss::LostEntries;
 use super::stall::PendingAppends;
+use crate::adapter::differences::Differences;
 use crate::adapter::handle::RaftHandle;
 use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
@@ -88,6 +89,24 @@ impl Inner {
             Some(reason) => GroupHealth::Broken(reason),
             None => GroupHealth::Running,
         }
+    }
+
+    /// Returns the voters and learners of the newest membership in the log.
+    pub(super) fn members(&self) -> Vec<Member> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let nodes = metrics.membership_config.membership().nodes();
+        nodes.map(|(id, _)| Member::from_raft_id(*id)).collect()
+    }
+
+    /// Returns the known differences between the current members.
+    pub(super) fn differences(&self) -> Differences {
+        let mut differences = self.replica.differences.borrow().clone();
+        if !differences.is_empty() {
+            let members = self.members();
+            differences.retain_members(|member| members.contains(member));
+        }
+        differences
     }
 
     /// Returns whether this replica is leader and its lease (`Timing::lease`) is valid. A newer

@@ -11,6 +11,7 @@
 mod catalogue;
 mod checkpoint;
 mod core;
+mod notes;
 mod op;
 mod open;
 mod packed;
@@ -31,6 +32,7 @@ use catalogue::ActiveSegmentMeta;
 pub(crate) use catalogue::SegmentRow;
 pub(crate) use catalogue::{SealedSegmentMeta, TruncationEffect};
 pub(crate) use checkpoint::{checkpoint_keys, checkpoint_sizes};
+pub use notes::Note;
 pub use op::CompletionCallback;
 pub(crate) use op::{AppendStep, Completion, Op, OpKind};
 pub(crate) use open::{interrupted_removals, remove_group};
@@ -406,6 +408,18 @@ impl Log {
     #[doc(hidden)]
     pub fn compaction_progress(&self) -> io::Result<Option<Vec<u8>>> {
         self.core.compaction_progress()
+    }
+
+    /// Stores a value beside the log.
+    #[doc(hidden)]
+    pub fn put_note(&self, note: Note, value: &[u8]) -> io::Result<()> {
+        self.core.put_note(note, value)
+    }
+
+    /// Returns the value that [`Log::put_note`] stored.
+    #[doc(hidden)]
+    pub fn note(&self, note: Note) -> io::Result<Option<Vec<u8>>> {
+        self.core.note(note)
     }
 
     /// Returns the index range of each segment, in ascending order.

@@ -13,6 +13,7 @@
 use super::catalogue::{ActiveSegmentMeta, Catalogue, SegmentRow};
 use super::checkpoint::{ALL_INDEXES, drop_checkpoints};
 use super::core::{Inner, LogCore, durable_mark, row_key};
+use super::notes::remove_notes;
 use super::packed::packs_key;
 use super::shared::SharedLogResources;
 use super::summaries::{load_batch_bytes, remove_summaries};
@@ -288,6 +289,7 @@ pub(crate) fn remove_group(engine: &dyn Engine, state: &State, group: GroupId) -
     state.delete(Table::Node, &super::core::durable_key(group))?;
     state.delete(Table::Node, &packs_key(group))?;
     remove_summaries(state, group)?;
+    remove_notes(state, group)?;
     // Delete the marker row last. sled preserves the order of writes.
     state.delete(Table::Node, &removal_key(group))?;
     state.durable_flush()
