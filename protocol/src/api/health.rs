@@ -1,5 +1,6 @@
 //! The response types of `/v1/cluster/health`.
 
+use super::comparison::DifferingReplicas;
 use crate::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -43,6 +44,9 @@ pub struct HealthReport {
     /// its start, each as `topic-partition on node: details`.
     #[serde(default)]
     pub lost: Vec<String>,
+    /// The logs whose replicas differ, at most 1,000 for each broker that leads them.
+    #[serde(default)]
+    pub differing: Vec<DifferingReplicas>,
 }
 
 impl HealthReport {
@@ -60,6 +64,7 @@ impl HealthReport {
             under_replicated: Vec::new(),
             broken: Vec::new(),
             lost: Vec::new(),
+            differing: Vec::new(),
         }
     }
 
@@ -77,8 +82,8 @@ impl HealthReport {
 #[non_exhaustive]
 pub struct HealthProblem {
     /// `no_controller`, `node_down`, `leaderless`, `without_quorum`, `under_replicated`,
-    /// `broken_replica`, `lost_entries`, `membership`, `disk`, `certificate` or `tiering`. Later
-    /// versions may add kinds.
+    /// `broken_replica`, `lost_entries`, `membership`, `disk`, `certificate`, `tiering` or
+    /// `replicas_differ`. Later versions may add kinds.
     #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub kind: HealthProblemKind,
     /// One sentence for an operator. Its wording may change.
@@ -112,9 +117,12 @@ pub enum HealthProblemKind {
     Certificate,
     /// The tier location is unusable, uploads fail, or tiered records are unreadable.
     Tiering,
+    /// The replicas of a log have different records or state.
+    ReplicasDiffer = 12,
     /// The broker runs another version, and has sent an unknown kind or none.
+    // serde needs this variant last, and programs may rely on its number.
     #[serde(other)]
-    Unknown,
+    Unknown = 11,
 }
 
 /// A Raft group in a health report. In JSON, it is `topic-partition` or `coordinator n`.

@@ -2,6 +2,7 @@
 
 mod activity;
 mod cluster;
+mod comparison;
 mod copy;
 mod counts;
 mod group;
@@ -20,6 +21,10 @@ pub use activity::{
     ActivitySample, EventView, GroupLagView, LagSample, NodeActivity, TopicActivity,
 };
 pub use cluster::{BrokerView, ClusterView, RecoveryView, StopView, SurvivorView};
+pub use comparison::{
+    ComparableLogs, ComparisonPage, DifferenceSide, DifferingReplicas, ReplicaDifference,
+    ReplicaRepair, UncheckedReplica,
+};
 pub use copy::{
     Claim, ClaimTarget, CompactionMark, CopyHeartbeat, CopyKind, CopyShape, CopyState, EpochStart,
     EpochsUpdate, GroupOffset, IMPORT_OFFSETS_MAX, ImportMode, Inventory, InventoryTopic,

@@ -113,6 +113,12 @@ impl<'a> RecordRef<'a> {
         Self { offset, timestamp, ..self }
     }
 
+    /// Returns the encoded key, value and headers, which compaction copies unchanged.
+    #[doc(hidden)]
+    pub fn encoded_fields(&self) -> &'a [u8] {
+        self.fields
+    }
+
     /// Returns the key without copying it. The result shares the batch's memory.
     pub fn key_bytes(&self) -> Option<Bytes> {
         self.key.map(|key| self.block.slice_ref(key))

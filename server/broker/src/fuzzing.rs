@@ -1,8 +1,11 @@
 //! The broker's entry points for the fuzzer: the codecs of the inter-broker calls.
 
 use super::cluster::{
-    AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetInSync,
-    GetReplicaEnds, GetStatus, Probe, Register,
+    AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetDifferences,
+    GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
+};
+use super::comparison::{
+    ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
 };
 use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
@@ -129,4 +132,11 @@ pub const CALLS: &[Row] = &[
     codec::<GetHeldBack>(),
     codec::<GetCertificates>(),
     codec::<CheckTlsFiles>(),
+    codec::<ShareDifferences>(),
+    codec::<GetStateDigest>(),
+    codec::<GetContents>(),
+    codec::<GetExpiryLimit>(),
+    codec::<ComparePage>(),
+    codec::<RepairFrom>(),
+    codec::<GetDifferences>(),
 ];

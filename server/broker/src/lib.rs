@@ -15,6 +15,7 @@
 //!     ├── queues   ── work queues, which Kafka clients know as share groups
 //!     ├── schemas  ── the schema registry
 //!     ├── tiering  ── uploads old records to a bucket, and removes unused objects
+//!     ├── comparison ── compares the replicas of each log, and repairs them
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
 //!     └── maintenance ── replica reconciliation, preferred-leader election, retention
 //!
@@ -29,6 +30,7 @@
 
 mod access;
 mod cluster;
+mod comparison;
 mod compat;
 mod copies;
 #[cfg(fuzzing)]
@@ -39,6 +41,7 @@ mod maintenance;
 mod memory;
 mod metrics;
 mod monitor;
+mod periodic;
 mod queues;
 mod read;
 mod replicas;
@@ -61,6 +64,7 @@ pub use cluster::{
 };
 pub use cluster::{QUEUE_TOPICS_MAX, REPLICATION_FACTORS, record_recovery};
 pub use cluster::{connections_max, descriptor_limit};
+pub use comparison::Comparisons;
 pub use copies::Copies;
 pub use groups::{
     AUTO_COMMIT, AUTO_OFFSET_RESET, ClassicError, ClassicSession, CommitOffsets, ConsumerGroups,
@@ -125,6 +129,7 @@ struct BrokerComponents {
     queues: Arc<Queues>,
     schemas: Schemas,
     tiering: Arc<Tiering>,
+    comparisons: Arc<Comparisons>,
     access: Arc<Access>,
     monitor: Arc<Monitor>,
     /// The memory used by the running compaction.
@@ -164,6 +169,12 @@ impl Broker {
     #[doc(hidden)]
     pub fn schemas(&self) -> &Schemas {
         &self.components.schemas
+    }
+
+    /// Returns the interface for comparing and repairing replicas.
+    #[doc(hidden)]
+    pub fn comparisons(&self) -> &Comparisons {
+        &self.components.comparisons
     }
 
     /// Returns the tiered storage.

@@ -5,7 +5,10 @@ use super::BrokerComponents;
 use super::cluster::{
     AwaitReconciliation, Change, GetBlockers, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
 };
-use super::cluster::{CheckTlsFiles, GetCertificates, ReadProbe};
+use super::cluster::{CheckTlsFiles, GetCertificates, GetDifferences, ReadProbe};
+use super::comparison::{
+    ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
+};
 use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
@@ -78,6 +81,7 @@ impl PeerService {
         let groups = &*components.groups;
         let transactions = &*components.transactions;
         let queues = &*components.queues;
+        let comparisons = &*components.comparisons;
         let Request { from, disk, kind, group, body, .. } = request;
         if kind != Register::KIND && !self.peers.contains(from) {
             // Every broker informs a removed node of its removal, because that node's own metadata
@@ -220,6 +224,13 @@ impl PeerService {
             ForceDiscard::KIND => raw.serve::<ForceDiscard>(&*components.tiering).await,
             ChangeLocation::KIND => raw.serve::<ChangeLocation>(&*components.tiering).await,
             CheckLocation::KIND => raw.serve::<CheckLocation>(&*components.tiering).await,
+            ShareDifferences::KIND => raw.serve::<ShareDifferences>(comparisons).await,
+            GetStateDigest::KIND => raw.serve::<GetStateDigest>(comparisons).await,
+            GetContents::KIND => raw.serve::<GetContents>(comparisons).await,
+            GetExpiryLimit::KIND => raw.serve::<GetExpiryLimit>(comparisons).await,
+            ComparePage::KIND => raw.serve::<ComparePage>(comparisons).await,
+            RepairFrom::KIND => raw.serve::<RepairFrom>(comparisons).await,
+            GetDifferences::KIND => raw.serve::<GetDifferences>(cluster).await,
             GetRevision::KIND => raw.serve::<GetRevision>(replicas).await,
             ChangeSchemas::KIND => raw.serve::<ChangeSchemas>(&components.schemas).await,
             _ => {

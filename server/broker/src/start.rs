@@ -4,6 +4,7 @@ use super::access::{Access, AccessOptions};
 use super::cluster::{
     Cluster, ClusterBootstrap, ControllerPlanning, NodeStartupOptions, VOTERS_MAX,
 };
+use super::comparison::Comparisons;
 use super::copies::Copies;
 use super::groups::ConsumerGroups;
 use super::maintenance::{
@@ -259,8 +260,11 @@ impl BrokerComponents {
             Arc::clone(&cluster),
             live.clone(),
         );
+        let comparisons =
+            Comparisons::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
         Self {
             tiering: Arc::new(tiering),
+            comparisons: Arc::new(comparisons),
             schemas: Schemas::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster)),
             monitor,
             access,
@@ -326,11 +330,14 @@ impl BrokerComponents {
         let scrubber = Scrubber { router: router(), replicas: replicas(), live: live.clone() };
         tasks.spawn("tiering", Arc::clone(&self.tiering).run());
         tasks.spawn("scrub", scrubber.run());
+        tasks.spawn("compare", Arc::clone(&self.comparisons).run(live.clone()));
+        tasks.spawn("repair differences", Arc::clone(&self.comparisons).run_repairs());
         tasks.spawn("count records", count_records(replicas()));
         let compactor = Compactor {
             router: router(),
             cluster: cluster(),
             replicas: replicas(),
+            comparisons: Arc::clone(&self.comparisons),
             memory: self.compaction.clone(),
             stopping: tasks.stopping().clone(),
             live: live.clone(),

@@ -20,7 +20,7 @@
 //! | below that ratio | some are older than `delete.retention.ms` | keep `upto`, remove those tombstones |
 //! | below that ratio | none has expired | do nothing |
 //!
-//! A tombstone stays until every replica has received it.
+//! A tombstone stays for `delete.retention.ms` after every replica has compacted past it.
 //!
 //! Segments that `min.compaction.lag.ms` still protects do not count. Records that
 //! `max.compaction.lag.ms` makes overdue are compacted regardless of this table, even in the active
@@ -33,6 +33,7 @@
 mod keys;
 mod lag;
 mod pass;
+mod pass_times;
 mod progress;
 mod repack;
 
@@ -41,6 +42,7 @@ pub use lag::AppendTimes;
 pub use lag::CompactionLag;
 pub(crate) use pass::AbortLookup;
 pub use pass::{CompactionResult, Pass};
+pub use pass_times::PassTimes;
 pub use progress::Progress;
 pub use repack::{PACKS_MAX, Packer, repack_range};
 
@@ -110,14 +112,12 @@ impl Compactions {
         }
     }
 
-    /// Returns these decisions without the expiries of tombstones at or after `received`, the
-    /// offset that every replica has reached.
-    ///
-    /// A replica that got a tombstone only after its removal would keep the key's earlier value.
+    /// Returns these decisions without the expiries of tombstones at or after `limit`, the offset
+    /// below which every replica allows them.
     #[doc(hidden)]
     #[must_use]
-    pub fn expiring_below(mut self, received: Offset) -> Self {
-        self.waiting.retain(|(upto, _)| *upto <= received);
+    pub fn expiring_below(mut self, limit: Offset) -> Self {
+        self.waiting.retain(|(upto, _)| *upto <= limit);
         self
     }
 

@@ -203,8 +203,8 @@ pub struct Config {
     #[arg(long = "repair-after-ms", env = "OTTLA_REPAIR_AFTER_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "900000", hide_short_help = true)]
     pub repair_after: Duration,
-    /// Period in which every segment is read once to detect corruption, in milliseconds; 0 disables
-    /// scrubbing
+    /// Period in which every segment is read once to detect corruption, and compared with the other
+    /// replicas, in milliseconds; 0 disables scrubbing and background comparisons
     #[arg(long = "scrub-every-ms", env = "OTTLA_SCRUB_EVERY_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "604800000", hide_short_help = true)]
     pub scrub_every: Duration,
@@ -278,7 +278,8 @@ pub struct Config {
     #[arg(hide_short_help = true)]
     #[arg(value_parser = units::bytes::<u64>)]
     pub segment_bytes: u64,
-    /// Interval between retention checks, in milliseconds
+    /// Interval between retention checks, and between comparisons of the replicas' state, in
+    /// milliseconds
     #[arg(long = "retention-check-ms", env = "OTTLA_RETENTION_CHECK_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "300000", hide_short_help = true)]
     pub retention_check: Duration,

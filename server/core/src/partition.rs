@@ -6,6 +6,7 @@
 //!   counts               ── counts the records in a range of offsets
 //!   copied               ── the transactions that a mirror or a restore has copied only in part
 //!   copied_append        ── ends them
+//!   digest               ── summarizes the committed records, to compare replicas
 //!   follower             ── reads from a follower, under a lease from its leader
 //!   isolation            ── hides markers and aborted batches from readers
 //!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records
@@ -26,6 +27,7 @@ mod append;
 mod copied;
 mod copied_append;
 mod counts;
+mod digest;
 mod follower;
 mod isolation;
 mod lookup;
@@ -39,6 +41,7 @@ mod transactions;
 pub use crate::transaction::AbortedTransaction;
 pub use append::{BatchAppend, Receipt, Started, Submitter};
 pub use copied::COPIED_SEQUENCE;
+pub use digest::{Contents, Digest, DigestError};
 pub use follower::{FollowerLease, FollowerState};
 pub use isolation::ReadView;
 pub use isolation::{PartitionRead, StableEnds};

@@ -6,7 +6,7 @@ use super::membership::desired_voter_count;
 use super::status::{ClusterStatusReports, in_sync, pluralize};
 use super::{Cluster, redundancy};
 use crate::replicas::describe_disk;
-use futures::future::join3;
+use futures::future::{join, join3};
 use protocol::api::{HealthProblemKind as Kind, HealthReport, RaftGroupName};
 use protocol::{PartitionId, TopicPartition};
 use raft::{GroupId, NodeId};
@@ -33,7 +33,8 @@ impl Cluster {
     #[doc(hidden)]
     pub async fn replication_health(&self) -> HealthReport {
         let image = self.image();
-        let status = self.gather_status(&image, None).await;
+        let (status, differing) =
+            join(self.gather_status(&image, None), self.gather_differences(&image)).await;
         let describe_replica = |(node, group, detail): &(NodeId, GroupId, String)| {
             format!("{} on node {node}: {detail}", image.name_of(*group))
         };
@@ -41,6 +42,7 @@ impl Cluster {
         health.nodes_down = status.unresponsive.iter().map(|node| node.0).collect();
         health.broken = status.broken.iter().map(describe_replica).collect();
         health.lost = status.lost.iter().map(describe_replica).collect();
+        health.differing = differing.values().map(|report| report.view(&image)).collect();
         list_unhealthy_groups(&mut health, &status, &image);
 
         if health.controller.is_none() {
@@ -143,6 +145,12 @@ fn summarize_lists(health: &HealthReport) -> Vec<(Kind, String)> {
         health.lost.len(),
         "replica whose log lost committed entries",
         "replicas whose logs lost committed entries",
+    );
+    add(
+        Kind::ReplicasDiffer,
+        health.differing.len(),
+        "log whose replicas differ; run `ottla cluster compare`",
+        "logs whose replicas differ; run `ottla cluster compare`",
     );
     problems
 }

@@ -12,6 +12,7 @@
 //!     ├── repair ── moves replicas off decommissioned or lost brokers to the least loaded ones
 //!     │     └── balance ── moves that even out the load
 //!     ├── rebuild ── replaces replicas whose logs are damaged
+//!     ├── differences ── reports, keeps and replaces replicas that differ
 //!     ├── redundancy ── coordinators get three replicas once there are three brokers
 //!     ├── safety ── whether a broker can be stopped
 //!     ├── certificates ── the TLS files of every broker, and whether new ones are safe to load
@@ -42,6 +43,7 @@ mod certificates;
 mod changes;
 mod claims;
 mod clocks;
+mod differences;
 mod health;
 mod in_sync;
 mod inventory;
@@ -73,6 +75,7 @@ pub(super) use calls::{AwaitReconciliation, Change, GetReplicaEnds, GetStatus, P
 pub(super) use capacity::open_replicas_max;
 pub use capacity::{connections_max, descriptor_limit};
 pub(super) use certificates::{CheckTlsFiles, GetCertificates};
+pub(super) use differences::{GetDifferences, METADATA_LOG, difference_view, move_obstacle};
 pub(super) use in_sync::GetInSync;
 pub(super) use membership::VOTERS_MAX;
 pub use queue_plans::QUEUE_TOPICS_MAX;

@@ -5,6 +5,7 @@ use super::balance::balance;
 use super::calls::Change;
 use super::relocation::{self, MoveRequest};
 use super::status::ClusterStatusReports;
+use futures::future::join;
 use protocol::api::{MoveView, PlannedMove};
 use raft::{GroupId, NodeId};
 use server_core::error::{Error, ErrorKind};
@@ -144,8 +145,13 @@ impl Cluster {
         if groups.is_empty() {
             return Vec::new();
         }
-        let reports = self.gather_status(&image, Some(groups)).await;
-        let view = |(group, pending)| self.move_view(&image, group, pending, &reports);
+        let (reports, mut differing) =
+            join(self.gather_status(&image, Some(groups)), self.gather_differences(&image)).await;
+        let view = |(group, pending)| {
+            let mut view = self.move_view(&image, group, pending, &reports);
+            view.waits_for.extend(differing.remove(&group).and_then(|report| report.move_obstacle));
+            view
+        };
         image.moves().map(view).collect()
     }
 

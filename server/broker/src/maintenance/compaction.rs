@@ -3,15 +3,17 @@
 //!
 //! Each topic has a job of its own, and the jobs [take turns](super::turns), so a large topic
 //! cannot delay the deletions of another. A topic has one job at a time, so no goal is proposed
-//! while one of its partitions is repacked.
+//! while one of its partitions is repacked. A repack waits for the passes of other nodes, whose jobs
+//! may in turn be waiting for this node, so the passes that a comparison needs run outside the jobs.
 
 use super::repack::Repack;
 use super::turns::{KeyMemory, Turn};
 use crate::cluster::Cluster;
+use crate::comparison::Comparisons;
 use crate::replicas::Replicas;
 use crate::routing::Router;
 use futures::StreamExt;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
 use raft::{Group, GroupId, Offset, Outcome, Proposal, Role};
 use server_core::compaction::{AppendTimes, CompactionLag, CompactionPolicy, Goal, Pass, Progress};
@@ -23,10 +25,10 @@ use server_core::tasks::blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage::{Index, SealedEnd, planted};
-use tokio::sync::Semaphore;
+use storage::planted;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -49,7 +51,9 @@ struct CompactedReplica {
     topic: Uuid,
     group: Group,
     state: Arc<PartitionState>,
-    cleaning: CompactionPolicy,
+    /// `None` if compaction was turned off before this replica reached the last goal. It must still
+    /// do so, or it would keep records that the others have removed.
+    cleaning: Option<CompactionPolicy>,
     lag: CompactionLag,
     /// The offset up to which the maximum lag requires a compaction.
     overdue: Option<Offset>,
@@ -71,6 +75,26 @@ struct Permits {
     passes: Semaphore,
     disk: Semaphore,
     repacks: Semaphore,
+    /// The lock of each topic that is being compacted, so that no log has two passes at a time.
+    topics: parking_lot::Mutex<BTreeMap<Uuid, Weak<Mutex<()>>>>,
+}
+
+impl Permits {
+    fn topic_lock(&self, topic: Uuid) -> Arc<Mutex<()>> {
+        let mut topics = self.topics.lock();
+        topics.retain(|_, lock| lock.strong_count() > 0);
+        let lock = topics.get(&topic).and_then(Weak::upgrade).unwrap_or_default();
+        topics.insert(topic, Arc::downgrade(&lock));
+        lock
+    }
+}
+
+impl CompactedReplica {
+    /// Returns the goal if a pass towards it is due.
+    fn due_goal(&self) -> Option<Goal> {
+        let goal = self.state.compactions.snapshot().goal();
+        self.state.compactions.progress().is_behind(goal).then_some(goal)
+    }
 }
 
 /// Compacts the replicas on this node.
@@ -78,6 +102,7 @@ pub(crate) struct Compactor {
     pub(crate) router: Arc<Router>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) replicas: Arc<Replicas>,
+    pub(crate) comparisons: Arc<Comparisons>,
     pub(crate) memory: KeyMemory,
     /// Cancelled when the broker shuts down.
     pub(crate) stopping: CancellationToken,
@@ -93,7 +118,44 @@ impl Compactor {
             passes: Semaphore::new(PASSES_MAX),
             disk: Semaphore::new(1),
             repacks: Semaphore::new(REPACKS_MAX),
+            topics: parking_lot::Mutex::default(),
         };
+        join(self.run_checks(&permits), self.run_wanted_passes(&permits)).await;
+    }
+
+    /// Starts the due passes at once whenever a comparison waits for one.
+    async fn run_wanted_passes(&self, permits: &Permits) {
+        let mut running = FuturesUnordered::new();
+        let mut busy = BTreeSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(topic) = running.next() => {
+                    busy.remove(&topic);
+                    continue;
+                }
+                () = self.stopping.cancelled() => break,
+                () = self.comparisons.pass_wanted.notified() => {}
+            }
+            let mut due: BTreeMap<Uuid, Vec<CompactedReplica>> = BTreeMap::new();
+            for replica in self.compacted_replicas(&self.router.image()) {
+                if replica.due_goal().is_some() && !busy.contains(&replica.topic) {
+                    due.entry(replica.topic).or_default().push(replica);
+                }
+            }
+            for (topic, replicas) in due {
+                busy.insert(topic);
+                running.push(Box::pin(async move {
+                    self.compact_replicas(topic, &replicas, permits).await;
+                    topic
+                }));
+            }
+        }
+        while running.next().await.is_some() {}
+    }
+
+    /// Starts a job for each topic at every check.
+    async fn run_checks(&self, permits: &Permits) {
         let mut append_times = BTreeMap::new();
         let mut running = FuturesUnordered::new();
         let mut busy = BTreeSet::new();
@@ -129,7 +191,7 @@ impl Compactor {
             }
             for (topic, job) in jobs {
                 if busy.insert(topic) {
-                    running.push(Box::pin(self.run_job(topic, job, &permits)));
+                    running.push(Box::pin(self.run_job(topic, job, permits)));
                 }
             }
         }
@@ -140,12 +202,12 @@ impl Compactor {
         let decisions =
             job.compacted.iter().map(|replica| self.decide_compaction(replica, permits));
         self.stopping.run_until_cancelled(join_all(decisions)).await;
-        let first_kept = self.compact_replicas(&job.compacted, permits).await;
+        self.compact_replicas(topic, &job.compacted, permits).await;
         // These wait for other nodes, so they do not hold a turn.
         let proposals = async {
-            for (replica, first_kept) in job.compacted.iter().zip(first_kept) {
-                if let Some(first_kept) = first_kept.filter(|_| replica.is_compact_only) {
-                    self.trim_compacted(&replica.group, first_kept).await;
+            for replica in job.compacted.iter().filter(|replica| replica.cleaning.is_some()) {
+                if replica.is_compact_only {
+                    self.trim_compacted(replica).await;
                 }
                 self.repack(&replica.group, true, permits).await;
             }
@@ -162,7 +224,7 @@ impl Compactor {
         groups
             .filter_map(|group| {
                 let (_, _, topic, _) = image.group(group.id())?;
-                let cleaning = topic.settings.cleaning()?;
+                let cleaning = topic.settings.cleaning();
                 let state = self.replicas.replicated(group.id())?;
                 // A pass must see the whole log. After tiering was disabled, the log lacks its
                 // start until the tier has ended.
@@ -171,7 +233,7 @@ impl Compactor {
                 }
                 let lag = topic.settings.compaction_lag();
                 let is_compact_only = topic.settings.is_compacted_only();
-                Some(CompactedReplica {
+                let replica = CompactedReplica {
                     topic: topic.id,
                     group,
                     state,
@@ -179,7 +241,8 @@ impl Compactor {
                     lag,
                     overdue: None,
                     is_compact_only,
-                })
+                };
+                (cleaning.is_some() || replica.due_goal().is_some()).then_some(replica)
             })
             .collect()
     }
@@ -227,6 +290,7 @@ impl Compactor {
     /// Proposes a new compaction goal for a partition, if this node leads it and compaction is due.
     async fn decide_compaction(&self, replica: &CompactedReplica, permits: &Permits) {
         let CompactedReplica { group, state, cleaning, lag, overdue, .. } = replica;
+        let Some(cleaning) = cleaning else { return };
         if !matches!(group.role(), Role::Leading { .. }) {
             return;
         }
@@ -246,10 +310,16 @@ impl Compactor {
         };
         let now_ms = self.cluster.now_ms();
         let overdue = overdue.map(|overdue| overdue.min(stable));
-        let decided = state.compactions.snapshot().expiring_below(received_by_all(group, &sealed));
-        let due = cleaning.due_with_lag(log, &decided, *lag, overdue, now_ms);
-        let Some(compact) = due else { return };
+        let decided = state.compactions.snapshot();
+        let due = |decided| cleaning.due_with_lag(log, &decided, *lag, overdue, now_ms);
+        let Some(mut compact) = due(decided.clone()) else { return };
         let _permit = permits.proposals.acquire().await;
+        if compact.goal.tombstones_below > decided.goal().tombstones_below {
+            let limit = self.comparisons.expiry_limit(group, cleaning.tombstones_kept).await;
+            let Some(limited) = due(decided.expiring_below(limit)) else { return };
+            compact = limited;
+        }
+        let _no_comparison = state.goal_lock.write().await;
         let proposal = Proposal::command(storage::codec::encode(&Command::Compact(compact)));
         let outcome = group.propose(proposal, Instant::now() + PROPOSAL_TIMEOUT).await;
         let partition = self.router.name_of(group.id());
@@ -263,45 +333,49 @@ impl Compactor {
         }
     }
 
-    /// Compacts local replicas up to their goals. Returns, for each that has completed a pass, the
-    /// first offset that still has a record.
+    /// Compacts the local replicas of a topic up to their goals.
     async fn compact_replicas(
         &self,
+        topic: Uuid,
         replicas: &[CompactedReplica],
         permits: &Permits,
-    ) -> Vec<Option<Offset>> {
-        let mut permit = None;
+    ) {
+        if replicas.iter().all(|replica| replica.due_goal().is_none()) {
+            return;
+        }
+        let _only_pass = permits.topic_lock(topic).lock_owned().await;
+        let _permit = self.stopping.run_until_cancelled(permits.passes.acquire()).await;
         let mut turn = Turn::new(&permits.disk);
-        let mut first_kept = Vec::new();
         for replica in replicas {
-            let goal = replica.state.compactions.snapshot().goal();
-            if !replica.state.compactions.progress().is_behind(goal) {
-                first_kept.push(None);
-                continue;
-            }
-            if permit.is_none() {
-                permit = self.stopping.run_until_cancelled(permits.passes.acquire()).await;
-            }
+            let Some(goal) = replica.due_goal() else { continue };
+            let CompactedReplica { group, state, .. } = replica;
+            let purged = group.log().state().purged;
             // The log is still intact after a failure, and the next check starts a new pass.
-            let outcome = self.run_pass(replica, goal, &mut turn).await;
-            first_kept.push(outcome.unwrap_or_else(|error| {
-                replica.state.counts.forget_compacted();
-                tracing::warn!(partition = replica.group.name(), %error, "compaction failed");
-                None
-            }));
+            let Err(error) = self.run_pass(replica, goal, &mut turn).await else { continue };
+            state.counts.forget_compacted();
+            // A move removes the log under a pass, and a snapshot or a repack purges it.
+            let is_open = self
+                .router
+                .node()
+                .group(group.id())
+                .is_some_and(|it| it.member() == group.member());
+            if is_open && group.has_log_start() && group.log().state().purged == purged {
+                tracing::warn!(partition = group.name(), %error, "compaction failed");
+            } else {
+                tracing::debug!(partition = group.name(), %error, "compaction was interrupted");
+            }
         }
         self.stopping.run_until_cancelled(turn.end()).await;
-        first_kept
     }
 
-    /// Runs a pass on blocking threads, and stores its progress after each round. Returns the first
-    /// offset that still has a record, or `None` if the broker stops.
+    /// Runs a pass on blocking threads until it ends or the broker stops, and stores its progress after
+    /// each round.
     async fn run_pass(
         &self,
         replica: &CompactedReplica,
         goal: Goal,
         turn: &mut Turn<'_>,
-    ) -> io::Result<Option<Offset>> {
+    ) -> io::Result<()> {
         let CompactedReplica { group, state, .. } = replica;
         let started_at = Instant::now();
         let mut progress = state.compactions.progress();
@@ -311,7 +385,7 @@ impl Compactor {
         let mut memory = self.memory.share();
         loop {
             if self.stopping.run_until_cancelled(turn.wait()).await.is_none() {
-                return Ok(None);
+                return Ok(());
             }
             pass.set_keys_max(memory.keys_max());
             // A running step is never cancelled, because it holds the log.
@@ -329,7 +403,11 @@ impl Compactor {
         let swept = pass.swept();
         let took = started_at.elapsed();
         tracing::debug!(partition = group.name(), ?goal, ?swept, ?took, "compacted");
-        Ok(Some(swept.first_kept))
+        *state.first_kept.lock() = swept.first_kept;
+        if let Some(cleaning) = replica.cleaning.filter(|_| self.cluster.has_compared_clocks()) {
+            self.comparisons.update_pass_times(group, state, cleaning.tombstones_kept).await?;
+        }
+        Ok(())
     }
 
     /// Returns the local replicas in which only repacking removes the updates of queues, each with
@@ -349,7 +427,14 @@ impl Compactor {
         let Some(state) = &self.replicas.replicated(group.id()) else { return };
         let image = self.router.image();
         let partition = group.name();
-        let repack = Repack { replicas: &self.replicas, image: &image, group, state, is_compacted };
+        let repack = Repack {
+            replicas: &self.replicas,
+            comparisons: &self.comparisons,
+            image: &image,
+            group,
+            state,
+            is_compacted,
+        };
         match repack.run(&permits.repacks).await {
             Ok(None) => {}
             Ok(Some(offsets)) => tracing::debug!(partition, ?offsets, "repacked"),
@@ -360,7 +445,9 @@ impl Compactor {
 
     /// Trims the prefix of a log that no longer has any records, which frees it without copying
     /// anything.
-    async fn trim_compacted(&self, group: &Group, first_kept: Offset) {
+    async fn trim_compacted(&self, replica: &CompactedReplica) {
+        let CompactedReplica { group, state, .. } = replica;
+        let first_kept = *state.first_kept.lock();
         let log_start = group.watermark().log_start;
         let frees_segments = group.log().sealed_ends().iter().any(|end| {
             let next = end.marker.next_offset;
@@ -371,28 +458,26 @@ impl Compactor {
         if replica.tier().evicted().is_some() || !frees_segments || !replica.is_leader() {
             return;
         }
-        // A pass also misses the records that a snapshot or a repack has relocated meanwhile, so
-        // the prefix is read again before every replica deletes it.
-        if replica.has_records(log_start.get()..first_kept.get()).await != Ok(false) {
+        if !group.differences().is_empty() {
             return;
+        }
+        // A pass also misses the records that a snapshot or a repack has relocated meanwhile, so the
+        // replicas read the prefix again before all of them delete it.
+        match self.comparisons.agreed_digest(group, log_start..first_kept).await {
+            Ok(digest) if digest.records == 0 && replica.tier().evicted().is_none() => {}
+            Ok(_) => {
+                *state.first_kept.lock() = Offset::ZERO;
+                return;
+            }
+            Err(error) => {
+                tracing::debug!(partition = group.name(), %error, "cannot trim the empty prefix yet");
+                return;
+            }
         }
         let outcome = group.trim(first_kept, Instant::now() + PROPOSAL_TIMEOUT).await;
         let partition = self.router.name_of(group.id());
         tracing::debug!(partition, %first_kept, ?outcome, "proposed trimming the empty prefix of the log");
     }
-}
-
-/// Returns an offset below which every replica of a group that this node leads has all records.
-fn received_by_all(group: &Group, sealed: &[SealedEnd]) -> Offset {
-    let watermark = group.watermark();
-    let Some(followers) = group.replicas() else { return Offset::ZERO };
-    let slowest = followers.iter().map(|follower| follower.matching).min();
-    let has_entry = |index: Index| slowest.is_none_or(|matching| matching >= Some(index));
-    if watermark.applied.is_some_and(has_entry) {
-        return watermark.high_watermark;
-    }
-    let ends = group.log().state().purged.into_iter().chain(sealed.iter().map(|end| end.marker));
-    ends.rev().find(|end| has_entry(end.position.index)).map_or(Offset::ZERO, |end| end.next_offset)
 }
 
 /// Returns the interval between checks of all compacted partitions.

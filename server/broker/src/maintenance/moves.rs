@@ -2,7 +2,7 @@
 //! the steps (see [`raft::Membership`]), and reports to the controller when the move is complete.
 //! The process is stateless, so a new leader simply continues it.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, move_obstacle};
 use crate::routing::Router;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -118,6 +118,15 @@ impl Mover {
                 return group;
             };
             if !matches!(replica.role(), Role::Leading { .. }) {
+                return group;
+            }
+            if move_obstacle(&replica, &target.voters).is_some()
+                && !matches!(
+                    replica.next_step(&target),
+                    Step::Conclude(_) | Step::Remove(_) | Step::Done
+                )
+            {
+                sleep(SCAN_INTERVAL).await;
                 return group;
             }
             let deadline = Instant::now() + STEP_TIMEOUT;

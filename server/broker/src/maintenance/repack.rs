@@ -2,12 +2,13 @@
 //! rules.
 
 use super::throttle::throttle;
+use crate::comparison::Comparisons;
 use crate::replicas::Replicas;
 use protocol::levels::PACKS_LEVEL;
 use raft::{Group, Offset, Outcome, Position, Role, Term};
 use server_core::compaction::{PACKS_MAX, Packer, repack_range};
 use server_core::metadata::Image;
-use server_core::partition::{PartitionState, epoch_starts};
+use server_core::partition::{Digest, PartitionState, epoch_starts};
 use server_core::tasks::blocking;
 use std::io;
 use std::ops::Range;
@@ -23,6 +24,7 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// One attempt to repack a partition.
 pub(super) struct Repack<'a> {
     pub(super) replicas: &'a Replicas,
+    pub(super) comparisons: &'a Comparisons,
     pub(super) image: &'a Image,
     pub(super) group: &'a Group,
     pub(super) state: &'a PartitionState,
@@ -39,7 +41,7 @@ impl Repack<'_> {
         }
         let Role::Leading { term } = self.group.role() else { return Ok(None) };
         // The packs replace the records of every replica.
-        if !self.group.has_log_start() {
+        if !self.group.has_log_start() || !self.group.differences().is_empty() {
             return Ok(None);
         }
         let decisions = &self.state.compactions;
@@ -68,21 +70,34 @@ impl Repack<'_> {
         // Waiting here would delay the topic's next compaction. The next check tries again.
         let Ok(_permit) = permits.try_acquire() else { return Ok(None) };
 
-        let packs = self.append_packs(range.clone(), term).await?;
+        let agreed = self.comparisons.agreed_digest(self.group, range.clone()).await?;
+        if self.group.watermark().log_start > range.start {
+            return Ok(None);
+        }
+        let (packs, packed) = self.append_packs(range.clone(), term).await?;
+        if packed != agreed {
+            return Err(io::Error::other("the packs differ from the records that were compared"));
+        }
         let end = range.end.get();
         let epochs = blocking(move || epoch_starts(&log, end)).await??;
         let epochs = epochs.iter().map(|it| (Term::new(it.epoch), Offset::new(it.start_offset)));
         let index = PackIndex::new(range.start, packs, epochs.collect())?;
         // A replica that has reached a later goal would not compact these packs to it. All earlier
         // proposals are applied by now, and only the caller's task proposes goals in this term.
-        if goal != decisions.snapshot().goal() {
+        if goal != decisions.snapshot().goal() || !self.group.differences().is_empty() {
             return Ok(None);
         }
         appended(self.group.propose_pack_index(&index, term, deadline()).await)?;
         Ok(Some(range))
     }
 
-    async fn append_packs(&self, range: Range<Offset>, term: Term) -> io::Result<Vec<PackSummary>> {
+    /// Returns the packs, and the digest of their records.
+    async fn append_packs(
+        &self,
+        range: Range<Offset>,
+        term: Term,
+    ) -> io::Result<(Vec<PackSummary>, Digest)> {
+        let offsets = range.start.get()..range.end.get();
         let topic = self.image.group(self.group.id()).map(|(_, _, topic, _)| topic);
         let retention_ms = topic.and_then(|topic| topic.settings.retention().ms);
         let aborts = self.state.transactions.abort_lookup();
@@ -92,10 +107,20 @@ impl Repack<'_> {
             blocking(move || Packer::new(log, range, retention_ms, aborts, keeps_transactions))
                 .await??;
         let mut summaries = Vec::new();
+        let mut digest = Digest::default();
         loop {
             let pack;
             (pack, packer) = blocking(move || (packer.next_pack(), packer)).await?;
-            let Some(pack) = pack? else { return Ok(summaries) };
+            let Some(pack) = pack? else { return Ok((summaries, digest)) };
+            let batches = pack.batches.clone();
+            let offsets = offsets.clone();
+            digest = blocking(move || {
+                for batch in &batches {
+                    digest += Digest::of_batch(batch, &offsets);
+                }
+                digest
+            })
+            .await?;
             if summaries.len() == PACKS_MAX {
                 return Err(io::Error::other(format!(
                     "the records need more than {PACKS_MAX} packs"

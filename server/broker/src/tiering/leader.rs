@@ -315,6 +315,10 @@ impl Tiering {
         if start >= tier.end || policy.local_retention == policy.retention {
             return Ok(Step::Idle);
         }
+        // The objects may come from the wrong replica, and an eviction deletes every other copy.
+        if !partition.raft_group().differences().is_empty() {
+            return Ok(Step::Idle);
+        }
         let (sealed, active) = segments(partition).await?;
         let local = Extent {
             sealed: &sealed,

@@ -112,12 +112,6 @@ impl Partition {
         self.count_ranges(ranges, Isolation::Committed, STRETCH_SCANS_MAX).await
     }
 
-    /// Returns whether a range has any record, aborted ones included. It reads the log, and relies
-    /// on no cached count.
-    pub async fn has_records(&self, range: Range<u64>) -> Result<bool, PartitionReadError> {
-        Ok(self.count_ranges(vec![range], Isolation::Uncommitted, usize::MAX).await? != [0])
-    }
-
     /// Returns the offset that is `records` records after `from`, or before it if that number is
     /// negative. The result stays within `bounds`.
     pub async fn skip_records(

@@ -8,8 +8,9 @@ use crate::queue::PartitionQueues;
 use crate::tier::ReplicaTier;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::TransactionHistory;
+use raft::Offset;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 
 /// Everything that a replica derives from its committed entries.
 #[derive(Default)]
@@ -23,6 +24,11 @@ pub struct PartitionState {
     pub tier: ReplicaTier,
     /// The numbers of records that committed reads return. They are a local cache.
     pub counts: RecordCounts,
+    /// Held exclusively while a compaction goal is proposed, and shared by comparisons, which need
+    /// all replicas at one goal.
+    pub goal_lock: RwLock<()>,
+    /// The offset below which the last pass has left no record.
+    pub first_kept: Mutex<Offset>,
 }
 
 impl PartitionState {

@@ -1,0 +1,199 @@
+//! The known differences between replicas: their part of the health report, and the moves that they
+//! forbid or require.
+
+use super::Cluster;
+use super::calls::Change;
+use super::relocation::{self, MoveRequest};
+use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use futures::future::join_all;
+use protocol::api::{DifferenceSide, DifferingReplicas, ReplicaDifference};
+use raft::{Difference, Group, GroupId, Member, NodeId, Role, Subject};
+use serde::{Deserialize, Serialize};
+use server_core::metadata::{Image, METADATA_GROUP};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The name of the metadata's log in the API.
+pub(crate) const METADATA_LOG: &str = "metadata";
+/// The time a broker has to respond.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum number of logs that one broker reports.
+const REPORTS_MAX: usize = 1000;
+/// The maximum number of differences in the report of one log.
+const REPORTED_DIFFERENCES_MAX: usize = 4;
+
+/// Requests the differences of the logs that a broker leads.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetDifferences;
+
+impl Call for GetDifferences {
+    type Reply = Vec<DifferenceReport>;
+    const KIND: u8 = 196;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+/// A leader's report of a log whose replicas differ.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct DifferenceReport {
+    group: GroupId,
+    found: Vec<Difference>,
+    condemned: BTreeSet<Member>,
+    /// The reason why the log's move cannot finish.
+    pub(super) move_obstacle: Option<String>,
+}
+
+plain_messages!(GetDifferences, Vec<DifferenceReport>);
+
+impl DifferenceReport {
+    pub(super) fn view(&self, image: &Image) -> DifferingReplicas {
+        let mut view = DifferingReplicas::default();
+        view.log = if self.group == METADATA_GROUP {
+            METADATA_LOG.to_owned()
+        } else {
+            image.name_of(self.group)
+        };
+        view.differences = self.found.iter().map(difference_view).collect();
+        view.replacing = self.condemned.iter().map(|member| member.node.0).collect();
+        view
+    }
+}
+
+pub(crate) fn difference_view(difference: &Difference) -> ReplicaDifference {
+    let mut view = ReplicaDifference::default();
+    if let Subject::Records(offsets) = &difference.subject {
+        view.first_offset = Some(offsets.start);
+        view.last_offset = Some(offsets.end.saturating_sub(1));
+    }
+    for side in &difference.sides {
+        let mut side_view = DifferenceSide::default();
+        side_view.brokers = side.members.iter().map(|member| member.node.0).collect();
+        side_view.records = side.records;
+        view.sides.push(side_view);
+    }
+    view
+}
+
+/// Returns the reason why a leader must neither copy nor remove a replica on the way to `voters`.
+pub(crate) fn move_obstacle(group: &Group, voters: &BTreeSet<Member>) -> Option<String> {
+    let differences = group.differences();
+    if differences.condemned.contains(&group.member()) {
+        return Some("the source of its repair does not lead yet".to_owned());
+    }
+    let node = differences.endangered(voters)?.node;
+    Some(format!(
+        "the replica on broker {node} differs from those that would remain; see `ottla cluster \
+         compare`"
+    ))
+}
+
+impl Cluster {
+    /// Returns the groups that this node leads and whose replicas differ.
+    pub(crate) fn differing_groups(&self) -> Vec<Group> {
+        let mut groups = self.router.node().groups();
+        groups
+            .retain(|it| matches!(it.role(), Role::Leading { .. }) && !it.differences().is_empty());
+        groups
+    }
+
+    /// Queries every broker. One that does not respond, or runs an older version, reports nothing.
+    pub(super) async fn gather_differences(
+        &self,
+        image: &Image,
+    ) -> BTreeMap<GroupId, DifferenceReport> {
+        let replies = join_all(image.brokers().map(|it| self.query_differences(it.id))).await;
+        replies.into_iter().flatten().flatten().map(|report| (report.group, report)).collect()
+    }
+
+    async fn query_differences(&self, broker: NodeId) -> Option<Vec<DifferenceReport>> {
+        if broker == self.router.id() {
+            return Some(self.local_differences());
+        }
+        if self.router.node().is_silent(broker) && !self.is_alive(broker) {
+            return None;
+        }
+        let deadline = Instant::now() + QUERY_TIMEOUT;
+        self.router.call_broker(broker, METADATA_GROUP, GetDifferences, deadline).await.ok()?.ok()
+    }
+
+    fn local_differences(&self) -> Vec<DifferenceReport> {
+        let image = self.image();
+        let report = |group: &Group| {
+            let differences = group.differences();
+            let target = image.target_members(group.id());
+            DifferenceReport {
+                group: group.id(),
+                found: differences.found.into_iter().take(REPORTED_DIFFERENCES_MAX).collect(),
+                condemned: differences.condemned,
+                move_obstacle: target.and_then(|target| move_obstacle(group, &target.voters)),
+            }
+        };
+        self.differing_groups().iter().take(REPORTS_MAX).map(report).collect()
+    }
+
+    /// Checks that `source` is intact and stays, and that `condemned` can be replaced.
+    pub(crate) async fn check_repair(
+        &self,
+        group: GroupId,
+        source: Member,
+        condemned: &BTreeSet<Member>,
+    ) -> Result<(), String> {
+        let image = self.image();
+        let voters = image.target_members(group).unwrap_or_default().voters;
+        if !voters.contains(&source) {
+            return Err("its replica is being moved away; cancel the move first".to_owned());
+        }
+        if !self.gather_status(&image, None).await.is_replica_healthy(source.node, group) {
+            return Err("it does not respond, or its replica is damaged".to_owned());
+        }
+        let capacity = self.placement_capacity(&image);
+        for member in condemned.intersection(&voters) {
+            let plan =
+                relocation::plan(&image, &capacity, &MoveRequest::Rebuild(vec![(group, *member)]));
+            let mut plan = plan.unwrap_or_default().into_iter();
+            let has_spare = plan.any(|it| it.group == group && it.replicas.len() >= voters.len());
+            if !has_spare && !capacity.is_live(member.node) {
+                return Err(format!(
+                    "broker {} does not respond or accepts no new replicas, and no other broker can \
+                     take its replica",
+                    member.node
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Requests the replacement of the next condemned replica of a group that this node leads, once
+    /// the previous one is complete.
+    pub(crate) async fn replace_condemned(&self, group: &Group) -> Result<(), String> {
+        let condemned = group.differences().condemned;
+        let image = self.image();
+        let id = group.id();
+        // A replica that is down goes first, because the others form the quorum.
+        let Some(next) = condemned.iter().min_by_key(|it| self.is_alive(it.node)).copied() else {
+            return Ok(());
+        };
+        let is_settled =
+            image.move_of(id).is_none() && image.under_replicated().all(|it| it.group != id);
+        if !is_settled || condemned.contains(&group.member()) {
+            return Ok(());
+        }
+        self.check_repair(id, group.member(), &BTreeSet::from([next])).await?;
+        let request = MoveRequest::Rebuild(vec![(id, next)]);
+        self.try_change(Change::Move(request)).await.map_or(Ok(()), Err)
+    }
+}
+
+impl Serve<GetDifferences> for Cluster {
+    async fn serve(
+        &self,
+        _: &Target,
+        _: GetDifferences,
+        _: Instant,
+    ) -> Result<Vec<DifferenceReport>, NotServed> {
+        Ok(self.local_differences())
+    }
+}

@@ -1,0 +1,209 @@
+//! Schedules the comparisons of the logs that this node leads.
+//!
+//! | part of a log | is compared |
+//! |---|---|
+//! | the state | every `retention-check-ms`, unless the log is idle |
+//! | a known difference | at the same interval, so that one that a trim has removed ends |
+//! | compacted and repacked records | after each rewrite, and when a replica has joined or returned |
+//! | all records | once per `scrub-every-ms`, one segment at a time |
+//!
+//! The logs take turns page by page, so a large one delays no other.
+
+use super::session::{Effort, Session};
+use super::{Comparisons, is_leading};
+use crate::periodic::is_due;
+use futures::future::join_all;
+use raft::{Group, GroupId, Index, Member, Offset, Subject};
+use server_core::compaction::Goal;
+use server_core::config::{Config, LiveConfig};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The minimum interval between two checks.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// The number of logs whose states are compared at a time.
+const CHECKS_MAX: usize = 8;
+
+/// The progress of one log. It is not stored, so a restart compares the rewritten records again.
+#[derive(Default)]
+struct Schedule {
+    /// The followers that were caught up at the last check.
+    followers: Vec<Member>,
+    /// The last applied entry when the state was last compared with all of them.
+    state_at: Option<Index>,
+    /// The goal and the first pack when the rewritten records were last scheduled.
+    rewrite: Option<(Goal, Option<Index>)>,
+    /// The rewritten offsets that remain to be compared.
+    rewritten: Range<u64>,
+    /// The first offset that remains to be compared in each due segment, by the segment's end.
+    segments: BTreeMap<u64, u64>,
+}
+
+impl Schedule {
+    fn has_records_due(&self) -> bool {
+        !self.rewritten.is_empty() || !self.segments.is_empty()
+    }
+
+    /// Returns whether a session has left out a replica that was expected to reply.
+    fn was_missed_by(&self, session: &Session<'_>) -> bool {
+        let mut expected = self.followers.iter().copied().chain([session.group.member()]);
+        expected.any(|member| session.unchecked.contains_key(&member.node))
+    }
+
+    fn add_due_segments(&mut self, group: &Group, period: Duration, window_ms: &Range<u64>) {
+        let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
+        let (sealed, active) = group.log().segment_ends();
+        let first = group.log().first_offset().get();
+        self.segments.retain(|end, _| *end > first);
+        // The first range includes the offsets that only other replicas may have.
+        let mut start = 0;
+        for end in sealed.iter().chain(&active).map(|it| it.marker.next_offset.get()) {
+            if start < end && is_due((group.id(), start), period_ms, window_ms) {
+                // The active segment may be listed with an earlier end.
+                self.segments.retain(|_, listed| *listed != start);
+                self.segments.entry(end).or_insert(start);
+            }
+            start = end;
+        }
+    }
+}
+
+fn check_interval(config: &Config) -> Duration {
+    config.retention_check.max(CHECK_INTERVAL_MIN)
+}
+
+impl Comparisons {
+    /// Compares replicas for the lifetime of the broker.
+    pub(crate) async fn run(self: Arc<Self>, live: LiveConfig) {
+        let now_ms = || u64::try_from(self.replicas.now_ms()).unwrap_or(0);
+        let mut schedules: BTreeMap<GroupId, Schedule> = BTreeMap::new();
+        let mut window_ms = 0..now_ms();
+        let mut last_turn = None;
+        loop {
+            let started_at = Instant::now();
+            while started_at.elapsed() < check_interval(&live.current()) {
+                let due = schedules.iter_mut().filter(|(_, it)| it.has_records_due());
+                let Some((id, schedule)) = due.min_by_key(|(id, _)| Some(**id) <= last_turn) else {
+                    break;
+                };
+                last_turn = Some(*id);
+                if Box::pin(self.compare_due_page(*id, schedule)).await.is_none() {
+                    *schedule = Schedule::default();
+                }
+            }
+            let busy = started_at.elapsed();
+            live.pause(|config| check_interval(config).saturating_sub(busy)).await;
+            window_ms = window_ms.end..now_ms();
+            let period = live.current().scrub_every;
+            let led: Vec<GroupId> = self
+                .router
+                .node()
+                .groups()
+                .into_iter()
+                .filter(is_leading)
+                .map(|it| it.id())
+                .collect();
+            let mut previous = std::mem::take(&mut schedules);
+            for ids in led.chunks(CHECKS_MAX) {
+                let checks = ids.iter().map(|id| {
+                    self.check(*id, previous.remove(id).unwrap_or_default(), period, &window_ms)
+                });
+                schedules.extend(join_all(checks).await.into_iter().flatten());
+            }
+        }
+    }
+
+    /// Compares the state of a log, and schedules its records.
+    async fn check(
+        &self,
+        id: GroupId,
+        mut schedule: Schedule,
+        period: Duration,
+        window_ms: &Range<u64>,
+    ) -> Option<(GroupId, Schedule)> {
+        let group = self.router.node().group(id)?;
+        self.recheck_differences(&group).await?;
+        let caught_up = group.replicas()?.into_iter().filter(|it| group.is_caught_up(it));
+        let state = self.replicas.replicated(id);
+        let followers: Vec<Member> =
+            caught_up.filter(|it| it.voter || state.is_none()).map(|it| it.member).collect();
+        if period.is_zero() || followers.is_empty() {
+            return None;
+        }
+        if followers.iter().any(|follower| !schedule.followers.contains(follower)) {
+            schedule.state_at = None;
+            schedule.rewrite = None;
+        }
+        schedule.followers = followers;
+        let applied = group.watermark().applied;
+        if schedule.state_at != applied {
+            let mut session = self.background_session(&group, &schedule).await?;
+            session.compare_state().await;
+            schedule.state_at = applied.filter(|_| !schedule.was_missed_by(&session));
+        }
+        if let Some(state) = state {
+            let goal = state.compactions.snapshot().goal();
+            let packs = group.log().packs();
+            let rewrite = Some((goal, packs.as_ref().map(|packs| packs.first_index())));
+            if schedule.rewritten.is_empty() && schedule.rewrite != rewrite {
+                // A leader that has lost its packs begins at their end.
+                let packed_end = packs.map_or(Offset::ZERO, |packs| packs.end());
+                schedule.rewritten =
+                    0..goal.upto.max(packed_end).max(group.log().first_offset()).get();
+                schedule.rewrite = rewrite;
+            }
+            schedule.add_due_segments(&group, period, window_ms);
+        }
+        Some((id, schedule))
+    }
+
+    /// Compares the known differences again, up to the first that persists.
+    async fn recheck_differences(&self, group: &Group) -> Option<()> {
+        for known in group.differences().found {
+            let mut session = Session::begin(self, group, Effort::BACKGROUND).await?;
+            let persists = match known.subject {
+                Subject::State => session.compare_state().await.is_some(),
+                Subject::Records(offsets) => Box::pin(session.verify(offsets)).await.is_none(),
+            };
+            if persists || !session.unchecked.is_empty() {
+                break;
+            }
+        }
+        Some(())
+    }
+
+    /// Compares the next page of a log. Returns `None` if this node no longer leads it.
+    async fn compare_due_page(&self, id: GroupId, schedule: &mut Schedule) -> Option<()> {
+        let group = self.router.node().group(id)?;
+        let mut session = self.background_session(&group, schedule).await?;
+        let stable_end = session.stable_end();
+        if schedule.rewritten.is_empty() {
+            let (end, start) = schedule.segments.pop_first()?;
+            let scan = session.scan(start..end.min(stable_end)).await;
+            if scan.end < end.min(stable_end) {
+                schedule.segments.insert(end, scan.end);
+            }
+            return Some(());
+        }
+        schedule.rewritten.end = schedule.rewritten.end.min(stable_end);
+        schedule.rewritten.start = session.scan(schedule.rewritten.clone()).await.end;
+        if schedule.was_missed_by(&session) {
+            schedule.rewrite = None;
+        }
+        Some(())
+    }
+
+    /// Begins a session that does not wait for the followers that are known to be behind.
+    async fn background_session<'a>(
+        &'a self,
+        group: &'a Group,
+        schedule: &Schedule,
+    ) -> Option<Session<'a>> {
+        let mut session = Session::begin(self, group, Effort::BACKGROUND).await?;
+        session.members.retain(|it| *it == group.member() || schedule.followers.contains(it));
+        Some(session)
+    }
+}

@@ -1,0 +1,178 @@
+//! The leader's calls to the replicas of one log.
+
+use super::Comparisons;
+use super::calls::{ReplicaId, ShareDifferences};
+use super::replica::{BUSY, store_differences};
+use crate::routing::{Call, NotServed, Serve, Target};
+use futures::future::{BoxFuture, FutureExt, join, join_all};
+use raft::{Group, Member, NodeId};
+use server_core::error::ErrorKind;
+use server_core::metadata::METADATA_GROUP;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The pause before a call to a busy replica is repeated.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// An upper bound on the time of a call. The router shortens it to that of the call's type.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const OLD_VERSION: &str = "it runs a version before 0.6, which cannot compare replicas";
+const UNRESPONSIVE: &str = "it does not respond";
+
+/// The resources that a comparison may use.
+#[derive(Clone, Copy)]
+pub(super) struct Effort {
+    /// How long a call to a busy replica is repeated.
+    pub(super) patience: Duration,
+    pub(super) bytes_per_second: u64,
+}
+
+impl Effort {
+    pub(super) const FOREGROUND: Self =
+        Self { patience: Duration::from_secs(10), bytes_per_second: 128 << 20 };
+    pub(super) const BACKGROUND: Self =
+        Self { patience: Duration::from_secs(2), bytes_per_second: 8 << 20 };
+}
+
+/// One comparison of a log. A replica that fails a call takes no further part in it.
+pub(super) struct Session<'a> {
+    pub(super) comparisons: &'a Comparisons,
+    pub(super) group: &'a Group,
+    pub(super) effort: Effort,
+    pub(super) voters: BTreeSet<Member>,
+    /// The replicas that have replied to every call so far.
+    pub(super) members: Vec<Member>,
+    /// The reason for each replica that was left out.
+    pub(super) unchecked: BTreeMap<NodeId, String>,
+}
+
+impl<'a> Session<'a> {
+    /// Begins a comparison, unless this replica does not lead.
+    pub(super) async fn begin(
+        comparisons: &'a Comparisons,
+        group: &'a Group,
+        effort: Effort,
+    ) -> Option<Self> {
+        let mut voters = BTreeSet::from([group.member()]);
+        let mut members = vec![group.member()];
+        for follower in group.replicas()? {
+            if follower.voter {
+                voters.insert(follower.member);
+            }
+            // The learners of other groups are still being copied.
+            if follower.voter || group.id() == METADATA_GROUP {
+                members.push(follower.member);
+            }
+        }
+        members.sort_unstable();
+        comparisons.share_differences(group, &members).await;
+        Some(Self { comparisons, group, effort, voters, members, unchecked: BTreeMap::new() })
+    }
+
+    /// Calls all remaining replicas, and returns the replies.
+    pub(super) async fn call_all<C: Call>(
+        &mut self,
+        call: impl Fn(ReplicaId) -> C,
+    ) -> Vec<(Member, C::Reply)>
+    where
+        Comparisons: Serve<C>,
+    {
+        let results =
+            self.comparisons.call_each(self.group, &self.members, self.effort.patience, call).await;
+        let mut replies = Vec::new();
+        for (member, result) in std::mem::take(&mut self.members).into_iter().zip(results) {
+            match result {
+                Ok(reply) => {
+                    self.members.push(member);
+                    replies.push((member, reply));
+                }
+                Err(reason) => {
+                    self.unchecked.insert(member.node, reason);
+                }
+            }
+        }
+        replies
+    }
+}
+
+/// Returns the voters and learners of a group that this replica leads.
+pub(super) fn all_members(group: &Group) -> Option<Vec<Member>> {
+    Some(group.replicas()?.iter().map(|it| it.member).chain([group.member()]).collect())
+}
+
+impl Comparisons {
+    /// Stores the edited differences of a group, and sends them to `members`. The members must be
+    /// listed before the edit, which can end this replica's leadership.
+    pub(super) async fn publish_differences(&self, group: &Group, members: &[Member]) {
+        join(store_differences(group), self.share_differences(group, members)).await;
+    }
+
+    /// Exchanges the known differences with those of `members` that respond.
+    pub(super) async fn share_differences(&self, group: &Group, members: &[Member]) {
+        let call = |replica| ShareDifferences { replica, differences: group.shared_differences() };
+        for reply in self.call_each(group, members, Duration::ZERO, call).await {
+            if reply.is_ok_and(|differences| group.adopt_differences(differences)) {
+                store_differences(group).await;
+            }
+        }
+    }
+
+    /// Calls replicas concurrently. Returns, in their order, each reply or the reason for its
+    /// absence.
+    pub(super) fn call_each<C: Call>(
+        &self,
+        group: &Group,
+        members: &[Member],
+        patience: Duration,
+        call: impl Fn(ReplicaId) -> C,
+    ) -> BoxFuture<'_, Vec<Result<C::Reply, String>>>
+    where
+        Self: Serve<C>,
+    {
+        let retry_until = Instant::now() + patience;
+        let calls = members.iter().map(|member| {
+            let replica = ReplicaId { group: group.id(), incarnation: member.incarnation };
+            self.call_replica(member.node, call(replica), retry_until)
+        });
+        join_all(calls).boxed()
+    }
+
+    async fn call_replica<C: Call>(
+        &self,
+        node: NodeId,
+        call: C,
+        retry_until: Instant,
+    ) -> Result<C::Reply, String>
+    where
+        Self: Serve<C>,
+    {
+        loop {
+            let deadline = Instant::now() + CALL_TIMEOUT;
+            let response = if node == self.router.id() {
+                Ok(self.serve(&Target::metadata(Vec::new()), call.clone(), deadline).await)
+            } else if self.router.node().is_silent(node) && !self.cluster.is_alive(node) {
+                return Err(UNRESPONSIVE.to_owned());
+            } else {
+                self.router.call_broker(node, METADATA_GROUP, call.clone(), deadline).await
+            };
+            let reason = match response {
+                Ok(Ok(reply)) => return Ok(reply),
+                Ok(Err(NotServed::Failed(error))) if error.kind == BUSY => error.message,
+                // Only an unknown call has this kind.
+                Ok(Err(NotServed::Failed(error))) if error.kind == ErrorKind::NotReady => {
+                    return Err(OLD_VERSION.to_owned());
+                }
+                Ok(Err(NotServed::Failed(error) | NotServed::Removed(error))) => {
+                    return Err(error.message);
+                }
+                Ok(Err(NotServed::NotLeader { .. })) => "it is starting".to_owned(),
+                Err(_) if self.cluster.is_alive(node) => UNRESPONSIVE.to_owned(),
+                Err(_) => return Err(UNRESPONSIVE.to_owned()),
+            };
+            if Instant::now() >= retry_until {
+                return Err(reason);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
