@@ -1,6 +1,7 @@
 //! `ottla cluster`: health, broker information, balancing, export and apply, and upgrade
 //! finalization.
 
+use super::compare::{self, CompareArgs};
 use super::declaration::{self, ApplyArgs, ExportArgs};
 use super::moves::{WaitFlag, await_moves, format_planned_moves};
 use crate::cli::exit::Exit;
@@ -29,6 +30,8 @@ pub(crate) enum ClusterCommand {
     Info,
     /// Check whether a broker can be stopped safely; if not, print the reasons and exit with code 7
     SafeToStop(SafeToStopArgs),
+    /// Compare the replicas of every log, or repair them; if any differ, exit with code 7
+    Compare(CompareArgs),
     /// Move replicas to less loaded brokers; the cluster also does this automatically when it is
     /// stable
     Balance(BalanceArgs),
@@ -93,6 +96,7 @@ pub(crate) async fn run(
             }
             Ok(Exit::Done)
         }
+        ClusterCommand::Compare(args) => compare::run(args, client, output).await,
         ClusterCommand::Export(args) => declaration::export(&args, client, output).await,
         ClusterCommand::Apply(args) => declaration::apply(&args, client, output).await,
         ClusterCommand::Finalize => {
@@ -254,6 +258,10 @@ fn format_health(health: &HealthReport) -> String {
     rows.extend(coordinator_rows);
     rows.push(("stopped or damaged replicas", count(&health.broken)));
     rows.push(("replicas with lost entries", count(&health.lost)));
+    if !health.differing.is_empty() {
+        let logs: Vec<String> = health.differing.iter().map(|it| it.log.clone()).collect();
+        rows.push(("logs whose replicas differ", count(&logs)));
+    }
     let width = rows.iter().map(|(title, _)| title.len()).max().unwrap_or_default();
     let lines: Vec<String> =
         rows.iter().map(|(title, value)| format!("{title:<width$}  {value}")).collect();

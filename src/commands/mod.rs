@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod broker;
 pub(crate) mod bundle;
 pub(crate) mod cluster;
+mod compare;
 pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod connection;

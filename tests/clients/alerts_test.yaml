@@ -25,6 +25,16 @@ tests:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples: [{ labels: '{alertname="OttlaReplicaLostRecords",instance="n1"}', value: 1 }]
+  - name: a difference keeps firing when the leadership moves
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_raft_groups_differing{job="ottla",instance="n1"}', values: 1+0x9 0 }
+      - { series: 'ottla_raft_groups_differing{job="ottla",instance="n2"}', values: 0+0x9 1 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{ labels: '{alertname="OttlaReplicasDiffer"}', value: 1 }]
   - name: one reachable node is enough, and a cluster without any fires once
     interval: 1m
     input_series:

@@ -348,6 +348,8 @@ def run(cluster: Cluster, old: str, new: str) -> None:
                 if node == NODES[0] and newest > before:
                     assert cluster.ottla(new, "cluster", "finalize").returncode != 0, "a mixed cluster was finalized"
         assert level() == before, "the feature level rose without finalize"
+        compared = cluster.ottla(new, "cluster", "compare")
+        assert compared.returncode == 0, compared
         assert cluster.ottla(new, "cluster", "finalize").returncode == 0
         assert level() == newest
         load.make_progress()

@@ -141,6 +141,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     // The native interface.
     ("GET", "/v1/cluster", RequiredPermission::Authenticated),
     ("GET", "/v1/cluster/certificates", RequiredPermission::Cluster(Describe)),
+    ("GET", "/v1/cluster/comparison", RequiredPermission::Cluster(Describe)),
     ("GET", "/v1/cluster/health", RequiredPermission::Cluster(Describe)),
     ("GET", "/v1/cluster/health/topics", RequiredPermission::Authenticated),
     ("GET", "/v1/cluster/config", RequiredPermission::Cluster(DescribeConfigs)),

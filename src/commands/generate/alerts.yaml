@@ -73,6 +73,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} lack committed records."
+      - alert: OttlaReplicasDiffer
+        expr: sum by (job, cluster, namespace) (ottla_raft_groups_differing) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The replicas of {{ $value }} logs differ. Run `ottla cluster compare`."
       - alert: OttlaDiskLow
         expr: ottla_storage_disk_state >= 1
         for: 1m

@@ -1,6 +1,7 @@
 //! Tests of topic settings, retention, compaction and disk faults.
 
 pub mod compaction;
+pub mod comparison;
 pub mod disk_damage;
 pub mod disk_full;
 pub mod retention;

@@ -9,6 +9,7 @@ mod caller;
 mod claims;
 mod cluster;
 mod cluster_config;
+mod comparison;
 mod config;
 mod copy;
 mod counts;
@@ -61,6 +62,8 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(cluster::finalize))
         .routes(routes!(cluster_config::show, cluster_config::alter))
         .routes(routes!(moves::balance))
+        .routes(routes!(comparison::comparable_logs, comparison::compare_replicas))
+        .routes(routes!(comparison::repair_replicas))
         .routes(routes!(recovery::recover))
         .routes(routes!(users::list))
         .routes(routes!(users::set, users::remove))

@@ -33,6 +33,7 @@ impl Collector for NodeMetrics {
         let help = "Delay of this process's timers; high values indicate CPU starvation";
         histogram(&mut out, "runtime_delay", help, &self.broker.monitor().delays())?;
         raft_groups(&mut out, &metrics)?;
+        comparisons(&mut out, &self.broker)?;
         elections(&mut out, &metrics.elections)?;
         pipeline(&mut out, &self.broker.pipeline_counters())?;
         storage(&mut out, &metrics.storage)?;
@@ -137,6 +138,17 @@ fn raft_groups(out: &mut DescriptorEncoder<'_>, metrics: &Metrics) -> Result<(),
     gauge(out, "raft_groups_without_quorum", help, to_u64(*without_quorum))?;
     let help = "Local replicas whose log lost committed entries";
     gauge(out, "raft_groups_with_lost_entries", help, to_u64(*lost))
+}
+
+/// Encodes the results of comparing replicas.
+fn comparisons(out: &mut DescriptorEncoder<'_>, broker: &Broker) -> Result<(), fmt::Error> {
+    let comparisons = broker.comparisons();
+    let help = "Local leaders whose replicas have different records or state";
+    gauge(out, "raft_groups_differing", help, to_u64(comparisons.differing_logs()))?;
+    let help = "Records that local leaders have compared with other replicas";
+    counter(out, "raft_compared_records", help, comparisons.compared_records())?;
+    let help = "Comparisons in which local leaders have found a new difference";
+    counter(out, "raft_differences_found", help, comparisons.differences_found())
 }
 
 /// Encodes the Raft heartbeat, election and leadership transfer counters.

@@ -11,7 +11,9 @@ import { href } from './route.js';
  * @typedef {{ topic: string, leaderless: number[], without_quorum: number[], under_replicated: number[],
  *     blocked?: Blocked[] }} TopicHealth
  * @typedef {{ reasons: string[], warnings: string[], nodes_down: number[], leaderless: string[], without_quorum: string[],
- *     under_replicated: string[], broken: string[], lost: string[] }} HealthReport */
+ *     under_replicated: string[], broken: string[], lost: string[], differing?: DifferingReplicas[] }} HealthReport */
+/** @typedef {{ first_offset: number | null, last_offset: number | null, sides: { brokers: number[], records: number }[] }} ReplicaDifference */
+/** @typedef {{ log: string, differences: ReplicaDifference[], replacing: number[] }} DifferingReplicas */
 
 /** The maximum number of topics or replicas that one problem names. */
 const NAMED_MAX = 8;
@@ -106,6 +108,27 @@ function replicaList(replicas) {
     return html`<ul>${items}${replicas.length > NAMED_MAX && html`<li>and ${count(replicas.length - NAMED_MAX)} more</li>`}</ul>`;
 }
 
+/** @param {ReplicaDifference} difference */
+function describeDifference({ first_offset: first, last_offset: last, sides }) {
+    const described = sides.map(({ brokers, records }, index) => {
+        const version = index === 0 ? 'one version' : 'another';
+        return `${first === null ? version : plural(records, 'record')} on ${brokers.length === 1 ? 'broker' : 'brokers'} ${brokers.join(', ')}`;
+    });
+    return `${first === null ? 'replicated state' : `offsets ${first} to ${last}`}: ${described.join('; ')}`;
+}
+
+/** The first difference of each log.
+ * @param {DifferingReplicas[]} logs */
+function differenceList(logs) {
+    const items = logs.slice(0, NAMED_MAX).map(({ log, differences, replacing }) => {
+        const topic = topicOf(log);
+        const name = topic ? html`<a href=${href(['topics', topic, 'partitions'])}>${log}</a>` : log;
+        const text = differences.slice(0, 1).map(describeDifference).join('');
+        return html`<li>${name}, <${BrokerLinks} text=${text} />${replacing.length > 0 && ' (being repaired)'}</li>`;
+    });
+    return html`<ul>${items}${logs.length > NAMED_MAX && html`<li>and ${count(logs.length - NAMED_MAX)} more</li>`}</ul>`;
+}
+
 /** One reason or warning of a health report, with links to what it concerns.
  * @param {{ text: string, report: HealthReport }} props */
 export function Problem({ text, report }) {
@@ -125,5 +148,7 @@ export function Problem({ text, report }) {
     }
     if (/^\d+ replicas? stopped/.test(text)) return html`${text}:${replicaList(report.broken)}`;
     if (/^\d+ replicas? whose/.test(text)) return html`${text}:${replicaList(report.lost)}`;
+    const [differing] = /^\d+ logs? whose replicas differ/.exec(text) ?? [];
+    if (differing) return html`${differing}; run <code>ottla cluster compare</code>:${differenceList(report.differing ?? [])}`;
     return html`<${BrokerLinks} text=${sentence(text)} />`;
 }

@@ -1,0 +1,58 @@
+//! `ottla cluster compare`: compares the replicas of logs, and repairs those that differ.
+
+mod repair;
+mod report;
+mod scan;
+
+use super::topic;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use clap::Args;
+use client::{Call, Client};
+use protocol::TopicName;
+use protocol::api::ComparableLogs;
+use report::Report;
+use std::collections::BTreeSet;
+
+/// Flags of `ottla cluster compare`.
+#[derive(Debug, Args)]
+pub(crate) struct CompareArgs {
+    /// The logs to compare, such as orders-0, "coordinator 3" or metadata; by default all
+    #[arg(value_name = "LOG")]
+    logs: Vec<String>,
+    /// Compare the partitions of this topic
+    #[arg(long, conflicts_with = "logs", value_parser = topic::parse_name)]
+    topic: Option<TopicName>,
+    /// Replace the replicas that differ from the one on this broker, and wait until all agree
+    #[arg(long, value_name = "BROKER")]
+    repair_from: Option<u64>,
+    /// Repair even if a replaced replica may have data that the chosen one lacks
+    #[arg(long, short, requires = "repair_from")]
+    yes: bool,
+}
+
+/// Runs `ottla cluster compare`.
+pub(super) async fn run(
+    args: CompareArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let CompareArgs { mut logs, topic, repair_from, yes } = args;
+    let is_named = !logs.is_empty();
+    if is_named {
+        let mut seen = BTreeSet::new();
+        logs.retain(|log| seen.insert(log.clone()));
+    } else {
+        let query = topic.map(|topic| format!("?topic={topic}")).unwrap_or_default();
+        let call = Call::get(format!("/v1/cluster/comparison{query}"));
+        logs = client.call(&call).await?.json::<ComparableLogs>()?.logs;
+    }
+    let mut results = scan::compare_logs(logs, is_named, client, output).await?;
+    if let Some(source) = repair_from {
+        repair::repair_logs(&mut results, source, yes, client, output).await?;
+    }
+    let report = Report::new(results);
+    output.result(&report, Report::render)?;
+    Ok(report.exit())
+}
