@@ -7,8 +7,10 @@ use crate::process::{run_in_subprocess, run_seeds};
 use crate::report::{Case, Report, Verdict};
 use crate::runner::Simulation;
 use crate::shrink::shrink;
+use crate::symptoms::{is_symptom, symptoms_of};
 use rand::RngExt;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Instant;
 use storage::sabotage::{Bug, VARIABLE};
@@ -48,8 +50,10 @@ impl Simulation {
                 true
             }
             (Task::Hunt(bugs), _, runs) => {
+                let runs = runs.unwrap_or(SEEDS_PER_BUG);
+                let mut controls = Controls::default();
                 let is_detected =
-                    |bug: &&Bug| detect_bug(**bug, &case, runs.unwrap_or(SEEDS_PER_BUG), &options);
+                    |bug: &&Bug| detect_bug(**bug, &case, runs, &options, &mut controls);
                 bugs.iter().filter(is_detected).count() == bugs.len()
             }
             (_, Some(_), None) => return self.run(case, &options),
@@ -119,17 +123,49 @@ fn shrink_failure(failed: Report) -> Report {
     smallest
 }
 
+/// Whether each seed passes without a planted bug, by the seed and the minutes of the run.
+#[derive(Default)]
+struct Controls(BTreeMap<(u64, u64), bool>);
+
+impl Controls {
+    /// Repeats a failed run without its bug, to beyond the time of the failure.
+    fn passes(&mut self, failed: &Report) -> bool {
+        let minutes = failed.case.minutes.min(failed.seconds / 60 + 1);
+        *self.0.entry((failed.case.seed, minutes)).or_insert_with(|| {
+            run_in_subprocess(Case { minutes, planted: None, ..failed.case.clone() })
+                .failure()
+                .is_none()
+        })
+    }
+}
+
 /// Runs successive seeds with `bug` planted and prints the simulated time to detection. Returns
-/// whether the bug was detected.
-fn detect_bug(bug: Bug, first: &Case, runs: u64, options: &Options) -> bool {
+/// whether a seed has failed with a symptom of the bug, and passes without the bug.
+fn detect_bug(
+    bug: Bug,
+    first: &Case,
+    runs: u64,
+    options: &Options,
+    controls: &mut Controls,
+) -> bool {
     let name = bug.name();
+    if symptoms_of(bug).is_empty() {
+        eprintln!("{name} has no symptom in sim/src/symptoms.rs, so no failure will count");
+    }
     let mut detections = Vec::new();
     let mut seconds = 0;
     let first = Case { planted: Some(name.to_owned()), ..first.clone() };
     for report in run_seeds(first, runs, options.jobs) {
         seconds += report.seconds;
-        if let Verdict::Failed { why: reason, .. } = report.verdict {
-            detections.push((std::mem::take(&mut seconds), report.case.seed, reason));
+        let Verdict::Failed { why: reason, check, .. } = &report.verdict else { continue };
+        let seed = report.case.seed;
+        if !is_symptom(bug, reason) {
+            let line = reason.lines().next().unwrap_or_default();
+            eprintln!("{name}: seed {seed} fails without a symptom of the bug: {line} ({check})");
+        } else if controls.passes(&report) {
+            detections.push((std::mem::take(&mut seconds), seed, reason.clone()));
+        } else {
+            eprintln!("{name}: seed {seed} also fails without the bug");
         }
         if detections.len() == DETECTIONS {
             break;

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   campaign ── one process per seed; shrink: minimizes the faults of a failure; report, timeline:
-//!               the results
+//!               the results; symptoms: the failures that each planted bug causes
 //!   runner ──── runs one seed on one thread
 //!     └── a simulation: the Raft groups (`tests/raft`), or whole servers (`tests/cluster`)
 //!           ├── machine ── a disk, and the store of the process that currently runs on it
@@ -40,6 +40,7 @@ mod report;
 mod runner;
 mod schedule;
 mod shrink;
+mod symptoms;
 mod timeline;
 mod trace;
 mod wires;

@@ -36,7 +36,7 @@ impl Process {
     fn start(case: Case) -> Self {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(case.arguments()).arg("--format=json");
-        command.envs(case.planted.iter().map(|bug| (VARIABLE, bug)));
+        command.env_remove(VARIABLE).envs(case.planted.iter().map(|bug| (VARIABLE, bug)));
         Self { case, child: command.stdout(Stdio::piped()).spawn().unwrap() }
     }
 
