@@ -1,7 +1,7 @@
 //! The harness's HTTP admin client, which queries and changes the cluster over links that faults
 //! never affect.
 
-use protocol::api::ClusterView;
+use protocol::api::{ClusterView, ComparableLogs, ComparisonPage};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -335,6 +335,43 @@ impl Admin {
             if is_alive { Ok(()) } else { Err(format!("broker {broker} does not respond")) }
         })
         .await
+    }
+
+    /// Compares all replicas of all logs, and returns the first difference. Fails if a replica cannot be
+    /// compared.
+    pub(crate) async fn first_difference(&self) -> Result<Option<String>, String> {
+        const PATH: &str = "/v1/cluster/comparison";
+        let (id, _) = *self.addresses.first().ok_or("there are no nodes")?;
+        let listed =
+            self.request(Method::GET, id, PATH).send().await.map_err(|it| error_chain(&it))?;
+        // A release before 0.6 has no such route. The comparison of the disks still covers it.
+        if listed.status() == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        for log in listed.json::<ComparableLogs>().await.map_err(|it| error_chain(&it))?.logs {
+            let mut from = None;
+            loop {
+                let request =
+                    self.request(Method::POST, id, PATH).json(&json!({ "log": log, "from": from }));
+                let page = async { request.send().await?.error_for_status()?.json().await };
+                let page: ComparisonPage =
+                    page.await.map_err(|error: reqwest::Error| error_chain(&error))?;
+                if let Some(difference) = page.differences.first() {
+                    return Ok(Some(format!("{log}: {difference}")));
+                }
+                if let Some(replica) = page.unchecked.first() {
+                    return Err(format!(
+                        "{log} on n{} cannot be compared: {}",
+                        replica.broker, replica.reason
+                    ));
+                }
+                from = page.next;
+                if from.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Checks whether some node reports that no replica move is in progress.

@@ -9,6 +9,8 @@ use std::path::PathBuf;
 
 /// The beginnings of the panic messages.
 const MESSAGES: [&str; 2] = ["invariant violated", "assertion"];
+/// A part of the line with which a node reports a difference, which may have ended since.
+const ALARM: &str = "replicas differ: ";
 
 /// The logs of the nodes, each with the length that earlier runs have left.
 pub(crate) struct NodeLogs(Vec<(PathBuf, u64)>);
@@ -29,13 +31,10 @@ impl NodeLogs {
             let mut log = BufReader::new(File::open(path)?);
             log.seek(SeekFrom::Start(*start))?;
             for line in log.split(b'\n') {
-                let line = line?;
-                if MESSAGES.iter().any(|message| line.starts_with(message.as_bytes())) {
-                    failures.push(format!(
-                        "{}: {}",
-                        path.display(),
-                        String::from_utf8_lossy(&line)
-                    ));
+                let line = String::from_utf8_lossy(&line?).into_owned();
+                if MESSAGES.iter().any(|message| line.starts_with(message)) || line.contains(ALARM)
+                {
+                    failures.push(format!("{}: {line}", path.display()));
                     break;
                 }
             }

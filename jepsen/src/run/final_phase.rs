@@ -1,5 +1,6 @@
 //! The final phase of every run: heal all faults, write to every partition, read everything through
-//! every node, compare the disks, restart all nodes, and read everything again.
+//! every node, compare the disks, restart all nodes, read everything again, and let the nodes
+//! compare all their logs.
 
 use std::io;
 use std::net::IpAddr;
@@ -81,7 +82,19 @@ impl FinalPhase {
             let summary = checked.await.map_err(InjectionError::Lasting)?;
             print_progress(&self.reader.recorder, format_args!("final phase: {summary}"));
         }
-        Ok(())
+        self.compare_replicas().await
+    }
+
+    async fn compare_replicas(&self) -> Result<(), InjectionError> {
+        print_progress(&self.reader.recorder, "final phase: comparing the replicas of all logs");
+        let mut deadline = ScaledDeadline::after(self.timeout);
+        let compared = deadline.until(async || self.cluster.admin.first_difference().await);
+        match compared.await.map_err(InjectionError::Lasting)? {
+            Some(difference) => {
+                Err(InjectionError::Lasting(format!("replicas differ: {difference}")))
+            }
+            None => Ok(()),
+        }
     }
 
     async fn read_extra_topics(&self) -> Result<(), InjectionError> {

@@ -72,8 +72,9 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_mins(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size of a node's volume. The image is sparse, so it only uses the space that is written.
 const VOLUME_BYTES: u64 = 1 << 30;
-/// The default server flags: small segments, to exercise segment rolls and file recycling.
-const DEFAULT_FLAGS: &[&str] = &["--segment-bytes", "1048576"];
+/// The default server flags: small segments, to exercise segment rolls and file recycling, and
+/// comparisons of the replicas during the faults.
+const DEFAULT_FLAGS: &[&str] = &["--segment-bytes", "1048576", "--retention-check-ms", "2000"];
 /// The server flags for compaction, checkpoints and tiering, which need sealed segments: minimal
 /// segments and frequent checks.
 const COMPACTION_FLAGS: &[&str] = &["--segment-bytes", "65536", "--retention-check-ms", "500"];

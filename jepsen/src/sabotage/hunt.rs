@@ -154,7 +154,15 @@ impl BugSearch<'_> {
         let (workload, partitions, flags, mut variables, load) = match self {
             Self::Bug(trial) => {
                 let planted = (VARIABLE.to_owned(), trial.bug.to_owned());
-                (trial.workload, trial.partitions, trial.flags, vec![planted], trial.load)
+                // A trial tests the checker, so the nodes must not hide a wrong replica from it.
+                let uncompared = ("OTTLA_SCRUB_EVERY_MS".to_owned(), "0".to_owned());
+                (
+                    trial.workload,
+                    trial.partitions,
+                    trial.flags,
+                    vec![planted, uncompared],
+                    trial.load,
+                )
             }
             Self::Control(workload, trials) => {
                 // A shorter run could end while a client stalls on purpose, and prove nothing.

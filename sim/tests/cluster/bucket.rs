@@ -185,6 +185,14 @@ impl Bucket {
         objects.retain(|(path, _)| has_records(path));
         objects
     }
+
+    /// Deletes the objects that hold a topic's records.
+    pub fn lose_records(&self, topic_id: &str) {
+        self.contents
+            .lock()
+            .objects
+            .retain(|path, _| !has_records(path) || !path.contains(topic_id));
+    }
 }
 
 #[derive(Debug)]

@@ -13,6 +13,8 @@
 //!     ├── queue_drill ── failures while a record of a queue is in a particular state
 //!     ├── tiering ─ faults of the bucket, evictions and sweeps
 //!     ├── tier_drill ── failures between the upload of a record and its download
+//!     ├── crossings ── every rewrite of a log with every way of catching up
+//!     ├── comparison ── compares the replicas
 //!     ├── disasters ── a clone on the same bucket, and the loss of all disks
 //!     ├── bucket ── the object store of tiered storage
 //!     ├── history ─ checks what the clients saw
@@ -46,6 +48,8 @@ mod membership;
 mod outside;
 mod round;
 mod sasl;
+#[path = "../../../tests/it/combined/crossings/scenario.rs"]
+mod scenario;
 
 use cluster::{Cluster, QueueDrill, TierDrill, TransactionDrill, is_tiered};
 use faults::State;
@@ -74,6 +78,9 @@ async fn simulate(run: Run) -> Summary {
     let time = run.time;
     let trace = Arc::clone(&run.trace);
     jepsen::patience::simulate_time();
+    if member::runs_crossings() {
+        return simulate_crossings(run).await;
+    }
     let mut rng = StdRng::seed_from_u64(seed);
     let nodes: Vec<NodeId> = (1..=[3, 3, 4, 5][rng.random_range(0..4)]).map(NodeId).collect();
     let mut cluster = Cluster::new(rng.random(), nodes, &run);
@@ -105,4 +112,17 @@ async fn simulate(run: Run) -> Summary {
         figures.extend(cluster.finish_tiering().await);
     }
     Summary { nodes: cluster.nodes().len(), figures, coverage: cluster.coverage }
+}
+
+async fn simulate_crossings(run: Run) -> Summary {
+    let mut cluster = Cluster::new(run.seed, scenario::NODES.map(NodeId).into(), &run);
+    cluster.start_all().await;
+    cluster.settle().await;
+    let pairs = scenario::run(&mut cluster).await as u64;
+    cluster.compare_replicas().await;
+    Summary {
+        nodes: cluster.nodes().len(),
+        figures: vec![("pairs", pairs)],
+        coverage: cluster.coverage,
+    }
 }

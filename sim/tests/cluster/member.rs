@@ -1,6 +1,7 @@
 //! A node of the simulated cluster: a machine, and the server process that runs on it.
 
 use crate::bucket::Bucket;
+use crate::scenario::MOVE_BYTES_PER_SECOND;
 use futures::FutureExt;
 use raft::transport::Endpoint;
 use raft::{NodeId, Timing};
@@ -35,6 +36,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOCK_RATES: RangeInclusive<u32> = 93..=107;
 /// The environment variable that makes every node pace small batches.
 const PACING_VARIABLE: &str = "SIM_PACING";
+/// The environment variable that replaces the rounds of a run by the crossings.
+const CROSSINGS_VARIABLE: &str = "SIM_CROSSINGS";
 /// The shared secret of an unsecured cluster.
 pub const SECRET: &str = "the secret of the simulation";
 
@@ -76,6 +79,11 @@ pub fn http_of(node: NodeId) -> SocketAddr {
 /// Returns a node's Kafka address.
 pub fn kafka_of(node: NodeId) -> SocketAddr {
     address_of(node, KAFKA_PORT)
+}
+
+/// Returns whether the environment selects the crossings.
+pub fn runs_crossings() -> bool {
+    std::env::var(CROSSINGS_VARIABLE).is_ok_and(|value| value == "1")
 }
 
 /// Builds a node's configuration.
@@ -139,7 +147,10 @@ impl Member {
     ) -> io::Result<()> {
         let id = self.machine.id;
         assert!(self.process.is_none(), "node {id} is already running");
-        let config = config(self, topology);
+        let mut config = config(self, topology);
+        if runs_crossings() {
+            config.move_bytes_per_second = MOVE_BYTES_PER_SECOND;
+        }
         config.check().unwrap();
         let life = self.machine.start_process(SIZES, tasks)?;
         // Provide the secret file that a node stores at its first start.

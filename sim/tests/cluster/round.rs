@@ -190,6 +190,7 @@ impl Round {
         }
         recorder.finish().unwrap();
         totals.add(&check_history(&cluster.trace));
+        cluster.compare_replicas().await;
         if is_tiered() {
             cluster.wait_swept().await;
         }

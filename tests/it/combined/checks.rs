@@ -1,6 +1,7 @@
 //! Compares the source cluster with the model.
 
 use super::Feature;
+use super::consumers::Read;
 use super::model::{At, Log, Write};
 use super::world::{SEGMENT_BYTES, World, agree, read_whole_partition};
 use crate::kafka::fetch_sessions::SessionReader;
@@ -24,6 +25,32 @@ impl World {
         self.check_schemas(&self.source).await;
         if self.has(Feature::Queues) {
             self.check_queue().await;
+        }
+        self.compare_replicas().await;
+    }
+
+    /// Checks that all replicas agree, and that no earlier comparison has raised an alarm.
+    async fn compare_replicas(&self) {
+        agree("the comparison of the replicas", async || {
+            let output = self.source.run("cluster compare").await;
+            let logs = self.source.cluster.logs();
+            assert_eq!(logs.lines().find(|line| line.contains("replicas differ")), None);
+            if output.code == 0 { Ok(()) } else { Err(format!("{output:?}")) }
+        })
+        .await;
+    }
+
+    /// Compares the committed records of every replica with the model.
+    pub async fn read_every_replica(&self) {
+        for at in self.model.logs.keys() {
+            let Some(read) = self.plan_reads(self.source_subject(), *at).await.pop() else {
+                continue;
+            };
+            let view = self.partition_view(*at).await;
+            for replica in view["replicas"].as_array().unwrap() {
+                let follower = replica.as_u64().filter(|_| *replica != view["leader"]);
+                self.check_read(self.source_subject(), &Read { follower, ..read.clone() }).await;
+            }
         }
     }
 

@@ -10,13 +10,14 @@
 //! features. Seed 0 has all of them. `COMBINED_TRACE=1` prints each step as it happens.
 //!
 //! To add a feature, give it a [`Feature`], a row in [`STEPS`], and a prediction in the model.
-//! If it rewrites or relocates a log, also add it to [`rewrites`].
+//! If it rewrites or relocates a log, also add it to [`rewrites`] and [`crossings`].
 
 mod archive;
 mod checks;
 mod consumers;
 mod copier;
 mod copies;
+mod crossings;
 mod disasters;
 mod model;
 mod operations;
@@ -274,6 +275,7 @@ impl World {
         self.check_sizes().await;
         self.check().await;
         self.read_everything(self.source_subject()).await;
+        self.read_every_replica().await;
         if self.has(Feature::Tiering) {
             Box::pin(self.lose_all_disks()).await;
         }

@@ -72,6 +72,7 @@ impl World {
         let tier = tempfile::tempdir().unwrap();
         let location = format!("--tier-location={}", tier.path().display());
         let mut flags = vec![segment_bytes.as_str(), &location, "--rack=rack-{id}"];
+        flags.push("--scrub-every-ms=20000");
         if features.contains(&Feature::Pacing) {
             flags.push("--force-pacing");
         }

@@ -107,6 +107,7 @@ impl Cluster {
             Drill::LyingDisk => self.lose_flushed_records(node, topic).await,
         }
         self.settle().await;
+        self.compare_replicas().await;
         self.delete_topic(topic).await;
     }
 
@@ -142,7 +143,7 @@ impl Cluster {
             AttackPorts { outside: &self.outside, node, peer_port: self.topology.peer_port };
         let (group, replicas) = self.placement(node, topic);
         let nodes: Vec<u8> = replicas.iter().map(|node| u8::try_from(node.0).unwrap()).collect();
-        let on_violation = &mut |_promise, detail: String| panic!("{detail}");
+        let on_violation = &mut |guarantee, detail: String| panic!("{guarantee:?}: {detail}");
         if self.topology.security.is_some() {
             attempt_unauthorized(&ports, &nodes, topic.as_str(), on_violation).await.unwrap();
         } else {

@@ -1,6 +1,8 @@
 //! The simulated cluster: runs the nodes, injects and repairs faults, and checks that the cluster
 //! recovers.
 
+mod comparison;
+mod crossings;
 mod disasters;
 mod drill;
 mod operation;
@@ -17,7 +19,7 @@ pub use transaction_drill::TransactionDrill;
 
 use crate::bucket::Bucket;
 use crate::faults::{Fault, State};
-use crate::member::{Member, Process, Topology};
+use crate::member::{Member, Process, Topology, runs_crossings};
 use crate::membership::Memberships;
 use crate::outside::{ClientNetworks, SECURITY_DIR};
 use operation::Agenda;
@@ -105,7 +107,7 @@ impl Cluster {
                 nodes,
                 peer_port: PEER_PORT,
                 security,
-                bucket: is_tiered().then(|| Bucket::new(seed)),
+                bucket: (is_tiered() || runs_crossings()).then(|| Bucket::new(seed)),
             },
             agenda: Agenda::default(),
             memberships: Memberships::default(),
@@ -324,6 +326,7 @@ impl Cluster {
     }
 
     fn end_process(&mut self, node: NodeId, end: Termination) {
+        self.assert_no_alarm();
         let is_flushed = self.rng.random_range(0..2) == 0;
         let member = self.members.get_mut(&node).unwrap();
         if member.process.is_some() {
@@ -381,6 +384,7 @@ impl Cluster {
     /// Acts as the operator: restarts nodes that have exited on their own, and nodes with replicas
     /// that a disk failure has stopped.
     async fn supervise(&mut self) {
+        self.assert_no_alarm();
         for (_, broker) in self.brokers().collect::<Vec<_>>() {
             self.memberships.check(&broker);
         }

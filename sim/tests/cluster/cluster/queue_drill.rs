@@ -157,6 +157,7 @@ impl Cluster {
         drain_queue(&scene.http, &recorder).await.unwrap();
         recorder.finish().unwrap();
         check_history(&self.trace);
+        self.compare_replicas().await;
         self.delete_queue(&scene.http).await;
     }
 

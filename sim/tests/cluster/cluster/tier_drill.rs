@@ -173,6 +173,7 @@ impl Cluster {
         assert!(self.bucket().requests().downloads > downloads, "the read did not use the bucket");
         let restorable = self.restorable_offsets(&topic, PARTITION.0);
         assert_eq!(restorable, offsets, "the bucket alone has other records");
+        self.compare_replicas().await;
         self.delete_topic(&topic).await;
     }
 

@@ -183,6 +183,7 @@ impl Cluster {
             TransactionDrill::RepackedAbort => self.repack_abort(scene, &topic).await,
         }
         self.settle().await;
+        self.compare_replicas().await;
         self.delete_topic(&topic).await;
     }
 
