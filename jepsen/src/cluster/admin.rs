@@ -337,8 +337,8 @@ impl Admin {
         .await
     }
 
-    /// Compares all replicas of all logs, and returns the first difference. Fails if a replica cannot be
-    /// compared.
+    /// Compares all replicas of all logs, and returns the first difference. Fails if a replica
+    /// cannot be compared.
     pub(crate) async fn first_difference(&self) -> Result<Option<String>, String> {
         const PATH: &str = "/v1/cluster/comparison";
         let (id, _) = *self.addresses.first().ok_or("there are no nodes")?;

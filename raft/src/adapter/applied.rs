@@ -53,7 +53,7 @@ impl AppliedState {
 
     /// Returns a hash that is equal on all replicas at the same entry.
     pub(crate) fn digest(&self) -> u64 {
-        let machine = XxHash3_64::oneshot(&self.machine.lock().checkpoint());
+        let machine = XxHash3_64::oneshot(&self.machine.lock().comparable_state());
         let parts = [machine, self.log_start.get(), self.next_offset.get()];
         XxHash3_64::oneshot(parts.map(u64::to_le_bytes).as_flattened())
     }

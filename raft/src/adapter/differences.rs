@@ -7,7 +7,8 @@
 //! Invariants:
 //! - a difference has at least two sides;
 //! - it ends only when all of its replicas were compared again, or have left the group;
-//! - only an operator condemns a replica, and only while a difference is known.
+//! - only an operator condemns a replica, and only while a difference is known;
+//! - without the operator's consent to a loss, no condemned replica is known to have data of its own.
 
 use crate::Member;
 use serde::{Deserialize, Serialize};
@@ -61,6 +62,8 @@ pub struct Differences {
     pub found: Vec<Difference>,
     /// The replicas that an operator has chosen to replace.
     pub condemned: BTreeSet<Member>,
+    /// Whether the operator has accepted that those replicas may have data of their own.
+    pub accepts_loss: bool,
 }
 
 impl Subject {
@@ -82,6 +85,11 @@ impl Difference {
         self.sides.iter().flat_map(|side| side.members.iter().copied())
     }
 
+    /// Returns whether a side may have data that another lacks. Even one with fewer records may.
+    pub fn has_data_on(&self, side: &Side) -> bool {
+        side.records > 0 || self.subject == Subject::State
+    }
+
     /// Extends the offsets over those of `other` if that divides the replicas in the same way, and
     /// returns whether it does.
     pub fn absorb(&mut self, other: &Self) -> bool {
@@ -99,7 +107,8 @@ impl Difference {
         true
     }
 
-    /// A side without records can be replaced without consent, so it matches only another such side.
+    /// A side without records can be replaced without consent, so it matches only another such
+    /// side.
     fn has_sides_of(&self, other: &Self) -> bool {
         let shape = |side: &Side| (side.members.clone(), side.is_incomplete, side.records == 0);
         self.sides.iter().map(shape).eq(other.sides.iter().map(shape))
@@ -125,6 +134,14 @@ impl Differences {
         });
         for difference in found {
             self.add(difference);
+        }
+        let is_given_up = |it: &Difference| {
+            it.sides
+                .iter()
+                .any(|side| it.has_data_on(side) && side.members.is_subset(&self.condemned))
+        };
+        if !self.accepts_loss && found.iter().any(is_given_up) {
+            self.condemned.clear();
         }
         self.drop_resolved();
     }
@@ -159,11 +176,12 @@ impl Differences {
         }
     }
 
-    /// Returns whether a replica must not lead or count as in sync. The operator's choice overrides
-    /// the majority.
+    /// Returns whether a voter must not lead or count as in sync. During a repair, only the
+    /// replicas that are known to agree with its source are trusted, even against a majority.
     pub fn is_distrusted(&self, member: Member) -> bool {
         if !self.condemned.is_empty() {
-            return self.condemned.contains(&member);
+            let is_compared = self.found.iter().all(|it| it.members().any(|known| known == member));
+            return self.condemned.contains(&member) || !is_compared;
         }
         self.sides().any(|side| side.is_outvoted && side.members.contains(&member))
     }
@@ -246,8 +264,18 @@ mod tests {
     }
 
     #[test]
+    fn a_repair_without_consent_stops_when_a_condemned_replica_has_records() {
+        for accepts_loss in [false, true] {
+            let mut differences = Differences { condemned: members(&[3]), accepts_loss, ..known() };
+            differences.record(&Subject::Records(30..40), &[], &[difference(30..40)]);
+            assert_eq!(differences.condemned.is_empty(), !accepts_loss);
+        }
+    }
+
+    #[test]
     fn the_operator_overrides_the_majority() {
-        for (condemned, distrusted) in [(&[][..], &[3][..]), (&[3], &[3]), (&[1, 2], &[1, 2])] {
+        for (condemned, distrusted) in [(&[][..], &[3][..]), (&[3], &[3, 4]), (&[1, 2], &[1, 2, 4])]
+        {
             let differences = Differences { condemned: members(condemned), ..known() };
             let mut all: Vec<Member> = members(&[1, 2, 3, 4]);
             all.retain(|member| differences.is_distrusted(*member));

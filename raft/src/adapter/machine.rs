@@ -167,8 +167,8 @@ impl StateMachine {
         Ok(result)
     }
 
-    /// Sends the digest of the state after the entry `at`. Drops `reply` if a later entry is applied
-    /// already, or if too many requests wait.
+    /// Sends the digest of the state after the entry `at`. Drops `reply` if a later entry is
+    /// applied already, or if too many requests wait.
     pub(crate) fn request_digest(&mut self, at: Index, reply: oneshot::Sender<u64>) {
         self.digest_requests.retain(|(_, reply)| !reply.is_closed());
         if self.digest_requests.len() < DIGEST_REQUESTS_MAX {

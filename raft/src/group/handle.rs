@@ -197,7 +197,7 @@ impl Group {
     /// opened, or the records that it still lacks after catching up. Returns `None` once they are
     /// recovered.
     pub fn loss(&self) -> Option<String> {
-        self.inner.loss.describe().or_else(|| Some(self.lasting_gap()?.to_string()))
+        self.inner.loss.describe().or_else(|| self.describe_lasting_gap())
     }
 
     /// Returns the follower that most recently lost entries it had acknowledged to this leader, and
@@ -486,7 +486,7 @@ impl Group {
                         matching,
                         alive,
                         in_sync: alive
-                            && !differences.is_distrusted(member)
+                            && !(voters.contains(node) && differences.is_distrusted(member))
                             && replica.follower_gaps.end_of(member) <= own_gap_end
                             && matching.is_some_and(|last| self.is_within_lag(last, committed)),
                     }

@@ -102,13 +102,18 @@ impl Group {
         Some(MissingRecords::on_leader(offsets, &followers))
     }
 
-    /// Returns the missing records if catching up will not bring them. With other storage, only the
-    /// machine's owner can determine whether they are lost.
+    /// Returns the missing records if catching up will not bring them.
     #[doc(hidden)]
     pub fn lasting_gap(&self) -> Option<MissingRecords> {
-        let gap = &self.inner.replica.gap;
-        let missing = self.missing_records().filter(|_| !gap.is_offloading())?;
-        (missing.holders.is_some() || gap.is_lasting()).then_some(missing)
+        let missing = self.missing_records()?;
+        (missing.holders.is_some() || self.inner.replica.gap.is_lasting()).then_some(missing)
+    }
+
+    /// Describes the lasting gap. With other storage, only the machine's owner can determine
+    /// whether its records are lost.
+    pub(super) fn describe_lasting_gap(&self) -> Option<String> {
+        let missing = self.lasting_gap().filter(|_| !self.inner.replica.gap.is_offloading())?;
+        Some(missing.to_string())
     }
 
     fn is_fit_to_lead(&self) -> bool {
@@ -145,8 +150,8 @@ pub(super) async fn hand_over_continually(inner: &Arc<Inner>) {
 }
 
 async fn hand_over(group: &Group, role: Role) {
-    if let Some(missing) = group.lasting_gap() {
-        tracing::error!(group = %group.id(), "{}: {missing}", group.name());
+    if let Some(description) = group.describe_lasting_gap() {
+        tracing::error!(group = %group.id(), "{}: {description}", group.name());
     }
     while group.role() == role && !group.is_fit_to_lead() {
         if let Some(successor) = group.fit_successor() {

@@ -223,8 +223,9 @@ impl Group {
     fn plan(&self, target: &Membership) -> (Step, Option<config::LogId>) {
         let (current, log_id) = self.current_membership();
         let followers = self.replicas().unwrap_or_default();
-        // A voter with wrong records still forms a quorum. Without it, the one right replica of three
-        // could never replace the other two. It must not become the leader's successor, though.
+        // A voter with wrong records still forms a quorum. Without it, the one right replica of
+        // three could never replace the other two. It must not become the leader's successor,
+        // though.
         let leader_stays = target.voters.contains(&self.inner.member);
         let is_repairing = leader_stays && !self.inner.differences().condemned.is_empty();
         let caught_up: Vec<Member> = followers

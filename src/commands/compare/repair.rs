@@ -7,7 +7,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::wait::Wait;
 use client::{Call, Client};
-use protocol::api::{ReplicaDifference, ReplicaRepair};
+use protocol::api::{ReplicaDifference, ReplicaRepair, UncheckedReplica};
 use reqwest::Method;
 use serde_json::json;
 use std::time::Duration;
@@ -34,7 +34,10 @@ pub(super) async fn repair_logs(
     }
     for (result, replaced) in begun {
         await_repair(&result.log, client, output).await?;
-        *result = LogResult { replaced, ..compare_log(result.log.clone(), client).await? };
+        *result = compare_log(result.log.clone(), client).await?;
+        if result.differences.is_empty() && result.error.is_none() {
+            result.replaced = replaced;
+        }
     }
     Ok(())
 }
@@ -56,7 +59,7 @@ async fn begin(
     if !result.differences.iter().flat_map(|it| &it.sides).any(|it| it.brokers.contains(&source)) {
         return Err(refuse("it has no replica"));
     }
-    let lossy = result.differences.iter().find(|it| may_lose_data(it, source));
+    let lossy = result.differences.iter().find(|it| may_lose_data(it, source, &result.unchecked));
     if let Some(difference) = lossy.filter(|_| !yes) {
         if !output.can_prompt() {
             return Err(refuse(
@@ -71,9 +74,16 @@ async fn begin(
     Ok(client.call(&call.repeatable().forward_timeout()).await?.json()?)
 }
 
-fn may_lose_data(difference: &ReplicaDifference, source: u64) -> bool {
+fn may_lose_data(
+    difference: &ReplicaDifference,
+    source: u64,
+    unchecked: &[UncheckedReplica],
+) -> bool {
     let mut replaced = difference.sides.iter().filter(|side| !side.brokers.contains(&source));
-    difference.first_offset.is_none() || replaced.any(|side| side.records > 0)
+    difference.first_offset.is_none()
+        || replaced.any(|side| {
+            side.records > 0 || unchecked.iter().any(|it| side.brokers.contains(&it.broker))
+        })
 }
 
 /// Waits without a time limit, because copying a large log can take arbitrarily long.

@@ -80,7 +80,7 @@ pub(crate) fn difference_view(difference: &Difference) -> ReplicaDifference {
 /// Returns the reason why a leader must neither copy nor remove a replica on the way to `voters`.
 pub(crate) fn move_obstacle(group: &Group, voters: &BTreeSet<Member>) -> Option<String> {
     let differences = group.differences();
-    if differences.condemned.contains(&group.member()) {
+    if !differences.condemned.is_empty() && differences.is_distrusted(group.member()) {
         return Some("the source of its repair does not lead yet".to_owned());
     }
     let node = differences.endangered(voters)?.node;
@@ -169,16 +169,18 @@ impl Cluster {
     /// Requests the replacement of the next condemned replica of a group that this node leads, once
     /// the previous one is complete.
     pub(crate) async fn replace_condemned(&self, group: &Group) -> Result<(), String> {
-        let condemned = group.differences().condemned;
+        let differences = group.differences();
         let image = self.image();
         let id = group.id();
         // A replica that is down goes first, because the others form the quorum.
-        let Some(next) = condemned.iter().min_by_key(|it| self.is_alive(it.node)).copied() else {
+        let Some(next) =
+            differences.condemned.iter().min_by_key(|it| self.is_alive(it.node)).copied()
+        else {
             return Ok(());
         };
         let is_settled =
             image.move_of(id).is_none() && image.under_replicated().all(|it| it.group != id);
-        if !is_settled || condemned.contains(&group.member()) {
+        if !is_settled || differences.is_distrusted(group.member()) {
             return Ok(());
         }
         self.check_repair(id, group.member(), &BTreeSet::from([next])).await?;

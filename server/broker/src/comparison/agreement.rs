@@ -12,20 +12,34 @@ use std::time::Duration;
 
 impl Comparisons {
     /// Returns the digest of the records at `offsets` if this leader and a majority have the same
-    /// ones, no other replica dissents, and the log has no known difference.
+    /// ones, no other replica dissents, and the log has no known difference. A replica that is busy
+    /// keeps its veto, because the one with the most records takes the longest to compact them.
     pub(crate) async fn agreed_digest(
         &self,
         group: &Group,
         offsets: Range<Offset>,
     ) -> io::Result<Digest> {
-        let session = Session::begin(self, group, Effort::FOREGROUND).await;
+        let session = Session::begin(self, group, Effort::AGREEMENT).await;
         let mut session = session.ok_or_else(|| io::Error::other("this replica does not lead"))?;
-        let digest = Box::pin(session.verify(offsets.start.get()..offsets.end.get())).await;
+        session.leave_out_lagging().await;
+        let role = group.role();
+        let mut roles = group.watch_role();
+        let digest = tokio::select! {
+            biased;
+            digest = Box::pin(session.verify(offsets.start.get()..offsets.end.get())) => digest,
+            _ = roles.wait_for(|current| *current != role) => {
+                return Err(io::Error::other("this replica no longer leads"));
+            }
+        };
+        if session.has_skipped {
+            return Err(io::Error::other("a replica has released some of the offsets"));
+        }
         let digest = digest.filter(|_| group.differences().is_empty());
         let digest = digest.ok_or_else(|| io::Error::other("a replica dissents"))?;
-        let Session { mut members, voters, unchecked, .. } = session;
+        let Session { mut members, voters, unchecked, has_left_out_busy, .. } = session;
         members.retain(|member| !unchecked.contains_key(&member.node));
-        if members.contains(&group.member()) && is_majority(&members, &voters) {
+        if !has_left_out_busy && members.contains(&group.member()) && is_majority(&members, &voters)
+        {
             return Ok(digest);
         }
         let reasons: Vec<String> =

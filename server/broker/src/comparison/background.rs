@@ -190,7 +190,9 @@ impl Comparisons {
         }
         schedule.rewritten.end = schedule.rewritten.end.min(stable_end);
         schedule.rewritten.start = session.scan(schedule.rewritten.clone()).await.end;
-        if schedule.was_missed_by(&session) {
+        if session.has_left_out_busy {
+            // The next check starts again.
+            schedule.rewritten = 0..0;
             schedule.rewrite = None;
         }
         Some(())

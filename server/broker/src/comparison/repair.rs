@@ -1,7 +1,7 @@
 //! Repairs a log from the replica that an operator has chosen.
 //!
-//! The leader *condemns* the replicas that differ from that source. A condemned replica gives up the
-//! leadership, so new replicas are copied from the source's side. The leader then replaces the
+//! The leader *condemns* the replicas that differ from that source. A condemned replica gives up
+//! the leadership, so new replicas are copied from the source's side. The leader then replaces the
 //! condemned replicas one at a time, by the moves that also replace damaged ones.
 
 use super::Comparisons;
@@ -11,7 +11,7 @@ use super::session::all_members;
 use crate::cluster::difference_view;
 use crate::routing::{NotServed, Serve, Target};
 use protocol::api::ReplicaRepair;
-use raft::{Difference, Member, NodeId, Subject};
+use raft::{Difference, Member, NodeId};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::METADATA_GROUP;
 use std::collections::BTreeSet;
@@ -88,6 +88,7 @@ impl Serve<RepairFrom> for Comparisons {
         let is_changed = group.edit_differences(|differences| {
             if !differences.is_empty() {
                 differences.condemned = condemned;
+                differences.accepts_loss = call.accepts_loss;
             }
         });
         if is_changed {
@@ -114,8 +115,7 @@ fn condemn(
             return Err(format!("it has lost records; {view}"));
         }
         for side in difference.sides.iter().filter(|side| *side != kept) {
-            // Even a side with fewer records may have one that the source lacks.
-            if !accepts_loss && (side.records > 0 || difference.subject == Subject::State) {
+            if !accepts_loss && difference.has_data_on(side) {
                 return Err(format!(
                     "another replica has data that would be lost, which needs `accept_loss`; {view}"
                 ));
@@ -130,6 +130,7 @@ fn condemn(
 mod tests {
     use super::*;
     use crate::comparison::sides::difference;
+    use raft::Subject;
     use server_core::partition::Digest;
 
     #[test]

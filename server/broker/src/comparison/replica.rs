@@ -32,7 +32,11 @@ impl Comparisons {
     fn addressed(&self, replica: ReplicaId) -> Result<Group, NotServed> {
         let group = self.router.node().group(replica.group);
         let group = group.filter(|group| group.member().incarnation == replica.incarnation);
-        let group = group.ok_or_else(|| busy("its replica is not open"))?;
+        let Some(group) = group else {
+            const CLOSED: &str = "its replica is not open";
+            let is_opening = self.replicas.reconciliation_backlog(&self.router.image()).is_some();
+            return Err(if is_opening { busy(CLOSED) } else { unable(CLOSED.to_owned()) });
+        };
         match group.health() {
             GroupHealth::Running => Ok(group),
             GroupHealth::Broken(reason) => {

@@ -95,6 +95,7 @@ impl Comparisons {
         if call.from.is_none() {
             differences.extend(session.compare_state().await);
         }
+        session.leave_out_lagging().await;
         let until = session.stable_end().min(call.until.unwrap_or(u64::MAX));
         let from = call.from.unwrap_or(0).min(until);
         let scan = session.scan(from..until).await;

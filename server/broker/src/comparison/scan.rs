@@ -89,10 +89,17 @@ impl Session<'_> {
             let started_at = Instant::now();
             let step = self.step(scan.end..offsets.end).await;
             if step.differs() {
+                let mut found = Box::pin(self.narrow(step.offsets.clone())).await;
+                if self.members.len() < step.replies.len() {
+                    // A replica does not withdraw its dissent by failing.
+                    found = difference(
+                        Subject::Records(step.offsets.clone()),
+                        &step.replies,
+                        &self.voters,
+                    );
+                }
                 // A pass or a trim may have removed the difference. The next step then starts over.
-                let Some(found) = Box::pin(self.narrow(step.offsets.clone())).await else {
-                    continue;
-                };
+                let Some(found) = found else { continue };
                 append_difference(&mut scan.differences, found);
             } else if step.replies.iter().any(|(_, digest)| digest.is_none()) {
                 let reason = format!("it has lost the offsets below {}", step.offsets.end);
@@ -103,6 +110,7 @@ impl Session<'_> {
             if step.replies.len() > 1 {
                 self.comparisons.compared_records.fetch_add(digest.records, Ordering::Relaxed);
             }
+            self.has_skipped |= step.replies.is_empty();
             scan.digest += digest;
             scan.end = step.offsets.end;
             let micros = digest.bytes.saturating_mul(1_000_000) / self.effort.bytes_per_second;
@@ -129,7 +137,8 @@ impl Session<'_> {
         Some(digest)
     }
 
-    /// Collects the digests of the longest prefix of `offsets` that every replica reads in one call.
+    /// Collects the digests of the longest prefix of `offsets` that every replica reads in one
+    /// call.
     async fn step(&mut self, mut offsets: Range<u64>) -> Step {
         let Some(state) = self.comparisons.replicas.replicated(self.group.id()) else {
             let reason = || "the leader has closed its replica".to_owned();

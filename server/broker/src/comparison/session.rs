@@ -2,7 +2,7 @@
 
 use super::Comparisons;
 use super::calls::{ReplicaId, ShareDifferences};
-use super::replica::{BUSY, store_differences};
+use super::replica::{BUSY, CATCHING_UP, store_differences};
 use crate::routing::{Call, NotServed, Serve, Target};
 use futures::future::{BoxFuture, FutureExt, join, join_all};
 use raft::{Group, Member, NodeId};
@@ -12,10 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The pause before a call to a busy replica is repeated.
+/// The first and the longest pause before a call to a busy replica is repeated.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(320);
 /// An upper bound on the time of a call. The router shortens it to that of the call's type.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a follower that is behind may take to catch up.
+const LAG_WAIT: Duration = Duration::from_secs(1);
 pub(super) const OLD_VERSION: &str = "it runs a version before 0.6, which cannot compare replicas";
 const UNRESPONSIVE: &str = "it does not respond";
 
@@ -30,8 +33,19 @@ pub(super) struct Effort {
 impl Effort {
     pub(super) const FOREGROUND: Self =
         Self { patience: Duration::from_secs(10), bytes_per_second: 128 << 20 };
+    /// The leader finishes its pass first, and may have to wait for the whole pass of a follower.
+    pub(super) const AGREEMENT: Self =
+        Self { patience: Duration::from_mins(2), ..Self::FOREGROUND };
     pub(super) const BACKGROUND: Self =
         Self { patience: Duration::from_secs(2), bytes_per_second: 8 << 20 };
+}
+
+/// The reason why a replica has not replied.
+pub(super) enum Absence {
+    /// It runs, and a later call may succeed.
+    Busy(String),
+    /// It is down, damaged or too old.
+    Unable(String),
 }
 
 /// One comparison of a log. A replica that fails a call takes no further part in it.
@@ -44,6 +58,10 @@ pub(super) struct Session<'a> {
     pub(super) members: Vec<Member>,
     /// The reason for each replica that was left out.
     pub(super) unchecked: BTreeMap<NodeId, String>,
+    /// Whether one of those was merely busy.
+    pub(super) has_left_out_busy: bool,
+    /// Whether offsets were skipped because a replica has released them.
+    pub(super) has_skipped: bool,
 }
 
 impl<'a> Session<'a> {
@@ -66,7 +84,38 @@ impl<'a> Session<'a> {
         }
         members.sort_unstable();
         comparisons.share_differences(group, &members).await;
-        Some(Self { comparisons, group, effort, voters, members, unchecked: BTreeMap::new() })
+        Some(Self {
+            comparisons,
+            group,
+            effort,
+            voters,
+            members,
+            unchecked: BTreeMap::new(),
+            has_left_out_busy: false,
+            has_skipped: false,
+        })
+    }
+
+    /// Leaves out the running followers that do not keep up with the log, instead of waiting for
+    /// them in each call. One with a full disk stays behind until the log is trimmed.
+    pub(super) async fn leave_out_lagging(&mut self) {
+        let wait_until = Instant::now() + LAG_WAIT;
+        let lagging = loop {
+            let mut followers = self.group.replicas().unwrap_or_default();
+            followers.retain(|it| {
+                self.members.contains(&it.member)
+                    && self.comparisons.cluster.is_alive(it.member.node)
+                    && !self.group.is_caught_up(it)
+            });
+            if followers.is_empty() || Instant::now() >= wait_until {
+                break followers;
+            }
+            sleep(RETRY_PAUSE).await;
+        };
+        for follower in lagging {
+            self.members.retain(|member| *member != follower.member);
+            self.unchecked.insert(follower.member.node, CATCHING_UP.to_owned());
+        }
     }
 
     /// Calls all remaining replicas, and returns the replies.
@@ -86,7 +135,9 @@ impl<'a> Session<'a> {
                     self.members.push(member);
                     replies.push((member, reply));
                 }
-                Err(reason) => {
+                Err(absence) => {
+                    self.has_left_out_busy |= matches!(absence, Absence::Busy(_));
+                    let (Absence::Busy(reason) | Absence::Unable(reason)) = absence;
                     self.unchecked.insert(member.node, reason);
                 }
             }
@@ -125,7 +176,7 @@ impl Comparisons {
         members: &[Member],
         patience: Duration,
         call: impl Fn(ReplicaId) -> C,
-    ) -> BoxFuture<'_, Vec<Result<C::Reply, String>>>
+    ) -> BoxFuture<'_, Vec<Result<C::Reply, Absence>>>
     where
         Self: Serve<C>,
     {
@@ -142,16 +193,17 @@ impl Comparisons {
         node: NodeId,
         call: C,
         retry_until: Instant,
-    ) -> Result<C::Reply, String>
+    ) -> Result<C::Reply, Absence>
     where
         Self: Serve<C>,
     {
+        let mut pause = RETRY_PAUSE;
         loop {
             let deadline = Instant::now() + CALL_TIMEOUT;
             let response = if node == self.router.id() {
                 Ok(self.serve(&Target::metadata(Vec::new()), call.clone(), deadline).await)
             } else if self.router.node().is_silent(node) && !self.cluster.is_alive(node) {
-                return Err(UNRESPONSIVE.to_owned());
+                return Err(Absence::Unable(UNRESPONSIVE.to_owned()));
             } else {
                 self.router.call_broker(node, METADATA_GROUP, call.clone(), deadline).await
             };
@@ -160,19 +212,20 @@ impl Comparisons {
                 Ok(Err(NotServed::Failed(error))) if error.kind == BUSY => error.message,
                 // Only an unknown call has this kind.
                 Ok(Err(NotServed::Failed(error))) if error.kind == ErrorKind::NotReady => {
-                    return Err(OLD_VERSION.to_owned());
+                    return Err(Absence::Unable(OLD_VERSION.to_owned()));
                 }
                 Ok(Err(NotServed::Failed(error) | NotServed::Removed(error))) => {
-                    return Err(error.message);
+                    return Err(Absence::Unable(error.message));
                 }
                 Ok(Err(NotServed::NotLeader { .. })) => "it is starting".to_owned(),
                 Err(_) if self.cluster.is_alive(node) => UNRESPONSIVE.to_owned(),
-                Err(_) => return Err(UNRESPONSIVE.to_owned()),
+                Err(_) => return Err(Absence::Unable(UNRESPONSIVE.to_owned())),
             };
             if Instant::now() >= retry_until {
-                return Err(reason);
+                return Err(Absence::Busy(reason));
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(pause).await;
+            pause = RETRY_PAUSE_MAX.min(2 * pause);
         }
     }
 }

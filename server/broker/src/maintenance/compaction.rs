@@ -3,8 +3,9 @@
 //!
 //! Each topic has a job of its own, and the jobs [take turns](super::turns), so a large topic
 //! cannot delay the deletions of another. A topic has one job at a time, so no goal is proposed
-//! while one of its partitions is repacked. A repack waits for the passes of other nodes, whose jobs
-//! may in turn be waiting for this node, so the passes that a comparison needs run outside the jobs.
+//! while one of its partitions is repacked. A repack waits for the passes of other nodes, whose
+//! jobs may in turn be waiting for this node, so the passes that a comparison needs run outside the
+//! jobs.
 
 use super::repack::Repack;
 use super::turns::{KeyMemory, Turn};
@@ -368,8 +369,8 @@ impl Compactor {
         self.stopping.run_until_cancelled(turn.end()).await;
     }
 
-    /// Runs a pass on blocking threads until it ends or the broker stops, and stores its progress after
-    /// each round.
+    /// Runs a pass on blocking threads until it ends or the broker stops, and stores its progress
+    /// after each round.
     async fn run_pass(
         &self,
         replica: &CompactedReplica,
@@ -461,8 +462,8 @@ impl Compactor {
         if !group.differences().is_empty() {
             return;
         }
-        // A pass also misses the records that a snapshot or a repack has relocated meanwhile, so the
-        // replicas read the prefix again before all of them delete it.
+        // A pass also misses the records that a snapshot or a repack has relocated meanwhile, so
+        // the replicas read the prefix again before all of them delete it.
         match self.comparisons.agreed_digest(group, log_start..first_kept).await {
             Ok(digest) if digest.records == 0 && replica.tier().evicted().is_none() => {}
             Ok(_) => {

@@ -71,9 +71,6 @@ impl Repack<'_> {
         let Ok(_permit) = permits.try_acquire() else { return Ok(None) };
 
         let agreed = self.comparisons.agreed_digest(self.group, range.clone()).await?;
-        if self.group.watermark().log_start > range.start {
-            return Ok(None);
-        }
         let (packs, packed) = self.append_packs(range.clone(), term).await?;
         if packed != agreed {
             return Err(io::Error::other("the packs differ from the records that were compared"));

@@ -27,8 +27,8 @@ pub struct PassTimes {
 }
 
 impl PassTimes {
-    /// Records that the replica is compacted below `upto` now, and returns the offset below which it
-    /// has been compacted for `retention`. It blocks on the disk.
+    /// Records that the replica is compacted below `upto` now, and returns the offset below which
+    /// it has been compacted for `retention`. It blocks on the disk.
     pub fn update(
         log: &Log,
         incarnation: u32,

@@ -1,9 +1,9 @@
 //! The digest of a replica's committed records, by which replicas are compared.
 //!
 //! It is a sum of the hashes of single records, so it does not depend on batches, compression,
-//! segments or packs, and the digests of adjacent ranges add up. It is never cached, because a cache
-//! would hide a later loss. Brokers of different versions compare digests, so a change of the hash
-//! needs a new call.
+//! segments or packs, and the digests of adjacent ranges add up. It is never cached, because a
+//! cache would hide a later loss. Brokers of different versions compare digests, so a change of the
+//! hash needs a new call.
 
 use super::isolation::{ReadView, StoredBatches, hide_batches};
 use super::{Partition, PartitionReadError, end_offset};
@@ -133,14 +133,16 @@ impl Partition {
         read.map_err(DigestError::Unreadable)?.ok_or(DigestError::CatchingUp)
     }
 
-    /// Returns `None` if the files should have the same records at `offsets` as those of every other
-    /// replica at `goal`.
+    /// Returns `None` if the files should have the same records at `offsets` as those of every
+    /// other replica at `goal`.
     fn contents_without_read(
         &self,
         offsets: &Range<u64>,
         goal: Goal,
     ) -> Result<Option<Contents>, DigestError> {
-        let released = self.group.watermark().log_start.get().max(self.local_start());
+        // A replica that lacks records beyond the end of the tier has lost them.
+        let tiered = self.tier_gap().map_or_else(|| self.local_start(), |gap| gap.start);
+        let released = self.group.watermark().log_start.get().max(tiered);
         if offsets.start < released {
             return Ok(Some(Contents::Released { end: released.min(offsets.end) }));
         }

@@ -20,15 +20,14 @@
 //! | `CHAINED_TRANSACTIONS_MAX` in [`protocol::api`] | how far copied transactions hold back the last stable offset |
 //! | `PENDING_EXPIRIES_MAX` in [`crate::compaction`] | which compactions are remembered until their tombstones expire |
 //!
-//! Only the leader enforces [`OPEN_TRANSACTIONS_MAX`](super::OPEN_TRANSACTIONS_MAX), before it
-//! proposes.
+//! Only the leader enforces [`OPEN_TRANSACTIONS_MAX`], before it proposes.
 
 mod checkpoint;
 mod invariants;
 
 use super::copied::COPIED_SEQUENCE;
 use super::state::PartitionState;
-use super::transactions::{OpenTransaction, PartitionTransactions};
+use super::transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};
 use crate::compaction::Compact;
 use crate::invariants::enforce;
 use crate::producers::Table;
@@ -83,6 +82,21 @@ impl PartitionMachine {
     #[doc(hidden)]
     pub fn sharing(state: Arc<PartitionState>) -> Self {
         Self { state }
+    }
+
+    fn capture(&self) -> Checkpoint {
+        let mut tier = self.state.tier.snapshot();
+        if planted!(TierNotCheckpointed) {
+            tier = Arc::default();
+        }
+        Checkpoint {
+            producers: self.state.producers.checkpoint(),
+            compactions: self.state.compactions.snapshot(),
+            transactions: self.state.transactions.checkpoint(),
+            queues: self.state.queues.checkpoint(),
+            copied: self.state.transactions.with_copied(Clone::clone),
+            tier,
+        }
     }
 }
 
@@ -157,18 +171,12 @@ impl Machine for PartitionMachine {
     }
 
     fn checkpoint(&self) -> Vec<u8> {
-        let mut tier = self.state.tier.snapshot();
-        if planted!(TierNotCheckpointed) {
-            tier = Arc::default();
-        }
-        let checkpoint = Checkpoint {
-            producers: self.state.producers.checkpoint(),
-            compactions: self.state.compactions.snapshot(),
-            transactions: self.state.transactions.checkpoint(),
-            queues: self.state.queues.checkpoint(),
-            copied: self.state.transactions.with_copied(Clone::clone),
-            tier,
-        };
+        self.capture().encode()
+    }
+
+    fn comparable_state(&self) -> Vec<u8> {
+        let mut checkpoint = self.capture();
+        checkpoint.producers.retain_common(OPEN_TRANSACTIONS_MAX);
         checkpoint.encode()
     }
 

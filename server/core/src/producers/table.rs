@@ -188,6 +188,19 @@ pub struct ProducerCheckpoint {
     keys: Vec<(i64, u32, Offset)>,
 }
 
+impl ProducerCheckpoint {
+    /// Drops everything that depends on the time of an eviction. Up to `pinned_max` old producers
+    /// can take the places of newer ones, and one that has returned after its eviction has fewer
+    /// batches.
+    pub(crate) fn retain_common(&mut self, pinned_max: usize) {
+        let common = PRODUCERS_RETAINED.saturating_sub(pinned_max);
+        self.producers.drain(..self.producers.len().saturating_sub(common));
+        for (_, _, batches) in &mut self.producers {
+            batches.drain(..batches.len().saturating_sub(1));
+        }
+    }
+}
+
 impl Default for Table {
     fn default() -> Self {
         Self::bounded(PRODUCERS_MAX, KEYS_MAX)

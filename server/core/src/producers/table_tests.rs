@@ -179,6 +179,27 @@ async fn producers_beyond_the_most_recent_ones_expire_by_age() {
     assert!(!table.contains(producer(100)) && table.contains(producer(101)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn replicas_that_evict_at_different_times_have_the_same_common_part() {
+    let mut running = Table::default();
+    let count = i64::try_from(PRODUCERS_RETAINED).unwrap() + 100;
+    for id in 1..=count {
+        running.apply(&batch(id, 0, 0, 1), Offset::new(id.cast_unsigned()));
+    }
+    tokio::time::advance(PRODUCER_EXPIRATION).await;
+    let restarted = Table::from_checkpoint(running.checkpoint()).unwrap();
+    let [mut running, mut restarted] = [running, restarted].map(|mut table| {
+        table.set_pinned(producer(1), true);
+        table.apply(&batch(count, 0, 1, 1), Offset::new(5000));
+        table.apply(&batch(2, 0, 1, 1), Offset::new(5001));
+        table.checkpoint()
+    });
+    assert!(running.producers != restarted.producers);
+    running.retain_common(1);
+    restarted.retain_common(1);
+    assert!(running.producers == restarted.producers);
+}
+
 #[test]
 fn an_invalid_producer_table_is_not_restored() {
     let committed = CommittedBatch { first: 0, last: 0, base_offset: Offset::ZERO };

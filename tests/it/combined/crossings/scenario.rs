@@ -23,14 +23,16 @@ use tokio::time::{Instant, sleep};
 pub const NODES: [u64; 5] = [1, 2, 3, 4, 5];
 /// The nodes' limit for moves, which lets a new replica act on a pack before the next one arrives.
 pub const MOVE_BYTES_PER_SECOND: u64 = 4 << 20;
-/// The number of large records, which fill three packs.
+/// The number of large records, which exceed a replication request.
 const RECORDS: u64 = 110;
+/// The same for a repack. Its index must arrive several requests after its first pack.
+const PACKED_RECORDS: u64 = 240;
 const VALUE_BYTES: usize = 10_000;
 /// The number of large records in a batch, which is larger than a segment.
 const BATCH_RECORDS: u64 = 10;
 /// The number of segments with one small record. A repack must free twice the live bytes, and the
 /// header of a segment counts as 4 KiB.
-const FILLERS: u64 = 290;
+const FILLERS: u64 = 600;
 /// An offset inside a batch.
 const TRIM_OFFSET: u64 = 35;
 const QUEUE: &str = "/v1/queues/crossing";
@@ -111,10 +113,11 @@ pub async fn run<S: Stage>(stage: &mut S) -> usize {
     for node in [3, 4, 5] {
         stage.start_node(node).await;
     }
-    move_all(stage, &topics, &[5, 4, 3]).await;
-    settle(stage, &topics, 5).await;
+    settle(stage, &topics, 1).await;
     let mut pairs = check(stage, &topics, &[3, 4, 5]).await;
 
+    move_all(stage, &topics, &[5, 4, 3]).await;
+    settle(stage, &topics, 5).await;
     move_all(stage, &topics, &NODES).await;
     sleep(POLL_INTERVAL).await;
     stage.kill(2);
@@ -186,8 +189,8 @@ async fn settle(stage: &impl Stage, topics: &[Topic], leader: u64) {
     .await;
 }
 
-/// Compares all replicas with each other, and those of `nodes` with the model. Returns the number of
-/// the latter.
+/// Compares all replicas with each other, and those of `nodes` with the model. Returns the number
+/// of the latter.
 async fn check(stage: &impl Stage, topics: &[Topic], nodes: &[u64]) -> usize {
     for topic in topics {
         // The comparison also waits for each replica's compaction.
@@ -304,6 +307,7 @@ impl Topic {
                     self.append(stage, vec![("filler".to_owned(), Some("f".to_owned()))]).await;
                 }
                 self.configure(stage, json!({ "segment.ms": null })).await;
+                self.append_large(stage, RECORDS..PACKED_RECORDS).await;
             }
             Rewrite::Trim | Rewrite::Eviction | Rewrite::Discard => {}
         }
@@ -351,7 +355,8 @@ impl Topic {
 
     async fn await_packs(&self, stage: &impl Stage) {
         until("the log is repacked", async || {
-            let is_repacked = stage.is_repacked(&self.name, RECORDS * VALUE_BYTES as u64).await;
+            let is_repacked =
+                stage.is_repacked(&self.name, PACKED_RECORDS * VALUE_BYTES as u64).await;
             is_repacked.then_some(()).ok_or(self.name.clone())
         })
         .await;

@@ -66,7 +66,8 @@ async fn a_wrong_replica_is_found_and_kept_until_it_is_repaired(engine: &'static
     cluster.start_node(1);
     await_difference(&cluster, "t").await;
     expect(&cluster, "t-0", 7, "0 records on broker 3").await;
-    expect(&cluster, "t-0 --repair-from 1", 7, "no other broker can take its replica").await;
+    expect(&cluster, "t-0 --repair-from 1", 7, "--yes discards that data").await;
+    expect(&cluster, "t-0 --repair-from 1 --yes", 7, "no other broker can take its replica").await;
     cluster.start_node(2);
     expect(&cluster, "t-0 --repair-from 3", 7, "--yes discards that data").await;
     expect(&cluster, "t-0 --repair-from 9", 7, "it has no replica").await;

@@ -45,7 +45,7 @@ async fn a_wrong_leader_neither_trims_nor_repacks() {
 #[cfg(feature = "sabotage")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planted_loss_of_packs_does_not_spread() {
-    let options = options("segment", 0).with_flag("--move-bytes-per-second", 300_000);
+    let options = options("segment", 0).with_flag("--move-bytes-per-second", 2_000_000);
     let mut cluster = Cluster::prepare(options.with_stable_leaders());
     cluster.start_node(0);
     cluster.start_node(1);
@@ -55,6 +55,11 @@ async fn a_planted_loss_of_packs_does_not_spread() {
     cluster.wait_until_healthy().await;
     create_filled(&cluster, "t").await;
     run(&cluster, "partition move t-0 --to 1 --wait").await;
+    // The index of the packs must arrive several requests after the first pack.
+    for key in 0..5 {
+        let record = json!({ "key": format!("large-{key}"), "value": "v".repeat(400_000) });
+        cluster.produce_until_accepted(0, "t", &[record]).await;
+    }
     let overwrite = async |count| {
         for _ in 0..count {
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -62,11 +67,11 @@ async fn a_planted_loss_of_packs_does_not_spread() {
         }
     };
     configure(&cluster, "t", json!({ "segment.ms": "1" })).await;
-    overwrite(300).await;
+    overwrite(900).await;
     enable_compaction(&cluster, "t").await;
     eventually("the log is repacked", async || {
         let size = cluster.describe("t").await?["partitions"][0]["size_bytes"].as_u64()?;
-        (size < 1_500_000).then_some(())
+        (size < 4_500_000).then_some(())
     })
     .await;
     run(&cluster, "partition move t-0 --to 3,1,2 --wait").await;

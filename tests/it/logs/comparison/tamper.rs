@@ -74,7 +74,8 @@ pub async fn await_difference(cluster: &Cluster, topic: &str) -> Value {
     .await
 }
 
-/// Waits until node 3 leads, or until another node does, and returns the offsets that a reader gets.
+/// Waits until node 3 leads, or until another node does, and returns the offsets that a reader
+/// gets.
 pub async fn offsets_under_leader(cluster: &Cluster, topic: &str, is_third: bool) -> Vec<u64> {
     eventually("the leadership moves", async || {
         ((cluster.leader(topic, 0).await == 2) == is_third).then_some(())
