@@ -39,14 +39,18 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let CompareArgs { mut logs, topic, repair_from, yes } = args;
+    let comparable = comparable_logs(topic, client).await?;
     let is_named = !logs.is_empty();
     if is_named {
         let mut seen = BTreeSet::new();
         logs.retain(|log| seen.insert(log.clone()));
     } else {
-        let query = topic.map(|topic| format!("?topic={topic}")).unwrap_or_default();
-        let call = Call::get(format!("/v1/cluster/comparison{query}"));
-        logs = client.call(&call).await?.json::<ComparableLogs>()?.logs;
+        logs = comparable;
+    }
+    if let Some(source) = repair_from
+        && !client.cluster().await?.brokers.iter().any(|broker| broker.id == source)
+    {
+        return Err(Failure::new(Exit::NotFound, format!("there is no broker {source}")));
     }
     let mut results = scan::compare_logs(logs, is_named, client, output).await?;
     if let Some(source) = repair_from {
@@ -55,4 +59,21 @@ pub(super) async fn run(
     let report = Report::new(results);
     output.result(&report, Report::render)?;
     Ok(report.exit())
+}
+
+async fn comparable_logs(
+    topic: Option<TopicName>,
+    client: &Client,
+) -> Result<Vec<String>, Failure> {
+    let query = topic.map(|topic| format!("?topic={topic}")).unwrap_or_default();
+    match client.call(&Call::get(format!("/v1/cluster/comparison{query}"))).await {
+        Ok(response) => Ok(response.json::<ComparableLogs>()?.logs),
+        // This is the code of an unknown route. An unknown topic has its own.
+        Err(error) if error.code() == Some(404) => {
+            let message = "this broker runs a version before 0.6, which cannot compare replicas";
+            Err(Failure::new(Exit::Unavailable, message)
+                .hint("name an upgraded broker in --server"))
+        }
+        Err(error) => Err(error.into()),
+    }
 }

@@ -118,5 +118,8 @@ async fn remaining_work(log: &str, client: &Client) -> Result<Option<String>, Fa
         let unhealthy = [&health.leaderless, &health.without_quorum, &health.under_replicated];
         unhealthy.into_iter().flatten().any(|name| name.to_string() == log)
     };
-    Ok(is_pending.then(|| health.reasons.join("; ")))
+    Ok(is_pending.then(|| match health.nodes_down.first() {
+        Some(broker) => format!("broker {broker} is down"),
+        None => "its next replica is not replaced yet".to_owned(),
+    }))
 }

@@ -6,6 +6,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use client::{Call, Client};
 use futures::{StreamExt, stream};
+use protocol::TopicName;
 use protocol::api::ComparisonPage;
 use reqwest::Method;
 use serde_json::json;
@@ -28,10 +29,7 @@ pub(super) async fn compare_logs(
     while let Some(result) = pending.next().await {
         match result {
             Ok(result) => results.push(result),
-            Err(failure) if failure.exit != Exit::NotFound => return Err(failure),
-            Err(failure) if is_named => {
-                return Err(failure.hint("to compare a whole topic, use --topic"));
-            }
+            Err(failure) if is_named || failure.exit != Exit::NotFound => return Err(failure),
             Err(_) => {}
         }
         bar.set_message(format!("compared {} of {total} logs", results.len()));
@@ -49,6 +47,9 @@ pub(super) async fn compare_log(log: String, client: &Client) -> Result<LogResul
         let call = Call::new(Method::POST, "/v1/cluster/comparison").json(&body);
         let page: ComparisonPage = match client.call(&call.repeatable().forward_timeout()).await {
             Ok(response) => response.json()?,
+            Err(error) if error.code() == Some(404) && TopicName::new(&result.log).is_ok() => {
+                return Err(Failure::from(error).hint("to compare a whole topic, use --topic"));
+            }
             Err(error @ client::Error::Refused { status: 401 | 403 | 404, .. }) => {
                 return Err(error.into());
             }

@@ -42,6 +42,9 @@ impl Comparisons {
         deadline: Instant,
     ) -> Result<ComparisonPage, Error> {
         let target = self.target(log)?;
+        if from.zip(until).is_some_and(|(from, until)| from > until) {
+            return Err(Error::new(ErrorKind::InvalidRequest, "`from` is beyond `until`"));
+        }
         let page = self.router.route(self, &target, ComparePage { from, until }, deadline).await;
         let page = page.map_err(|error| explain_old_leader(&target, error))?;
         let mut view = ComparisonPage::default();
