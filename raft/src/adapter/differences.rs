@@ -8,7 +8,7 @@
 //! - a difference has at least two sides;
 //! - it ends only when all of its replicas were compared again, or have left the group;
 //! - only an operator condemns a replica, and only while a difference is known;
-//! - without the operator's consent to a loss, no condemned replica is known to have data of its own.
+//! - without consent to a loss, no condemned replica is known to have data of its own.
 
 use crate::Member;
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub struct Side {
     pub records: u64,
     /// Whether the replicas have a gap there, which proves them wrong.
     pub is_incomplete: bool,
-    /// Whether another side is complete and has a majority of the voters.
+    /// Whether another side is more likely to be right.
     pub is_outvoted: bool,
 }
 
@@ -83,6 +83,10 @@ impl Difference {
     /// Returns the replicas of all sides.
     pub fn members(&self) -> impl Iterator<Item = Member> {
         self.sides.iter().flat_map(|side| side.members.iter().copied())
+    }
+
+    fn has_member(&self, member: Member) -> bool {
+        self.members().any(|own| own == member)
     }
 
     /// Returns whether a side may have data that another lacks. Even one with fewer records may.
@@ -147,7 +151,13 @@ impl Differences {
     }
 
     fn add(&mut self, new: &Difference) {
-        if self.found.iter().any(|it| it.subject.covers(&new.subject) && it.has_sides_of(new)) {
+        // A comparison of fewer replicas must not outvote those that a fuller one has confirmed.
+        let is_known = |known: &Difference| {
+            let is_fuller = new.members().all(|it| known.has_member(it))
+                && new.members().count() < known.members().count();
+            known.subject.covers(&new.subject) && (is_fuller || known.has_sides_of(new))
+        };
+        if self.found.iter().any(is_known) {
             return;
         }
         let is_absorbed = self.found.len() >= SEPARATE_MAX
@@ -180,10 +190,21 @@ impl Differences {
     /// replicas that are known to agree with its source are trusted, even against a majority.
     pub fn is_distrusted(&self, member: Member) -> bool {
         if !self.condemned.is_empty() {
-            let is_compared = self.found.iter().all(|it| it.members().any(|known| known == member));
+            let is_compared = self.found.iter().all(|it| it.has_member(member));
             return self.condemned.contains(&member) || !is_compared;
         }
         self.sides().any(|side| side.is_outvoted && side.members.contains(&member))
+    }
+
+    /// Returns whether a replica must not serve these offsets.
+    pub fn forbids_read(&self, member: Member, offsets: &Range<u64>) -> bool {
+        let overlaps = |it: &Difference| match &it.subject {
+            Subject::State => true,
+            Subject::Records(differing) => {
+                differing.start < offsets.end && offsets.start < differing.end
+            }
+        };
+        self.found.iter().any(overlaps) && self.is_distrusted(member)
     }
 
     /// Returns a replica whose version would be lost if only `voters` remained, unless an operator
@@ -269,6 +290,19 @@ mod tests {
             let mut differences = Differences { condemned: members(&[3]), accepts_loss, ..known() };
             differences.record(&Subject::Records(30..40), &[], &[difference(30..40)]);
             assert_eq!(differences.condemned.is_empty(), !accepts_loss);
+        }
+    }
+
+    #[test]
+    fn an_outvoted_replica_serves_only_other_offsets() {
+        for (node, offsets, is_forbidden) in [
+            (3, 0..11, true),
+            (3, 19..99, true),
+            (3, 0..10, false),
+            (3, 20..99, false),
+            (1, 0..99, false),
+        ] {
+            assert_eq!(known().forbids_read(Member::initial(NodeId(node)), &offsets), is_forbidden);
         }
     }
 

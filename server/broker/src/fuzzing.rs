@@ -2,7 +2,7 @@
 
 use super::cluster::{
     AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetDifferences,
-    GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
+    GetDistrusted, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
 };
 use super::comparison::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
@@ -139,4 +139,5 @@ pub const CALLS: &[Row] = &[
     codec::<ComparePage>(),
     codec::<RepairFrom>(),
     codec::<GetDifferences>(),
+    codec::<GetDistrusted>(),
 ];

@@ -5,7 +5,7 @@ use super::BrokerComponents;
 use super::cluster::{
     AwaitReconciliation, Change, GetBlockers, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
 };
-use super::cluster::{CheckTlsFiles, GetCertificates, GetDifferences, ReadProbe};
+use super::cluster::{CheckTlsFiles, GetCertificates, GetDifferences, GetDistrusted, ReadProbe};
 use super::comparison::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
 };
@@ -231,6 +231,7 @@ impl PeerService {
             ComparePage::KIND => raw.serve::<ComparePage>(comparisons).await,
             RepairFrom::KIND => raw.serve::<RepairFrom>(comparisons).await,
             GetDifferences::KIND => raw.serve::<GetDifferences>(cluster).await,
+            GetDistrusted::KIND => raw.serve::<GetDistrusted>(cluster).await,
             GetRevision::KIND => raw.serve::<GetRevision>(replicas).await,
             ChangeSchemas::KIND => raw.serve::<ChangeSchemas>(&components.schemas).await,
             _ => {

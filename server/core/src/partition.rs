@@ -412,8 +412,13 @@ impl Partition {
         Box::pin(self.read_remote(from.get()..below.get(), bytes_max)).await
     }
 
-    /// Fails if this replica lacks any of the offsets that it would read from its log.
+    /// Fails if this replica lacks any of the offsets that it would read from its log, or is known
+    /// to have wrong records there.
     fn check_present(&self, offsets: &Range<u64>) -> Result<(), PartitionReadError> {
+        // Such a replica can win an election, and leads until it has handed over.
+        if self.group.differences().forbids_read(self.group.member(), offsets) {
+            return Err(PartitionReadError::NotLeader { leader: None });
+        }
         let Some(missing) = self.group.missing_records() else { return Ok(()) };
         let first = offsets.start.max(self.local_start()).max(missing.offsets.start.get());
         if first >= offsets.end.min(missing.offsets.end.get()) {

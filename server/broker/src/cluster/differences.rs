@@ -46,7 +46,22 @@ pub(crate) struct DifferenceReport {
     pub(super) move_obstacle: Option<String>,
 }
 
-plain_messages!(GetDifferences, Vec<DifferenceReport>);
+/// Requests the replicas that a broker's own replicas distrust, whether or not they have a leader.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetDistrusted;
+
+pub(super) type Distrusted = BTreeSet<(GroupId, NodeId)>;
+
+impl Call for GetDistrusted {
+    type Reply = Distrusted;
+    const KIND: u8 = 197;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+plain_messages!(GetDifferences, Vec<DifferenceReport>, GetDistrusted, Distrusted);
 
 impl DifferenceReport {
     pub(super) fn view(&self, image: &Image) -> DifferingReplicas {
@@ -134,6 +149,36 @@ impl Cluster {
         self.differing_groups().iter().take(REPORTS_MAX).map(report).collect()
     }
 
+    /// Returns the replicas that any of `brokers` distrusts, or the broker that does not respond.
+    pub(super) async fn gather_distrusted(
+        &self,
+        brokers: &[NodeId],
+        deadline: Instant,
+    ) -> Result<Distrusted, NodeId> {
+        let mut distrusted = self.local_distrusted();
+        for broker in brokers.iter().copied().filter(|broker| *broker != self.router.id()) {
+            match self.router.call_broker(broker, METADATA_GROUP, GetDistrusted, deadline).await {
+                Ok(Ok(reply)) => distrusted.extend(reply),
+                // An older version rejects the call, and stores no differences.
+                Ok(Err(NotServed::Failed(_))) => {}
+                Ok(Err(_)) | Err(_) => return Err(broker),
+            }
+        }
+        Ok(distrusted)
+    }
+
+    fn local_distrusted(&self) -> Distrusted {
+        let mut distrusted = Distrusted::new();
+        for group in self.router.node().groups() {
+            let differences = group.differences();
+            let members = differences.found.iter().flat_map(Difference::members);
+            distrusted.extend(
+                members.filter(|it| differences.is_distrusted(*it)).map(|it| (group.id(), it.node)),
+            );
+        }
+        distrusted
+    }
+
     /// Checks that `source` is intact and stays, and that `condemned` can be replaced.
     pub(crate) async fn check_repair(
         &self,
@@ -197,5 +242,16 @@ impl Serve<GetDifferences> for Cluster {
         _: Instant,
     ) -> Result<Vec<DifferenceReport>, NotServed> {
         Ok(self.local_differences())
+    }
+}
+
+impl Serve<GetDistrusted> for Cluster {
+    async fn serve(
+        &self,
+        _: &Target,
+        _: GetDistrusted,
+        _: Instant,
+    ) -> Result<Distrusted, NotServed> {
+        Ok(self.local_distrusted())
     }
 }

@@ -75,7 +75,9 @@ pub(super) use calls::{AwaitReconciliation, Change, GetReplicaEnds, GetStatus, P
 pub(super) use capacity::open_replicas_max;
 pub use capacity::{connections_max, descriptor_limit};
 pub(super) use certificates::{CheckTlsFiles, GetCertificates};
-pub(super) use differences::{GetDifferences, METADATA_LOG, difference_view, move_obstacle};
+pub(super) use differences::{
+    GetDifferences, GetDistrusted, METADATA_LOG, difference_view, move_obstacle,
+};
 pub(super) use in_sync::GetInSync;
 pub(super) use membership::VOTERS_MAX;
 pub use queue_plans::QUEUE_TOPICS_MAX;

@@ -85,14 +85,22 @@ impl Cluster {
             .flat_map(|placement| &placement.replicas)
             .filter(|node| !is_lost(node));
         let hosts: Vec<NodeId> = hosts.copied().collect::<BTreeSet<_>>().into_iter().collect();
-        let (ends, unresponsive) = self.query_log_ends(&hosts, &groups).await;
-        if let Some(broker) = unresponsive.first() {
+        let (mut ends, unresponsive) = self.query_log_ends(&hosts, &groups).await;
+        let distrusted = self.gather_distrusted(&hosts, Instant::now() + LOG_ENDS_TIMEOUT).await;
+        if let Some(broker) = unresponsive.first().or(distrusted.as_ref().err()) {
             // Its log may be the most complete one, and a recovery without it would discard that
             // log.
             let message = format!(
                 "broker {broker} has replicas to recover but does not respond; start it, or add it to the lost brokers"
             );
             return Err(Error::new(ErrorKind::PolicyViolation, message));
+        }
+        let distrusted = distrusted.unwrap_or_default();
+        for placement in &without_quorum {
+            let Some(replicas) = ends.get_mut(&placement.group) else { continue };
+            replicas.retain(|(node, _)| placement.replicas.contains(node));
+            let is_distrusted = |node| distrusted.contains(&(placement.group, node));
+            exclude_distrusted(&image.name_of(placement.group), replicas, is_distrusted)?;
         }
         Ok(plan(&image, &self.placement_capacity(&image), lost, &without_quorum, &ends))
     }
@@ -205,6 +213,30 @@ fn most_complete<'a>(
     replicas.into_iter().min_by_key(|(_, end)| (Reverse(end.last), end.log_start))
 }
 
+/// Removes the replicas that a comparison has distrusted, unless no other survives. Fails if one of
+/// them has the newest entries, because either choice would then discard records.
+fn exclude_distrusted(
+    name: &str,
+    replicas: &mut Vec<(NodeId, ReplicaEnd)>,
+    is_distrusted: impl Fn(NodeId) -> bool,
+) -> Result<(), Error> {
+    let Some((newest, newest_end)) = most_complete(replicas.iter()) else { return Ok(()) };
+    let trusted = most_complete(replicas.iter().filter(|(node, _)| !is_distrusted(*node)));
+    let Some((trusted, trusted_end)) = trusted else {
+        tracing::warn!("{name} survives only on broker {newest}, whose replica is known to differ");
+        return Ok(());
+    };
+    if trusted_end.last < newest_end.last {
+        let message = format!(
+            "{name}: broker {newest} has newer entries than broker {trusted}, but its replica is \
+             known to differ; stop one of them, keep its disk, and add it to the lost brokers"
+        );
+        return Err(Error::new(ErrorKind::PolicyViolation, message));
+    }
+    replicas.retain(|(node, _)| !is_distrusted(*node));
+    Ok(())
+}
+
 fn plan(
     image: &Image,
     capacity: &PlacementCapacity,
@@ -303,5 +335,25 @@ mod tests {
         assert!(image.takes_over(GroupId::new(1), NodeId(5)));
         assert_eq!(Image::decode(&image.encode()).unwrap(), image);
         assert!(image.check_not_removed(NodeId(1)).is_err());
+    }
+
+    #[test]
+    fn a_replica_that_differs_survives_only_if_no_other_does() {
+        // The numbers are the last entries of brokers 1 and 2. Broker 1 is distrusted.
+        for (indices, survivor) in
+            [(&[7, 7][..], Some(2)), (&[6, 7], Some(2)), (&[7], Some(1)), (&[8, 7], None)]
+        {
+            let end = |index: &u64| ReplicaEnd {
+                group: GroupId::new(1),
+                last: (1, *index),
+                log_start: 0,
+                high_watermark: 0,
+                end: 0,
+            };
+            let mut replicas: Vec<_> = (1..).map(NodeId).zip(indices.iter().map(end)).collect();
+            let result = exclude_distrusted("t-0", &mut replicas, |node| node == NodeId(1));
+            let chosen = result.ok().and(most_complete(&replicas)).map(|(node, _)| node.0);
+            assert_eq!(chosen, survivor, "{indices:?}");
+        }
     }
 }

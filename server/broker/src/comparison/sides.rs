@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 /// A replica and its digest, or `None` if it has a gap.
 pub(super) type Reply = (Member, Option<Digest>);
 
-/// Returns the difference between the replies, if they have one. Voters without a reply count
-/// against a majority.
+/// Returns the difference between the replies, if they have one. A complete majority of all
+/// voters outvotes the others. Without one, the side with the most records does.
 pub(super) fn difference(
     subject: Subject,
     replies: &[Reply],
@@ -26,7 +26,11 @@ pub(super) fn difference(
     }
     groups.sort_by_key(|(_, members)| members.first().copied());
     let majority = groups.iter().find(|(_, members)| is_majority(members, voters));
-    let winner = majority.and_then(|(digest, _)| *digest);
+    let winner = majority.and_then(|(digest, _)| *digest).or_else(|| {
+        let digests = groups.iter().filter_map(|(digest, _)| *digest);
+        let fullest = digests.clone().max_by_key(|it| it.records)?;
+        (digests.filter(|it| it.records == fullest.records).count() == 1).then_some(fullest)
+    });
     let side = |(digest, members): (Option<Digest>, _)| Side {
         members,
         records: digest.map_or(0, |digest| digest.records),
@@ -49,23 +53,30 @@ mod tests {
     use raft::NodeId;
 
     #[test]
-    fn only_a_complete_majority_of_the_voters_outvotes() {
+    fn a_complete_majority_or_else_the_fullest_side_outvotes() {
         let member = |node| Member::initial(NodeId(node));
-        // A letter is the digest of one node, and `-` is a gap.
+        // A letter is the digest of one node, and `-` is a gap. A capital has more records.
         for (digests, voters, sides, outvoted) in [
             ("aaa", 3, 0, &[][..]),
             ("---", 3, 0, &[]),
             ("aab", 3, 2, &[3]),
             ("-aa", 3, 2, &[1]),
-            ("--a", 3, 2, &[]),
+            ("--a", 3, 2, &[1, 2]),
+            ("aaB", 3, 2, &[3]),
+            ("aB", 3, 2, &[1]),
             ("ab", 3, 2, &[]),
             ("abc", 3, 3, &[]),
             ("aab", 5, 2, &[]),
             ("abaca", 5, 3, &[2, 4]),
             ("aabbb", 3, 2, &[3, 4, 5]),
         ] {
-            let digest =
-                |it: u8| (it != b'-').then(|| Digest { hash: it.into(), ..Digest::default() });
+            let digest = |it: u8| {
+                (it != b'-').then(|| Digest {
+                    hash: it.into(),
+                    records: it.is_ascii_uppercase().into(),
+                    bytes: 0,
+                })
+            };
             let replies: Vec<Reply> = (1..).map(member).zip(digests.bytes().map(digest)).collect();
             let found = difference(Subject::State, &replies, &(1..=voters).map(member).collect());
             let found = found.map(|it| it.sides).unwrap_or_default();

@@ -59,9 +59,16 @@ async fn a_wrong_replica_is_found_and_kept_until_it_is_repaired(engine: &'static
     .await;
     run(&cluster, "partition move t-0 --to 3,1,2 --wait").await;
 
-    for node in 0..3 {
-        cluster.kill(node);
-    }
+    // Node 2 misses this entry, so only the wrong replica can succeed node 1.
+    cluster.kill(1);
+    run(&cluster, "topic trim t -p 0 --before 1").await;
+    cluster.kill(0);
+    cluster.start_node(1);
+    let records = cluster.read_all(2, "t", 0).await;
+    assert!(records.iter().map(|(offset, _)| *offset).eq(1..RECORDS));
+
+    cluster.kill(1);
+    cluster.kill(2);
     cluster.start_node(0);
     cluster.start_node(1);
     await_difference(&cluster, "t").await;
@@ -70,11 +77,11 @@ async fn a_wrong_replica_is_found_and_kept_until_it_is_repaired(engine: &'static
     expect(&cluster, "t-0 --repair-from 1 --yes", 7, "no other broker can take its replica").await;
     cluster.start_node(2);
     expect(&cluster, "t-0 --repair-from 3", 7, "--yes discards that data").await;
-    expect(&cluster, "t-0 --repair-from 9", 7, "it has no replica").await;
-    expect(&cluster, "t-0 --repair-from 1", 0, "the replicas agree: 1 log, 100 records").await;
+    expect(&cluster, "t-0 --repair-from 9", 3, "there is no broker 9").await;
+    expect(&cluster, "t-0 --repair-from 1", 0, "the replicas agree: 1 log, 99 records").await;
     cluster.wait_until_healthy().await;
     run(&cluster, "partition move t-0 --to 3,1,2").await;
-    assert!(offsets_under_leader(&cluster, "t", true).await.into_iter().eq(0..RECORDS));
+    assert!(offsets_under_leader(&cluster, "t", true).await.into_iter().eq(1..RECORDS));
 }
 
 async fn a_wrong_majority_and_a_wrong_state_are_repaired(engine: &'static str) {
