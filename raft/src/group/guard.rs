@@ -12,7 +12,8 @@
 //! | payloads | record batches have a valid checksum; trims are eight bytes long |
 //!
 //! A message with a term older than the local one passes: openraft rejects it, and the sender
-//! learns the newer term.
+//! learns the newer term. One from a non-member is rejected before these checks, and keeps the
+//! connection open.
 
 use super::state::Inner;
 use crate::adapter::codec::SnapshotMarker;
@@ -36,21 +37,10 @@ const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The payload size of a trim entry.
 const TRIM_BYTES: usize = 8;
 
-/// The membership status of a message's sender.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum SenderMembership {
-    /// A member of the group.
-    Member,
-    /// A former member, which may not know yet that it was removed.
-    Removed,
-    /// A node that was never a member.
-    NonMember,
-}
-
 /// The replica state against which an incoming message is validated.
 pub(crate) struct MessageValidator {
     from: NodeId,
-    sender: SenderMembership,
+    is_member: bool,
     vote: Vote,
     committed: Option<LogId>,
 }
@@ -71,34 +61,21 @@ impl MessageValidator {
         // A new replica knows no members before its first entry, and an old one may have missed a
         // membership change while it was out of contact. A replica in contact with its group knows
         // the current members.
-        let sender = if is_listed {
-            SenderMembership::Member
-        } else if !may_replicate() {
-            SenderMembership::NonMember
-        } else if is_new || !is_in_contact(group) {
-            SenderMembership::Member
-        } else {
-            SenderMembership::Removed
-        };
-        Self { from, sender, vote, committed }
+        let is_member = is_listed || (may_replicate() && (is_new || !is_in_contact(group)));
+        Self { from, is_member, vote, committed }
     }
 
     pub(crate) fn local_vote(&self) -> Vote {
         self.vote
     }
 
-    /// Rejects a sender that is neither a current nor a former member.
-    pub(crate) fn check_known(&self) -> Result<(), ProtocolViolation> {
-        if self.sender == SenderMembership::NonMember {
-            return violation(format!("node {} is not a member of the group", self.from));
+    /// Returns whether the sender is neither a member nor the current leader. That is no violation:
+    /// it may have missed its removal, or this node may have missed its addition.
+    pub(crate) fn is_from_non_member(&self, vote: &Vote) -> bool {
+        if planted!(StrangerHeard) {
+            return false;
         }
-        Ok(())
-    }
-
-    /// Returns whether the sender was removed from the group without knowing it. Its message is
-    /// rejected, and it learns of its removal from the metadata.
-    pub(crate) fn is_from_removed(&self, vote: &Vote) -> bool {
-        self.sender == SenderMembership::Removed && !self.is_current_leader(vote)
+        !self.is_member && !self.is_current_leader(vote)
     }
 
     /// Returns whether `vote` belongs to the leader that this replica follows. A removed leader
@@ -109,10 +86,7 @@ impl MessageValidator {
 
     /// Checks that the sender is a member of the group or its current leader.
     fn check_sender(&self, vote: &Vote) -> Result<(), ProtocolViolation> {
-        if planted!(StrangerHeard) {
-            return Ok(());
-        }
-        if self.sender != SenderMembership::Member && !self.is_current_leader(vote) {
+        if self.is_from_non_member(vote) {
             return violation(format!("node {} is not a member of the group", self.from));
         }
         Ok(())

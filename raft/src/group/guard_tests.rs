@@ -17,7 +17,7 @@ fn id(term: u64, index: u64) -> LogId {
 fn validator() -> MessageValidator {
     MessageValidator {
         from: NodeId(2),
-        sender: SenderMembership::Member,
+        is_member: true,
         vote: Vote::new_committed(5, 2),
         committed: Some(id(4, 10)),
     }
@@ -34,7 +34,7 @@ fn vote_must_match_its_sender_and_sender_must_be_a_member() {
         rejection(validator().check_vote(&Vote::new(6, 3))),
         "node 2 sent a message on behalf of node 3"
     );
-    let non_member = MessageValidator { sender: SenderMembership::NonMember, ..validator() };
+    let non_member = MessageValidator { is_member: false, ..validator() };
     assert_eq!(
         rejection(non_member.check_vote(&Vote::new(6, 2))),
         "node 2 is not a member of the group"
@@ -42,11 +42,10 @@ fn vote_must_match_its_sender_and_sender_must_be_a_member() {
     // The sender was removed while it was leader, and this replica has not committed the removal
     // yet.
     assert_eq!(non_member.check_vote(&Vote::new_committed(5, 2)), Ok(()));
-    assert!(!non_member.is_from_removed(&Vote::new(6, 2)));
-    let removed = MessageValidator { sender: SenderMembership::Removed, ..non_member };
-    assert!(removed.is_from_removed(&Vote::new(6, 2)));
+    assert!(!validator().is_from_non_member(&Vote::new(6, 2)));
+    assert!(non_member.is_from_non_member(&Vote::new(6, 2)));
     assert!(
-        !removed.is_from_removed(&Vote::new_committed(5, 2)),
+        !non_member.is_from_non_member(&Vote::new_committed(5, 2)),
         "a removed leader keeps leading until its removal is committed"
     );
 }

@@ -49,26 +49,26 @@ pub(crate) async fn serve(
     }
     let validator = MessageValidator::new(group, from, may_replicate);
     if incarnation != group.member.incarnation {
-        with_group_name(group, validator.check_known())?;
         return Ok(reject(format!(
             "the request is for replica {incarnation}, but the local replica is {}",
             group.member
         )));
     }
-    let reject_removed = || Ok(reject(format!("node {from} is no longer a member of the group")));
+    let reject_non_member =
+        || Ok(reject(format!("node {from} is not a known member of the group")));
     let response = match kind {
         RpcKind::Append => {
             let request = check_decoded(group, codec::decode_append(body))?;
-            if validator.is_from_removed(&request.vote) {
-                return reject_removed();
+            if validator.is_from_non_member(&request.vote) {
+                return reject_non_member();
             }
             with_group_name(group, validator.check_append(&request))?;
             append(group, request).await
         }
         RpcKind::Vote | RpcKind::PreVote => {
             let message: VoteMessage = decode_body(group, &body)?;
-            if validator.is_from_removed(&message.vote) {
-                return reject_removed();
+            if validator.is_from_non_member(&message.vote) {
+                return reject_non_member();
             }
             with_group_name(group, validator.check_vote(&message.vote))?;
             let request = message.into_request(validator.local_vote());
@@ -85,8 +85,8 @@ pub(crate) async fn serve(
         }
         RpcKind::TransferLeader => {
             let message: TransferMessage = decode_body(group, &body)?;
-            if validator.is_from_removed(&message.from) {
-                return reject_removed();
+            if validator.is_from_non_member(&message.from) {
+                return reject_non_member();
             }
             with_group_name(group, validator.check_vote(&message.from))?;
             if message.to == group.member.raft_id() {
@@ -99,8 +99,8 @@ pub(crate) async fn serve(
         }
         RpcKind::Marker => {
             let marker: codec::SnapshotMarker = decode_body(group, &body)?;
-            if validator.is_from_removed(&marker.vote) {
-                return reject_removed();
+            if validator.is_from_non_member(&marker.vote) {
+                return reject_non_member();
             }
             with_group_name(group, validator.check_marker(&marker))?;
             let vote = marker.vote;
@@ -113,8 +113,8 @@ pub(crate) async fn serve(
         }
         RpcKind::Release => {
             let release: codec::Release = decode_body(group, &body)?;
-            if validator.is_from_removed(&release.vote) {
-                return reject_removed();
+            if validator.is_from_non_member(&release.vote) {
+                return reject_non_member();
             }
             with_group_name(group, validator.check_vote(&release.vote))?;
             // The message deletes records, so it counts only where it is needed.

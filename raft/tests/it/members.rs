@@ -122,7 +122,7 @@ async fn a_late_transfer_from_a_removed_leader_keeps_the_connection_open() {
     let transfer = Probe::body(&(((1_u64, Some(2_u64)), true), 3_u64, None::<(u64, u64)>));
     let request = [&0_u32.to_le_bytes()[..], &transfer].concat();
     let response = probe.call(TRANSFER, cluster.group(NodeId(3), 1).id(), request.into()).await;
-    assert!(String::from_utf8_lossy(&response.unwrap()).contains("node 2 is no longer a member"));
+    assert!(String::from_utf8_lossy(&response.unwrap()).contains("node 2 is not a known member"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
