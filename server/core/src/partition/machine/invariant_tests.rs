@@ -171,7 +171,7 @@ fn at_most_16_compactions_wait_for_their_tombstones_to_expire() {
 #[test]
 fn a_replica_opens_more_transactions_than_it_would_admit_as_the_leader() {
     let mut replica = Replica::new(PartitionTransactions::default());
-    let count = crate::partition::OPEN_TRANSACTIONS_MAX + 1;
+    let count = OPEN_TRANSACTIONS_MAX + 1;
     for producer_id in (0..).take(count) {
         replica.open(producer_id);
     }
