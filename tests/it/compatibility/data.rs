@@ -62,7 +62,7 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
     assert_contains(&contents::read_contents(&deployment).await, expected, "contents");
     let level = deployment.get("/v1/cluster").await["feature_level"].take();
     assert_eq!(level, feature_level, "it can be rolled back");
-    assert_eq!(deployment.run_json("cluster compare").await["differing"], 0);
+    assert_eq!(deployment.compare(&[]).await["differing"], 0);
     for request in idempotent_requests(&deployment, client_state) {
         deployment.send(request).await;
     }

@@ -225,6 +225,20 @@ impl Deployment {
         output_of(command).await
     }
 
+    /// Runs `cluster compare` until it has reached every replica, and returns its report. On a busy
+    /// machine, a replica can be behind.
+    pub async fn compare(&self, args: &[&str]) -> Value {
+        eventually("every replica is compared", async || {
+            let output = self.run(&[&["cluster", "compare"], args].concat()).await;
+            let report: Value = serde_json::from_slice(&output.stdout).ok()?;
+            let is_complete = |log: &Value| log["error"].is_null() && log["unchecked"][0].is_null();
+            report["logs"].as_array()?.iter().all(is_complete).then_some(())?;
+            assert_eq!(output.status.code(), Some(if report["differing"] == 0 { 0 } else { 7 }));
+            Some(report)
+        })
+        .await
+    }
+
     /// Runs a command that must succeed, and returns the first JSON value that it prints.
     pub async fn run_json(&self, line: &str) -> Value {
         let output = self.run(&line.split(' ').collect::<Vec<_>>()).await;

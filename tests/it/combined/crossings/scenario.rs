@@ -31,8 +31,8 @@ const VALUE_BYTES: usize = 10_000;
 /// The number of large records in a batch, which is larger than a segment.
 const BATCH_RECORDS: u64 = 10;
 /// The number of segments with one small record. A repack must free twice the live bytes, and the
-/// header of a segment counts as 4 KiB.
-const FILLERS: u64 = 600;
+/// header of a segment counts as 4 KiB. A tenth are spare, because `segment.ms` may apply late.
+const FILLERS: u64 = 660;
 /// An offset inside a batch.
 const TRIM_OFFSET: u64 = 35;
 const QUEUE: &str = "/v1/queues/crossing";

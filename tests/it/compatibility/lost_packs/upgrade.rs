@@ -49,15 +49,16 @@ async fn health_names_each_loss_until_the_manual_is_followed(engine: &'static st
         .await;
 
         deployment.run_json(&format!("partition move {topic}-0 --to 1,2,3 --wait")).await;
-        let compared = deployment.run(&["cluster", "compare", "--topic", topic]).await;
-        assert_eq!(compared.status.code(), Some(7), "{compared:?}");
-        let report: Value = serde_json::from_slice(&compared.stdout).unwrap();
+        let report = deployment.compare(&["--topic", topic]).await;
         let intact = json!({ "brokers": [1, 2], "records": loss.keys.len() });
         let sides = json!([intact, { "brokers": [3], "records": 0 }]);
         let difference = json!({ "first_offset": 0, "last_offset": last, "sides": sides });
         assert_eq!(report["logs"][0]["differences"], json!([difference]));
         // The new replica starts from a snapshot of the same idle log that caused the loss.
-        deployment.run_json(&format!("cluster compare {topic}-0 --repair-from 1")).await;
+        assert_eq!(
+            deployment.compare(&["--topic", topic, "--repair-from", "1"]).await["differing"],
+            0
+        );
         deployment.run_json(&format!("partition move {topic}-0 --to 3,1,2 --wait")).await;
     }
     let compared = deployment.run(&["cluster", "compare", "--topic", SPREAD]).await;
