@@ -87,7 +87,9 @@ async fn a_planted_loss_of_packs_does_not_spread() {
 /// A consumer or a new replica that has just read a value needs time to reach its tombstone.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tombstone_outlasts_the_value_on_the_slowest_replica() {
-    const RETENTION: Duration = Duration::from_secs(1);
+    const RETENTION: Duration = Duration::from_secs(3);
+    /// The nodes use the median of each other's clocks, which lags by the time of a call.
+    const CLOCK_LAG_MAX: Duration = Duration::from_secs(2);
     let mut cluster = Cluster::prepare(Options::three("segment").with_flag("--scrub-every-ms", 0));
     for (node, check_ms) in ["100", "100", "15000"].into_iter().enumerate() {
         let mut command = cluster.command(node);
@@ -122,5 +124,8 @@ async fn a_tombstone_outlasts_the_value_on_the_slowest_replica() {
         values_on(0).await?.is_empty().then_some(())
     })
     .await;
-    assert!(value_seen_at.elapsed() >= RETENTION, "the tombstone has expired too early");
+    assert!(
+        value_seen_at.elapsed() + CLOCK_LAG_MAX >= RETENTION,
+        "the tombstone has expired too early"
+    );
 }
