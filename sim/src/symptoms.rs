@@ -72,7 +72,7 @@ const TABLE: &[(&str, &[Symptoms])] = &[
     ("commit-in-memory", &[&["nonlinear-commit", "commit-back"], DIVERGED]),
     ("two-owners", &[&["two-owners"]]),
     ("answers-overtake", &[&["int-nonmonotonic-send"], MISPLACED]),
-    ("move-unready move-drops-source", &[LOST, STUCK]),
+    ("move-unready move-drops-source", &[LOST, STUCK, &["cannot be compared"]]),
     ("member-id-reused", &[&["a deleted member has reappeared"]]),
     ("removed-returns", &[&["was removed but keeps running"]]),
     ("quorum-loss-untold", &[&["has no quorum but reports that it is ready"]]),
