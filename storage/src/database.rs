@@ -24,8 +24,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The maximum size of a row's value. A full leaf of sixteen such rows stays far below sled's blob
 /// threshold.
 pub(crate) const ROW_BYTES_MAX: usize = 4096;
-/// The capacity of sled's page cache.
-const CACHE_BYTES: u64 = 64 << 20;
 /// The space preallocated beyond the end of the data file: two of sled's segments.
 const PREALLOCATE_BYTES: u64 = 1 << 20;
 /// The name sled gives its data file.
@@ -38,6 +36,8 @@ type AfterFlush = Box<dyn Fn() + Send + Sync>;
 pub(crate) struct Database {
     dir: PathBuf,
     sled: sled::Db,
+    /// The capacity of sled's page cache.
+    cache_bytes: u64,
     file: DataFile,
     /// The length of the data file at the last preallocation.
     preallocated_at_len: AtomicU64,
@@ -95,7 +95,8 @@ impl Database {
     /// # Errors
     /// Errors include the directory. A panic in sled caused by a corrupt file is also returned as
     /// an error.
-    pub(crate) fn open(dir: &Path) -> io::Result<Self> {
+    pub(crate) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Self> {
+        let cache_bytes = u64::try_from(cache_bytes).unwrap_or(u64::MAX);
         let with_path =
             |error: io::Error| fault::with_message(&error, format!("{}: {error}", dir.display()));
         std::fs::create_dir_all(dir).map_err(with_path)?;
@@ -110,7 +111,7 @@ impl Database {
             .map_err(with_path)?;
         let config = sled::Config::new()
             .path(dir)
-            .cache_capacity(CACHE_BYTES)
+            .cache_capacity(cache_bytes)
             .flush_every_ms(None)
             .print_profile_on_drop(false);
         let sled = catch_unwind(AssertUnwindSafe(|| config.open()))
@@ -121,6 +122,7 @@ impl Database {
         let database = Self {
             dir: dir.to_path_buf(),
             sled,
+            cache_bytes,
             file,
             preallocated_at_len: AtomicU64::new(0),
             flushes: Mutex::default(),
@@ -212,7 +214,11 @@ impl Database {
     /// Estimates the memory used by the page cache as the file size, capped at the cache capacity.
     /// sled does not report its actual usage.
     pub(crate) fn memory(&self, name: &'static str) -> MemoryPart {
-        MemoryPart { name, bytes: self.file_bytes().min(CACHE_BYTES), limit: Some(CACHE_BYTES) }
+        MemoryPart {
+            name,
+            bytes: self.file_bytes().min(self.cache_bytes),
+            limit: Some(self.cache_bytes),
+        }
     }
 
     /// Registers `hook` to run after every durable flush. Tests use it to snapshot the state that a

@@ -27,5 +27,11 @@ fn value<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> io::Result<Vec<u8>> {
 
 /// Opens a segment engine that does all its work on the calling thread.
 pub fn engine(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> io::Result<SegmentEngine> {
-    SegmentEngine::open_with(disk, dir, segment_bytes, HelperThreadMode::None)
+    SegmentEngine::open_with(
+        disk,
+        dir,
+        segment_bytes,
+        HelperThreadMode::None,
+        crate::StoreMemory::MAX,
+    )
 }

@@ -45,6 +45,8 @@ mod store;
 pub use clock::Clock;
 pub use counters::Counters;
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
+#[doc(hidden)]
+pub use engine::batches::{BATCH_OVERHEAD_BYTES, ReadPlan};
 pub use entry::{Entry, EntryKind, Header, Marker, StoredEntry};
 pub use fault::Fault;
 pub use flush::FlushPolicy;
@@ -53,6 +55,8 @@ pub use log::{CompletionCallback, Log, LogState, SealedEnd};
 #[doc(hidden)]
 pub use log::{Note, surplus_checkpoints};
 pub use memory::MemoryPart;
+#[doc(hidden)]
+pub use memory::StoreMemory;
 pub use planted::{self as sabotage, planted};
 pub use protocol::batch;
 pub use roll::Roll;

@@ -25,6 +25,26 @@ impl MemoryPart {
     }
 }
 
+/// The limits of a store's caches and queues other than the tail cache, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoreMemory {
+    /// The page cache of each sled database.
+    pub database_cache: usize,
+    /// The indexes of the open sealed segments.
+    pub sealed_indexes: usize,
+    /// The payload that may wait for the disk. Beyond it, appends block. This is backpressure of
+    /// last resort: higher layers should reject writes earlier, based on
+    /// [`crate::Counters::queue_bytes`].
+    pub write_queue: usize,
+}
+
+impl StoreMemory {
+    /// The limits with ample memory. The queue holds about one second of writes on a fast disk.
+    pub const MAX: Self =
+        Self { database_cache: 64 << 20, sealed_indexes: 128 << 20, write_queue: 256 << 20 };
+}
+
 fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }

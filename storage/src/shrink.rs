@@ -7,6 +7,7 @@
 
 use crate::disk::platform::sync_all;
 use crate::log::{checkpoint_keys, checkpoint_sizes, surplus_checkpoints};
+use crate::memory::StoreMemory;
 use crate::state::group_key;
 use crate::{GroupId, Marker, State, Table, codec};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -28,10 +29,10 @@ const KEYS_END: [u8; 32] = [u8::MAX; 32];
 
 /// Opens the state store in `dir`. Rewrites it first if it is mostly empty and the copy fits into
 /// `free_bytes`.
-pub(crate) fn open_shrunk(dir: &Path, free_bytes: u64) -> io::Result<State> {
+pub(crate) fn open_shrunk(dir: &Path, free_bytes: u64, memory: StoreMemory) -> io::Result<State> {
     let copy = dir.with_extension("new");
     remove_copy(&copy)?;
-    let state = State::open(dir)?;
+    let state = State::open_within(dir, memory)?;
     let before = state.file_bytes();
     // An exchange would replace a link instead of the directory that it leads to.
     if before < FILE_BYTES_MIN || dir.is_symlink() {
@@ -42,14 +43,14 @@ pub(crate) fn open_shrunk(dir: &Path, free_bytes: u64) -> io::Result<State> {
         return Ok(state);
     }
 
-    let copied = write_copy(&state, &live, &copy);
+    let copied = write_copy(&state, &live, &copy, memory);
     drop(state);
     let exchanged = copied.and_then(|()| {
         fs::set_permissions(&copy, fs::metadata(dir)?.permissions())?;
         Ok(renameat_with(CWD, &copy, CWD, dir, RenameFlags::EXCHANGE)?)
     });
     remove_copy(&copy)?;
-    let state = State::open(dir)?;
+    let state = State::open_within(dir, memory)?;
     match exchanged {
         Ok(()) => tracing::info!(before, after = state.file_bytes(), "rewrote the state store"),
         Err(error) => tracing::warn!(%error, "cannot shrink the state store; it is unchanged"),
@@ -115,8 +116,8 @@ fn is_smaller(state: &State, keys: &Keys, bytes_max: u64) -> io::Result<bool> {
     Ok(true)
 }
 
-fn write_copy(state: &State, keys: &Keys, dir: &Path) -> io::Result<()> {
-    let copy = State::open(dir)?;
+fn write_copy(state: &State, keys: &Keys, dir: &Path, memory: StoreMemory) -> io::Result<()> {
+    let copy = State::open_within(dir, memory)?;
     for (table, range) in keys {
         state.visit(*table, &range.start[..]..&range.end[..], |key, value| {
             copy.put(*table, key, value).map(ControlFlow::Continue)

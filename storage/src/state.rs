@@ -7,7 +7,7 @@
 //! are passed to sled.
 
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
-use crate::{GroupId, MemoryPart};
+use crate::{GroupId, MemoryPart, StoreMemory};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
@@ -84,7 +84,11 @@ impl State {
 
     /// Opens or creates the state under `dir`.
     pub fn open(dir: &Path) -> io::Result<Self> {
-        let database = Database::open(dir)?;
+        Self::open_within(dir, StoreMemory::MAX)
+    }
+
+    pub(crate) fn open_within(dir: &Path, memory: StoreMemory) -> io::Result<Self> {
+        let database = Database::open(dir, memory.database_cache)?;
         let inner = Inner {
             votes: database.tree("votes")?,
             committed: database.tree("committed")?,

@@ -10,6 +10,7 @@ use crate::engine::{Engine, OnCorruption};
 use crate::log::{
     LogCore, OpKind, RunPending, SharedLogResources, interrupted_removals, remove_group,
 };
+use crate::memory::StoreMemory;
 use crate::shrink::open_shrunk;
 use crate::space::{DiskSpaceMonitor, ReservedDisk};
 use crate::{
@@ -111,15 +112,29 @@ impl Store {
     pub fn open(options: StoreOptions) -> io::Result<Self> {
         let space = SpaceOptions { reserve: Some(0), ..SpaceOptions::default() };
         // Tools use this function, and a rewrite would leave files that their user owns.
-        Self::start(open_shared(options, space, HelperThreadMode::Threads, |dir, _| {
-            State::open(dir)
-        })?)
+        Self::start(open_shared(
+            options,
+            space,
+            StoreMemory::MAX,
+            HelperThreadMode::Threads,
+            |dir, _, _| State::open(dir),
+        )?)
     }
 
     /// Opens the store with the given free space thresholds and reserve, locks its directory and
     /// starts its commit thread. A state store that is mostly empty is rewritten first.
     pub fn open_with(options: StoreOptions, space: SpaceOptions) -> io::Result<Self> {
-        Self::start(open_shared(options, space, HelperThreadMode::Threads, open_shrunk)?)
+        Self::open_within(options, space, StoreMemory::MAX)
+    }
+
+    /// Opens the store as [`Store::open_with`] does, with the given memory limits.
+    #[doc(hidden)]
+    pub fn open_within(
+        options: StoreOptions,
+        space: SpaceOptions,
+        memory: StoreMemory,
+    ) -> io::Result<Self> {
+        Self::start(open_shared(options, space, memory, HelperThreadMode::Threads, open_shrunk)?)
     }
 
     fn start(shared: Arc<SharedLogResources<LogCore>>) -> io::Result<Self> {
@@ -137,7 +152,9 @@ impl Store {
         on_work: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Self, CommitCycles)> {
         let shared =
-            open_shared(options, space, HelperThreadMode::None, |dir, _| State::open(dir))?;
+            open_shared(options, space, StoreMemory::MAX, HelperThreadMode::None, |dir, _, _| {
+                State::open(dir)
+            })?;
         let manual = Arc::new(ManualCommitDriver::new(&shared, clock));
         shared.queue.set_notifier(Box::new(on_work));
         shared.manual_driver.get_or_init(|| Arc::<ManualCommitDriver>::downgrade(&manual));
@@ -308,15 +325,16 @@ impl Drop for Inner {
 fn open_shared(
     options: StoreOptions,
     space: SpaceOptions,
+    memory: StoreMemory,
     helpers: HelperThreadMode,
-    open_state: fn(&Path, u64) -> io::Result<State>,
+    open_state: fn(&Path, u64, StoreMemory) -> io::Result<State>,
 ) -> io::Result<Arc<SharedLogResources<LogCore>>> {
     let directory = Directory::lock(&options.dir)?;
     let space = DiskSpaceMonitor::open(Arc::clone(&options.disk), &options.dir, space)?;
     if space.current().state == DiskState::Full {
         discard_leftovers(&*options.disk, &options.dir)?;
     }
-    let state = open_state(&directory.state_path(), space.current().free)?;
+    let state = open_state(&directory.state_path(), space.current().free, memory)?;
     check_engine_kind(&state, &options)?;
     let space = Arc::new(space);
     let engine: Arc<dyn Engine> = match options.engine {
@@ -328,9 +346,10 @@ fn open_shared(
                 &options.dir,
                 segment_bytes,
                 helpers,
+                memory,
             )?)
         }
-        EngineKind::Sled => Arc::new(SledEngine::open(&directory.entries_path())?),
+        EngineKind::Sled => Arc::new(SledEngine::open_within(&directory.entries_path(), memory)?),
     };
     for group in interrupted_removals(&state)? {
         remove_group(engine.as_ref(), &state, group)?;
@@ -343,6 +362,7 @@ fn open_shared(
         space,
         options.segment_bytes,
         options.tail_cache_bytes,
+        memory.write_queue,
     )))
 }
 

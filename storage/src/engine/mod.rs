@@ -7,14 +7,20 @@
 //! time.
 
 use crate::{GroupId, Header, Index, MemoryPart, Offset, StoredEntry};
+use batches::{BatchRead, ReadPlan, Span, Verdict};
 use bytes::Bytes;
 use std::io;
+use std::ops::Range;
 
 #[doc(hidden)]
 pub use crate::compat::engine::*;
 
+pub(crate) mod batches;
 pub mod segment;
 pub mod sled;
+
+/// The number of headers that an engine without an index reads at a time for a plan.
+const PLANNED_HEADERS: usize = 32;
 
 /// The identifier of a segment: its group and the index of its first entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -156,6 +162,79 @@ pub trait Engine: Send + Sync + 'static {
         from: Index,
         count_max: usize,
     ) -> io::Result<Vec<StoredEntry>>;
+
+    /// Returns the first of a segment's `entries` that ends after `offset`, or the end of the
+    /// range.
+    #[doc(hidden)]
+    fn find(&self, segment: SegmentId, entries: Range<Index>, offset: Offset) -> io::Result<Index> {
+        let Range { start: mut low, end: mut high } = entries;
+        while low < high {
+            let middle = Index::new(u64::midpoint(low.get(), high.get()));
+            let entry = self.headers(segment, middle, 1)?.pop().ok_or_else(|| {
+                io::Error::new(io::ErrorKind::InvalidData, format!("no entry {middle}"))
+            })?;
+            if entry.header.next_offset() <= offset {
+                low = middle.next();
+            } else {
+                high = middle;
+            }
+        }
+        Ok(low)
+    }
+
+    /// Extends a plan by a segment's `entries`, without reading their payloads.
+    #[doc(hidden)]
+    fn plan(
+        &self,
+        segment: SegmentId,
+        entries: Range<Index>,
+        plan: &mut ReadPlan,
+    ) -> io::Result<()> {
+        let mut index = self.find(segment, entries.clone(), plan.next)?;
+        while index < entries.end && !plan.is_done() {
+            let headers = self.headers(segment, index, PLANNED_HEADERS)?;
+            let Some(last) = headers.last() else { break };
+            index = last.header.position.index.next();
+            for entry in &headers {
+                plan.add(Span::of(&entry.header));
+            }
+        }
+        Ok(())
+    }
+
+    /// Extends a plan as [`Engine::plan`] does if that needs no I/O, and otherwise leaves it
+    /// unchanged.
+    #[doc(hidden)]
+    fn plan_from_memory(&self, _segment: SegmentId, _plan: &mut ReadPlan) {}
+
+    /// Passes a segment's `entries` to a read until it is done. Verifies each payload that the read
+    /// takes.
+    #[doc(hidden)]
+    fn read_batches(
+        &self,
+        segment: SegmentId,
+        entries: Range<Index>,
+        read: &mut BatchRead,
+    ) -> io::Result<()> {
+        let mut index = self.find(segment, entries.clone(), read.next)?;
+        while index < entries.end && !read.is_done() {
+            let Some(next) = self.headers(segment, index, 1)?.pop() else { break };
+            match read.verdict(&next.header) {
+                Verdict::Stop => read.stop(),
+                Verdict::Skip => index = index.next(),
+                Verdict::Take => {
+                    let mut found = self.read(segment, index, read.room)?;
+                    found.retain(|entry| entry.header.position.index < entries.end);
+                    let Some(last) = found.last() else { break };
+                    index = last.header.position.index.next();
+                    for entry in found {
+                        read.offer(entry);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
 
     /// Returns the disk space allocated to the group, as `du` reports it, not the apparent size.
     fn disk_bytes(&self, group: GroupId) -> io::Result<u64>;

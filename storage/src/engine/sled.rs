@@ -18,7 +18,8 @@
 use super::{Engine, Frame, KnownSegmentState, NextFrames, RecoverError, SegmentId};
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
 use crate::{
-    EntryKind, GroupId, Header, Index, MemoryPart, Offset, Position, StoredEntry, Term, pack,
+    EntryKind, GroupId, Header, Index, MemoryPart, Offset, Position, StoreMemory, StoredEntry,
+    Term, pack,
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::{Mutex, MutexGuard};
@@ -63,7 +64,11 @@ struct DecodedFrame {
 impl SledEngine {
     /// Opens the engine under a directory of its own.
     pub fn open(dir: &Path) -> io::Result<Self> {
-        let database = Database::open(dir)?;
+        Self::open_within(dir, StoreMemory::MAX)
+    }
+
+    pub(crate) fn open_within(dir: &Path, memory: StoreMemory) -> io::Result<Self> {
+        let database = Database::open(dir, memory.database_cache)?;
         let entries = database.tree("entries")?;
         let segments = database.tree("segments")?;
         let mut base_offsets = BTreeMap::new();

@@ -17,7 +17,6 @@ use crate::{
     codec,
 };
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
@@ -72,9 +71,6 @@ pub(super) struct Inner {
     /// Incremented when entries are removed. A reader checks it after disk I/O to detect that it
     /// must start over.
     pub(super) generation: u64,
-    /// The positions at which recent reads stopped. A consumer's next read usually starts at one of
-    /// them.
-    pub(super) cursors: VecDeque<(Offset, Index)>,
 }
 
 impl Inner {

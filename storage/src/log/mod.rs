@@ -8,6 +8,7 @@
 //! Invariants: indexes and offsets are contiguous. An entry's base offset depends only on the
 //! entries before it. Every entry is in the tail cache, in the engine, or in both.
 
+mod batches;
 mod catalogue;
 mod checkpoint;
 mod core;
@@ -41,6 +42,7 @@ use rewrite::Rewritten;
 pub(crate) use shared::{RunPending, SharedLogResources};
 pub use thinning::surplus_checkpoints;
 
+use crate::engine::batches::ReadPlan;
 use crate::pack::PackIndex;
 use crate::state::group_key;
 use crate::{
@@ -185,6 +187,17 @@ impl Log {
     /// result is empty if `from` is below the log's first offset, which is a caller error.
     pub fn read(&self, from: Offset, below: Offset, bytes_max: usize) -> io::Result<Vec<Bytes>> {
         self.core.read(from, below, bytes_max)
+    }
+    /// Finds the size of a [`Log::read`] without reading a record. It may load an index.
+    #[doc(hidden)]
+    pub fn plan(&self, plan: &mut ReadPlan) {
+        self.core.plan(plan);
+    }
+    /// Extends a plan as far as possible without I/O, and returns whether it is complete.
+    #[doc(hidden)]
+    pub fn plan_from_memory(&self, plan: &mut ReadPlan) -> bool {
+        let is_packed = || self.core.packs().is_some_and(|packs| plan.next < packs.end());
+        plan.is_done() || (!is_packed() && self.core.plan_from_memory(plan))
     }
     /// Returns the headers of the next batches that overlap the offsets `from..below`, as
     /// [`Log::headers`] does. Batches without records may be omitted. The result is empty only if

@@ -24,7 +24,7 @@ use crate::engine::{Engine, KnownSegmentState, OnCorruption, RecoverError, Segme
 use crate::fault::with_log_name;
 use crate::state::group_key;
 use crate::{FlushPolicy, GroupId, Index, Marker, Offset, Roll, State, Table, codec};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -266,7 +266,6 @@ impl<'a> LogOpener<'a> {
             catalogue,
             packs: None,
             generation: 0,
-            cursors: VecDeque::new(),
         }
     }
 }

@@ -5,13 +5,17 @@
 //! are purged. A read that finds the same index before and after it has therefore missed nothing.
 
 use super::core::{ActivePacks, LogCore};
+use crate::engine::batches::{BatchRead, ReadPlan};
 use crate::pack::{self, PackIndex, PackSummary, end_of};
 use crate::state::group_key;
 use crate::{EntryKind, GroupId, Header, Marker, Offset, Position, StoredEntry, Table, codec};
 use bytes::Bytes;
-use protocol::batch::{self, HEADER_BYTES, RecordBatch};
+use protocol::batch::{HEADER_BYTES, RecordBatch};
 use std::io;
 use std::sync::Arc;
+
+/// The size of a pack after which a read ends, unless it has room for another such pack.
+const LARGE_PACK_BYTES: usize = 256 << 10;
 
 /// Returns whether a log that is purged up to `purged` has all packs of `index`, and all records
 /// after them.
@@ -70,28 +74,32 @@ impl LogCore {
         bytes_max: usize,
     ) -> io::Result<Vec<Bytes>> {
         self.with_packs_at(from, |packs| {
-            let Some(packs) = packs else { return self.read_entries(from, below, bytes_max) };
-            if from < packs.start() {
-                return Ok(Vec::new());
+            let mut read = BatchRead::new(from, below, bytes_max);
+            if let Some(packs) = packs {
+                if from < packs.start() {
+                    return Ok(Vec::new());
+                }
+                self.read_packed(packs, &mut read)?;
             }
-            let (mut batches, has_reached_entries) =
-                self.read_packed(packs, from, below, bytes_max)?;
-            if !has_reached_entries {
-                return Ok(batches);
-            }
-            let size = |batches: &[Bytes]| -> usize {
-                batches.iter().filter(|it| !batch::is_empty(it)).map(Bytes::len).sum()
-            };
-            let packed_bytes = size(&batches);
-            let room = bytes_max.saturating_sub(packed_bytes);
-            let later = self.read_entries(packs.end(), below, room)?;
-            // That read returns one batch even if it does not fit.
-            if !later.is_empty() && (packed_bytes == 0 || size(&later) <= room) {
-                batches.pop_if(|last| batch::is_empty(last));
-                batches.extend(later);
-            }
-            Ok(batches)
+            self.read_entries(&mut read)?;
+            Ok(read.finish())
         })
+    }
+
+    /// Completes the plan of a read.
+    pub(super) fn plan(&self, plan: &mut ReadPlan) {
+        let packs = self.packs();
+        for summary in packs.as_ref().map_or(&[][..], |packs| packs.packs_after(plan.next)) {
+            // The read reports a failure, or finds the packs that have replaced this one.
+            let Ok(Some(header)) = self.header(summary.index) else { return };
+            let bytes = usize::try_from(header.payload_len).unwrap_or(usize::MAX);
+            let offsets = usize::try_from(summary.end.get() - plan.next.get());
+            plan.add_block(summary.end, bytes, offsets.unwrap_or(usize::MAX));
+            if plan.is_done() {
+                return;
+            }
+        }
+        self.plan_entries(plan);
     }
 
     pub(super) fn find_timestamp(
@@ -154,38 +162,26 @@ impl LogCore {
         }
     }
 
-    /// Reads batches from the packs, and returns whether it has passed all of them.
-    fn read_packed(
-        &self,
-        packs: &PackIndex,
-        from: Offset,
-        below: Offset,
-        bytes_max: usize,
-    ) -> io::Result<(Vec<Bytes>, bool)> {
-        let mut batches: Vec<Bytes> = Vec::new();
-        let mut bytes = 0;
-        let mut last_empty = None;
-        for summary in packs.packs_after(from) {
-            for StoredEntry { header, payload } in self.unpack(summary)? {
-                if header.next_offset() <= from {
-                    continue;
-                }
-                let is_full = !batches.is_empty() && bytes + payload.len() > bytes_max;
-                if header.next_offset() > below || is_full {
-                    batches.extend(last_empty);
-                    return Ok((batches, false));
-                }
-                if batch::is_empty(&payload) {
-                    last_empty = Some(payload);
-                } else {
-                    last_empty = None;
-                    bytes += payload.len();
-                    batches.push(payload);
-                }
+    /// Passes the batches of the packs to a read until it is done.
+    fn read_packed(&self, packs: &PackIndex, read: &mut BatchRead) -> io::Result<()> {
+        for summary in packs.packs_after(read.next) {
+            let first = read.count();
+            let mut bytes = 0;
+            for entry in self.unpack(summary)? {
+                bytes += entry.payload.len();
+                read.offer(entry);
+            }
+            read.release_buffer(first, bytes);
+            // A pack is verified as a whole, so one that fits only in part would be read twice.
+            let is_last = summary.end == packs.end();
+            if bytes >= LARGE_PACK_BYTES && bytes > read.room && read.count() > 0 && !is_last {
+                read.stop();
+            }
+            if read.is_done() {
+                break;
             }
         }
-        batches.extend(last_empty);
-        Ok((batches, true))
+        Ok(())
     }
 
     /// Reads a pack, and returns each of its batches as if it were an entry.

@@ -8,10 +8,6 @@ use std::io;
 use std::sync::OnceLock;
 use std::time::Instant;
 
-/// The maximum payload that may wait for the disk, about one second of writes on a fast disk.
-/// Beyond it, appends block. This is backpressure of last resort: higher layers should reject
-/// writes earlier, based on [`crate::Counters::queue_bytes`].
-const QUEUED_BYTES_MAX: usize = 256 << 20;
 /// The payload limit of one cycle, so that the first operation in a long queue does not wait for
 /// the last one to be written.
 const CYCLE_BYTES_MAX: usize = 16 << 20;
@@ -35,6 +31,7 @@ struct CommitQueueState<L> {
     ops: VecDeque<Op<L>>,
     /// Payload bytes accepted and not yet written, those of the running cycle included.
     bytes: usize,
+    bytes_max: usize,
     closed: bool,
 }
 
@@ -47,9 +44,14 @@ pub(crate) enum DrainResult<L> {
 }
 
 impl<L> Queue<L> {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(bytes_max: usize) -> Self {
         Self {
-            state: Mutex::new(CommitQueueState { ops: VecDeque::new(), bytes: 0, closed: false }),
+            state: Mutex::new(CommitQueueState {
+                ops: VecDeque::new(),
+                bytes: 0,
+                bytes_max,
+                closed: false,
+            }),
             not_empty: Condvar::new(),
             not_full: Condvar::new(),
             notifier: OnceLock::new(),
@@ -162,7 +164,8 @@ impl<L> Queue<L> {
 
     /// Returns the memory used by queued payloads.
     pub(crate) fn memory(&self) -> MemoryPart {
-        MemoryPart::new("write_queue", self.lock().bytes, QUEUED_BYTES_MAX)
+        let state = self.lock();
+        MemoryPart::new("write_queue", state.bytes, state.bytes_max)
     }
 
     fn lock(&self) -> MutexGuard<'_, CommitQueueState<L>> {
@@ -172,7 +175,7 @@ impl<L> Queue<L> {
 
 impl<L> CommitQueueState<L> {
     fn is_full_for(&self, bytes: usize) -> bool {
-        self.bytes > 0 && self.bytes + bytes > QUEUED_BYTES_MAX
+        self.bytes > 0 && self.bytes + bytes > self.bytes_max
     }
 
     /// Dequeues operations up to the limits of one cycle.

@@ -1,5 +1,5 @@
-//! The read path. Reads are served from the tail cache if possible, and otherwise from the engine,
-//! one segment at a time.
+//! Reads of entries and headers. They are served from the tail cache if possible, and otherwise
+//! from the engine, one segment at a time.
 //!
 //! The log is not locked while the engine reads. The engine's entries below `tail.first` are always
 //! current (see the diagram in `tail_cache`). If entries are removed during the read, the
@@ -8,9 +8,8 @@
 use super::core::LogCore;
 use super::tail_cache::CachedEntry;
 use crate::engine::SegmentId;
-use crate::{EntryKind, Header, Index, Offset, StoredEntry, pack, planted};
-use bytes::Bytes;
-use protocol::batch::{self, HEADER_BYTES};
+use crate::{EntryKind, Header, Index, Offset, StoredEntry, pack};
+use protocol::batch::HEADER_BYTES;
 use std::io;
 use std::ops::Range;
 
@@ -18,17 +17,12 @@ use std::ops::Range;
 const SEARCH_HEADERS: usize = 1024;
 /// The number of headers read at a time when few batches are wanted, which commands may separate.
 const SHORT_SEARCH_HEADERS: usize = 16;
-/// The maximum number of consumer read positions cached per log.
-const CURSORS_MAX: usize = 32;
 
 /// The kind and size limit of a read.
 #[derive(Clone, Copy)]
 enum LogReadMode {
     /// Entries with their payloads, up to this many payload bytes.
     Payloads(usize),
-    /// Entries with their payloads, up to this many payload bytes, with the base offset and leader
-    /// epoch set in data payloads.
-    Batches(usize),
     /// Up to this many entries, with data payloads cut to the record batch header.
     Headers(usize),
 }
@@ -104,55 +98,6 @@ impl LogCore {
         }
     }
 
-    /// Reads batches from data entries, and ignores packs.
-    pub(super) fn read_entries(
-        &self,
-        from: Offset,
-        below: Offset,
-        bytes_max: usize,
-    ) -> io::Result<Vec<Bytes>> {
-        let Some(start) = self.find_offset(from)? else { return Ok(Vec::new()) };
-        let mut batches: Vec<Bytes> = Vec::new();
-        let mut remaining = bytes_max;
-        let mut cursor = None;
-        // The most recent batch in the current run of empty batches.
-        let mut last_empty = None;
-        let end = self.lock().next_index();
-        self.walk(start..end, LogReadMode::Batches(bytes_max), |entry| {
-            let header = entry.header;
-            if header.next_offset() > below {
-                return None;
-            }
-            if header.kind != EntryKind::Data || header.next_offset() <= from {
-                // No batch can follow at `below`, but packs and commands can, and there may be many
-                // of them.
-                return (header.base_offset < below).then_some(remaining);
-            }
-            let previous_cursor = cursor;
-            cursor = Some((header.next_offset(), header.position.index.next()));
-            if batch::is_empty(&entry.payload) {
-                last_empty = Some(entry.payload);
-                return Some(remaining);
-            }
-            if !batches.is_empty() && entry.payload.len() > remaining {
-                cursor = previous_cursor;
-                return None;
-            }
-            remaining = remaining.saturating_sub(entry.payload.len());
-            last_empty = None;
-            batches.push(entry.payload);
-            Some(remaining)
-        })?;
-        batches.extend(last_empty);
-        if let Some((offset, mut index)) = cursor {
-            if planted!(WrongCursor) {
-                index = index.next();
-            }
-            self.save_cursor(from, offset, index);
-        }
-        Ok(batches)
-    }
-
     /// Reads the headers of data entries that overlap `from..below`, and ignores packs.
     pub(super) fn entry_batch_headers(
         &self,
@@ -224,57 +169,6 @@ impl LogCore {
         ranges
     }
 
-    /// Returns the index of the first entry that ends after `offset`, if the log contains that
-    /// offset.
-    fn find_offset(&self, offset: Offset) -> io::Result<Option<Index>> {
-        let (mut low, mut high) = {
-            let inner = self.lock();
-            if offset < inner.first_offset() || offset >= inner.next_offset {
-                return Ok(None);
-            }
-            if let Some((_, index)) =
-                inner.cursors.iter().find(|(cursor_offset, _)| *cursor_offset == offset)
-            {
-                return Ok(Some(*index));
-            }
-            let tail = inner.tail.get(inner.tail.first());
-            if tail.is_some_and(|cached| cached.header.base_offset <= offset) {
-                return Ok(inner.tail.find_offset(offset));
-            }
-            match (inner.catalogue.sealed_containing_offset(offset), &inner.catalogue.active) {
-                (Some(sealed), _) => {
-                    (sealed.first.max(inner.first_index()), sealed.end.position.index)
-                }
-                (None, Some(active)) => (active.first.max(inner.first_index()), inner.next_index()),
-                (None, None) => return Ok(None),
-            }
-        };
-        while low < high {
-            let middle = Index::new(low.get() + (high.get() - low.get()) / 2);
-            match self.header(middle)? {
-                Some(header) if header.next_offset() <= offset => low = middle.next(),
-                Some(_) => high = middle,
-                // The log changed during the search, and the entry with this offset was removed.
-                None => return Ok(None),
-            }
-        }
-        Ok(Some(low))
-    }
-
-    /// Caches the position at which a consumer stopped reading, replacing the cursor that it read
-    /// from.
-    fn save_cursor(&self, from: Offset, next: Offset, index: Index) {
-        let mut inner = self.lock();
-        if index < inner.first_index() || index > inner.next_index() {
-            return;
-        }
-        inner.cursors.retain(|(offset, _)| *offset != from && *offset != next);
-        if inner.cursors.len() == CURSORS_MAX {
-            inner.cursors.pop_front();
-        }
-        inner.cursors.push_back((next, index));
-    }
-
     /// Passes the entries of `range` to `visit` until it returns `None`, the range ends, or entries
     /// are removed from the log. `visit` returns its remaining byte or entry budget.
     fn walk(
@@ -296,7 +190,7 @@ impl LogCore {
                 let Some(remaining) = visit(entry) else { return Ok(()) };
                 mode = match mode {
                     LogReadMode::Payloads(_) => LogReadMode::Payloads(remaining),
-                    LogReadMode::Batches(_) => LogReadMode::Batches(remaining),
+
                     LogReadMode::Headers(_) => LogReadMode::Headers(remaining),
                 };
             }
@@ -316,9 +210,8 @@ impl LogCore {
                 return Ok(EntryChunk { entries: Vec::new(), generation });
             }
             if from >= inner.tail.first() {
-                let cached = collect_cached(inner.tail.iter_from(from), end, mode);
-                drop(inner);
-                return Ok(EntryChunk { entries: self.convert_cached(cached, mode), generation });
+                let entries = collect_cached(inner.tail.iter_from(from), end, mode);
+                return Ok(EntryChunk { entries, generation });
             }
             let below = end.min(inner.tail.first());
             let segment_first = inner.catalogue.segment_containing(from);
@@ -353,35 +246,9 @@ impl LogCore {
     ) -> io::Result<Vec<StoredEntry>> {
         let engine = self.shared.engine.as_ref();
         match mode {
-            LogReadMode::Payloads(bytes) | LogReadMode::Batches(bytes) => {
-                engine.read(segment, from, bytes)
-            }
+            LogReadMode::Payloads(bytes) => engine.read(segment, from, bytes),
             LogReadMode::Headers(count) => engine.headers(segment, from, count),
         }
-    }
-
-    /// Converts cached entries to the requested form. If a payload must be copied to set its base
-    /// offset and leader epoch, the copy is cached for later readers.
-    fn convert_cached(&self, cached: Vec<CachedEntry>, mode: LogReadMode) -> Vec<StoredEntry> {
-        let mut entries = Vec::with_capacity(cached.len());
-        for cached in cached {
-            entries.push(match mode {
-                LogReadMode::Headers(_) if pack::is_cut_in_headers(&cached.header) => {
-                    let CachedEntry { header, mut payload, .. } = cached;
-                    payload.truncate(HEADER_BYTES);
-                    StoredEntry { header, payload }
-                }
-                LogReadMode::Batches(_) if !cached.stamped => {
-                    let stamped = cached.into_stamped();
-                    self.lock().tail.store_stamped(&stamped);
-                    stamped.into()
-                }
-                LogReadMode::Headers(_) | LogReadMode::Payloads(_) | LogReadMode::Batches(_) => {
-                    cached.into()
-                }
-            });
-        }
-        entries
     }
 }
 
@@ -390,19 +257,23 @@ fn collect_cached<'a>(
     tail: impl Iterator<Item = &'a CachedEntry>,
     end: Index,
     mode: LogReadMode,
-) -> Vec<CachedEntry> {
-    let mut entries: Vec<CachedEntry> = Vec::new();
+) -> Vec<StoredEntry> {
+    let mut entries = Vec::new();
     let mut bytes = 0;
     for cached in tail.take_while(|cached| cached.header.position.index < end) {
         bytes += cached.payload.len();
         let is_over_limit = match mode {
-            LogReadMode::Payloads(limit) | LogReadMode::Batches(limit) => bytes > limit,
+            LogReadMode::Payloads(limit) => bytes > limit,
             LogReadMode::Headers(limit) => entries.len() >= limit,
         };
         if is_over_limit && !entries.is_empty() {
             break;
         }
-        entries.push(cached.clone());
+        let mut entry = StoredEntry::from(cached.clone());
+        if matches!(mode, LogReadMode::Headers(_)) && pack::is_cut_in_headers(&entry.header) {
+            entry.payload.truncate(HEADER_BYTES);
+        }
+        entries.push(entry);
     }
     entries
 }

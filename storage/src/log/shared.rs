@@ -47,11 +47,12 @@ impl<L> SharedLogResources<L> {
         space: Arc<DiskSpaceMonitor>,
         segment_bytes: u64,
         cache_bytes: usize,
+        queue_bytes: usize,
     ) -> Self {
         Self {
             engine,
             state,
-            queue: Queue::new(),
+            queue: Queue::new(queue_bytes),
             manual_driver: OnceLock::new(),
             totals: Totals::default(),
             clock: Clock::default(),

@@ -179,7 +179,6 @@ impl LogCore {
             }
             inner.tail.truncate(next);
             inner.watermarks.truncate(next);
-            inner.cursors.clear();
             inner.generation += 1;
             truncation
         };
@@ -251,7 +250,6 @@ impl LogCore {
                 inner.tail.evict(first);
             }
             inner.terms.purge(first);
-            inner.cursors.clear();
             inner.generation += 1;
             inner.catalogue.purge(index)
         };

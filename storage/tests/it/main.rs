@@ -21,6 +21,7 @@ mod log_faults;
 mod log_model;
 mod log_packs;
 mod log_power_cuts;
+mod log_reads;
 mod log_shortages;
 mod log_stepped;
 mod log_store;

@@ -40,7 +40,8 @@ impl ActiveSegmentWriter {
     pub(super) fn write(&self, frames: &[Frame]) -> io::Result<()> {
         let _writer = self.writer.lock();
         self.file.check_health()?;
-        let (mut next, end) = self.file.with_extent(|extent| (extent.next, extent.end));
+        let (mut next, end) =
+            self.file.with_extent(|extent| (extent.end.index, extent.end.position));
         for frame in frames {
             let index = frame.header.position.index;
             if index != next {
@@ -55,7 +56,7 @@ impl ActiveSegmentWriter {
         written.map_err(|error| self.file.poison_with("write", &error))?;
         self.file.publish(|extent| {
             for frame in frames {
-                extent.push(super::frame_bytes(frame.header.payload_len));
+                extent.push(&frame.header);
             }
         });
         Ok(())
@@ -70,26 +71,27 @@ impl ActiveSegmentWriter {
         let _exclusive = self.file.block_readers();
         let next = last.map_or(self.file.id.first, Index::next).max(self.file.id.first);
         let end = match self.file.locate(next)? {
-            Some(position) => position,
+            Some(boundary) => boundary,
             None if next == self.file.id.first => Extent::empty(next).end,
             None => return self.check_ends_at(next),
         };
-        self.shorten(end).inspect_err(|_| self.file.poison())?;
-        self.file.publish(|extent| extent.truncate(next, end));
-        self.file.mark_synced(end);
+        self.shorten(end.position).inspect_err(|_| self.file.poison())?;
+        self.file.cursors.lock().clear();
+        self.file.publish(|extent| extent.truncate(end));
+        self.file.mark_synced(end.position);
         Ok(())
     }
 
     /// Removes the bytes that recovery found after the last intact frame.
     pub(super) fn truncate_to_extent(&self) -> io::Result<()> {
-        self.shorten(self.file.with_extent(|extent| extent.end))
+        self.shorten(self.file.with_extent(|extent| extent.end.position))
     }
 
     /// Rewrites the bytes from `from` to the end of the extent, and syncs them. Data written before
     /// the process died may exist only in the page cache. After a failed sync, those pages may be
     /// marked clean, so a sync alone would not write them.
     pub(super) fn rewrite_from(&self, from: u64) -> io::Result<()> {
-        let end = self.file.with_extent(|extent| extent.end);
+        let end = self.file.with_extent(|extent| extent.end.position);
         let mut buffer = vec![0; to_usize(REWRITE_BYTES.min(end.saturating_sub(from)))];
         let mut position = from;
         while position < end {
@@ -112,7 +114,7 @@ impl ActiveSegmentWriter {
     }
 
     fn check_ends_at(&self, next: Index) -> io::Result<()> {
-        let actual = self.file.with_extent(|extent| extent.next);
+        let actual = self.file.with_extent(|extent| extent.end.index);
         if next == actual {
             return Ok(());
         }

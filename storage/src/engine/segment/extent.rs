@@ -1,94 +1,161 @@
 //! The positions of a segment's entries: the end of the segment and a sparse index.
+//!
+//! The rows of the index divide the frames into strides. A large frame is a stride of its own, so
+//! its size is known without reading it.
 
+use super::frame::{frame_bytes, to_u64, to_usize};
 use super::header::HEADER_BYTES;
-use crate::Index;
+use crate::engine::batches::{Span, batch_bytes};
+use crate::{Header, Index, Offset};
 
-/// The minimum distance in bytes between two rows of the sparse index.
-const INDEX_INTERVAL_BYTES: u64 = 32 << 10;
+/// The size at which a stride of small frames ends.
+const STRIDE_BYTES: u64 = 64 << 10;
+/// The size from which a frame is a stride of its own.
+const LARGE_FRAME_BYTES: u64 = 32 << 10;
 
-/// A row of the sparse index: an entry index and the file position of its frame.
+/// The start of a frame, or the end of the last one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct SparseIndexEntry {
+pub(super) struct Boundary {
     pub(super) index: Index,
+    /// The base offset of the entry that starts here.
+    pub(super) offset: Offset,
     pub(super) position: u64,
+    /// The sum of the [`batch_bytes`] of the segment's earlier entries.
+    pub(super) batch_bytes: u64,
 }
 
-/// The range of a segment's intact frames. `rows` is ascending and always includes the first frame.
-/// In every row, `position` is less than `end` and `index` is less than `next`.
+impl Boundary {
+    /// Returns the end of the frame that starts here.
+    pub(super) fn after(self, header: &Header) -> Self {
+        Self {
+            index: self.index.next(),
+            offset: header.next_offset(),
+            position: self.position + frame_bytes(header.payload_len),
+            batch_bytes: self.batch_bytes + to_u64(batch_bytes(header)),
+        }
+    }
+
+    /// Returns the totals of the entries from here to `end`.
+    pub(super) fn span_to(self, end: Self) -> Span {
+        Span {
+            end: end.offset,
+            bytes: to_usize(end.batch_bytes - self.batch_bytes),
+            entries: to_usize(end.index.get() - self.index.get()),
+        }
+    }
+}
+
+/// The range of a segment's intact frames. `rows` is ascending, always includes the first frame,
+/// and is below `end`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Extent {
-    rows: Vec<SparseIndexEntry>,
-    /// The index after the last entry.
-    pub(super) next: Index,
-    /// The byte after the last frame.
-    pub(super) end: u64,
+    pub(super) rows: Vec<Boundary>,
+    /// The end of the last frame. Its offset has no meaning while the segment is empty.
+    pub(super) end: Boundary,
 }
 
 impl Extent {
     pub(super) fn empty(first: Index) -> Self {
-        Self { rows: Vec::new(), next: first, end: HEADER_BYTES }
+        let end =
+            Boundary { index: first, offset: Offset::ZERO, position: HEADER_BYTES, batch_bytes: 0 };
+        Self { rows: Vec::new(), end }
     }
 
     /// Returns the memory used by the sparse index.
     pub(super) fn index_bytes(&self) -> usize {
-        self.rows.capacity() * size_of::<SparseIndexEntry>()
+        self.rows.capacity() * size_of::<Boundary>()
     }
 
-    /// Extends the extent by one frame of `frame_bytes` bytes.
-    pub(super) fn push(&mut self, frame_bytes: u64) {
-        if self.rows.last().is_none_or(|row| self.end - row.position >= INDEX_INTERVAL_BYTES) {
-            self.rows.push(SparseIndexEntry { index: self.next, position: self.end });
+    /// Extends the extent by the frame of an entry.
+    pub(super) fn push(&mut self, header: &Header) {
+        let is_complete = |row: &Boundary| {
+            let is_single = row.index.next() == self.end.index;
+            let bytes_max = if is_single { LARGE_FRAME_BYTES } else { STRIDE_BYTES };
+            self.end.position - row.position >= bytes_max
+        };
+        if self.rows.last().is_none_or(is_complete)
+            || frame_bytes(header.payload_len) >= LARGE_FRAME_BYTES
+        {
+            self.rows.push(Boundary { offset: header.base_offset, ..self.end });
         }
-        self.end += frame_bytes;
-        self.next = self.next.next();
+        self.end = self.end.after(header);
     }
 
     /// Returns the last row at or before `index`, or `None` if the segment does not contain that
     /// entry.
-    pub(super) fn floor_row(&self, index: Index) -> Option<SparseIndexEntry> {
-        if index >= self.next {
-            return None;
-        }
+    pub(super) fn floor_row(&self, index: Index) -> Option<Boundary> {
         let after = self.rows.partition_point(|row| row.index <= index);
-        self.rows.get(after.checked_sub(1)?).copied()
+        self.rows.get(after.checked_sub(1)?).copied().filter(|_| index < self.end.index)
     }
 
-    /// Truncates the extent before the entry `next`, whose frame starts at byte `end`.
-    pub(super) fn truncate(&mut self, next: Index, end: u64) {
-        self.rows.retain(|row| row.index < next);
-        self.next = next;
+    /// Returns the start of the stride that contains `offset`, if the segment does.
+    pub(super) fn row_of_offset(&self, offset: Offset) -> Option<Boundary> {
+        let after = self.rows.partition_point(|row| row.offset <= offset);
+        self.rows.get(after.checked_sub(1)?).copied().filter(|_| offset < self.end.offset)
+    }
+
+    /// Returns the ends of the strides that end after `start`.
+    pub(super) fn stride_ends(&self, start: Boundary) -> impl Iterator<Item = Boundary> {
+        let (_, later) =
+            self.rows.split_at(self.rows.partition_point(|it| it.index <= start.index));
+        later.iter().copied().chain((start.index < self.end.index).then_some(self.end))
+    }
+
+    /// Removes the frames from `end` on.
+    pub(super) fn truncate(&mut self, end: Boundary) {
+        self.rows.retain(|row| row.index < end.index);
         self.end = end;
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+    use crate::{EntryKind, Position, Term};
+
+    /// Returns the extent of batches with these sizes, and ten offsets each.
+    pub(crate) fn extent(sizes: &[u32]) -> Extent {
+        let mut extent = Extent::empty(Index::new(100));
+        for payload_len in sizes.iter().copied() {
+            extent.push(&Header {
+                position: Position::new(Term::new(1), extent.end.index),
+                kind: EntryKind::Data,
+                base_offset: extent.end.offset,
+                record_count: 10,
+                max_timestamp: 0,
+                payload_len,
+            });
+        }
+        extent
+    }
 
     #[test]
-    fn the_sparse_index_has_an_entry_about_every_32_kib() {
-        let mut extent = Extent::empty(Index::new(100));
-        for _ in 0..100 {
-            extent.push(1000);
-        }
+    fn small_frames_have_a_row_about_every_64_kib() {
+        let extent = extent(&[936; 200]);
         assert_eq!(extent.rows.len(), 4);
         assert_eq!(extent.floor_row(Index::new(100)), extent.rows.first().copied());
         let row = extent.floor_row(Index::new(170)).unwrap();
         assert_eq!((row.index.get(), row.position), (166, HEADER_BYTES + 66_000));
-        assert_eq!(extent.floor_row(Index::new(200)), None);
+        assert_eq!(extent.row_of_offset(Offset::new(660)), Some(row));
+        assert_eq!(extent.row_of_offset(Offset::new(659)), extent.rows.first().copied());
+        assert_eq!(extent.row_of_offset(Offset::new(2000)), None);
+        assert_eq!(extent.floor_row(Index::new(300)), None);
         assert_eq!(extent.floor_row(Index::new(99)), None);
     }
 
     #[test]
+    fn a_large_frame_is_a_stride_of_its_own() {
+        let rows = extent(&[100, 100, 40_000, 100, 100, 40_000, 40_000]).rows;
+        let indexes: Vec<u64> = rows.iter().map(|row| row.index.get()).collect();
+        assert_eq!(indexes, [100, 102, 103, 105, 106]);
+    }
+
+    #[test]
     fn truncation_drops_later_sparse_index_entries() {
-        let mut extent = Extent::empty(Index::ZERO);
-        for _ in 0..100 {
-            extent.push(1000);
-        }
-        extent.truncate(Index::new(33), HEADER_BYTES + 33_000);
-        assert_eq!(extent.rows.len(), 1);
-        assert_eq!(extent.floor_row(Index::new(33)), None);
-        extent.push(8);
-        assert_eq!((extent.next.get(), extent.end), (34, HEADER_BYTES + 33_008));
+        let mut truncated = extent(&[936; 200]);
+        let short = extent(&[936; 66]);
+        truncated.truncate(short.end);
+        assert_eq!(truncated, short);
+        assert_eq!(truncated.floor_row(Index::new(166)), None);
     }
 }

@@ -4,7 +4,7 @@
 //! Truncation does modify them, so it waits for in-flight reads, and later reads see the shorter
 //! extent.
 
-use super::extent::Extent;
+use super::extent::{Boundary, Extent};
 use super::frame::{
     ChecksumSeed, FRAME_HEADER_BYTES, FrameHeader, FrameHeaderError, to_u64, to_usize,
 };
@@ -12,10 +12,11 @@ use super::header::HEADER_BYTES;
 use super::window::ReadAheadBuffer;
 use crate::disk::DiskFile;
 use crate::engine::SegmentId;
-use crate::{Index, StoredEntry, fault, pack, planted};
+use crate::{Index, Offset, StoredEntry, fault, pack, planted};
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use protocol::batch::HEADER_BYTES as BATCH_HEADER_BYTES;
+use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -34,6 +35,8 @@ pub(super) struct SegmentFile {
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) seed: ChecksumSeed,
     extent: RwLock<Extent>,
+    /// The boundaries at which recent reads stopped. A consumer's next read starts at one of them.
+    pub(super) cursors: Mutex<VecDeque<Boundary>>,
     truncation_lock: RwLock<()>,
     poisoned: AtomicBool,
     /// The position up to which the bytes are durable, either in this file or in the journal.
@@ -55,13 +58,14 @@ impl SegmentFile {
         seed: ChecksumSeed,
         extent: Extent,
     ) -> Self {
-        let end = extent.end;
+        let end = extent.end.position;
         Self {
             id,
             path,
             file,
             seed,
             extent: RwLock::new(extent),
+            cursors: Mutex::default(),
             truncation_lock: RwLock::new(()),
             poisoned: AtomicBool::new(false),
             synced_position: AtomicU64::new(end),
@@ -84,6 +88,11 @@ impl SegmentFile {
     /// Publishes a change of the extent.
     pub(super) fn publish(&self, change: impl FnOnce(&mut Extent)) {
         change(&mut self.extent.write());
+    }
+
+    /// Blocks truncations until the guard is dropped, for the duration of a read.
+    pub(super) fn block_truncation(&self) -> RwLockReadGuard<'_, ()> {
+        self.truncation_lock.read()
     }
 
     /// Blocks readers until the guard is dropped, for the duration of a truncation.
@@ -113,7 +122,7 @@ impl SegmentFile {
     pub(super) fn sync(&self) -> io::Result<()> {
         let _exclusive = self.sync_lock.lock();
         self.check_health()?;
-        let end = self.with_extent(|extent| extent.end);
+        let end = self.with_extent(|extent| extent.end.position);
         self.file.sync_data().map_err(|error| self.poison_with("sync", &error))?;
         self.mark_synced(end);
         Ok(())
@@ -122,7 +131,7 @@ impl SegmentFile {
     /// Returns whether at least `bytes` are neither durable nor queued for writeback, and if so
     /// counts them as queued.
     pub(super) fn claim_writeback(&self, bytes: u64) -> bool {
-        let end = self.with_extent(|extent| extent.end);
+        let end = self.with_extent(|extent| extent.end.position);
         let claim = |position| (end >= position + bytes).then_some(end);
         self.writeback_position.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok()
     }
@@ -141,7 +150,7 @@ impl SegmentFile {
 
     /// Returns the byte range that is written but not yet durable.
     pub(super) fn unsynced(&self) -> Range<u64> {
-        let end = self.with_extent(|extent| extent.end);
+        let end = self.with_extent(|extent| extent.end.position);
         self.synced_position.load(Ordering::Acquire).min(end)..end
     }
 
@@ -185,10 +194,10 @@ impl SegmentFile {
     }
 
     pub(super) fn read(&self, from: Index, bytes_max: usize) -> io::Result<Vec<StoredEntry>> {
-        let _guard = self.truncation_lock.read();
+        let _guard = self.block_truncation();
         let from = from.max(self.id.first);
-        let Some(position) = self.locate(from)? else { return Ok(Vec::new()) };
-        let end = self.with_extent(|extent| extent.end);
+        let Some(Boundary { position, .. }) = self.locate(from)? else { return Ok(Vec::new()) };
+        let end = self.with_extent(|extent| extent.end.position);
         let mut state =
             SegmentReadState { position, next: from, remaining: bytes_max, entries: Vec::new() };
         while state.position < end && self.read_chunk(&mut state, end)? {}
@@ -243,11 +252,15 @@ impl SegmentFile {
     }
 
     pub(super) fn headers(&self, from: Index, count_max: usize) -> io::Result<Vec<StoredEntry>> {
-        let _guard = self.truncation_lock.read();
+        let _guard = self.block_truncation();
         let mut index = from.max(self.id.first);
-        let Some(mut position) = self.locate(index)? else { return Ok(Vec::new()) };
-        let end = self.with_extent(|extent| extent.end);
-        let mut buffer = ReadAheadBuffer::new(&*self.file, SCAN_BUFFER_BYTES);
+        let Some(Boundary { mut position, .. }) = self.locate(index)? else {
+            return Ok(Vec::new());
+        };
+        let end = self.with_extent(|extent| extent.end.position);
+        // A single header is not worth reading ahead.
+        let read_ahead = if count_max == 1 { 2 * FRAME_HEADER_BYTES } else { SCAN_BUFFER_BYTES };
+        let mut buffer = ReadAheadBuffer::new(&*self.file, read_ahead);
         let mut entries = Vec::new();
         while position < end && entries.len() < count_max {
             let frame = self.header_at(&mut buffer, position, index)?;
@@ -267,18 +280,32 @@ impl SegmentFile {
         Ok(entries)
     }
 
-    /// Returns the file position of an entry's frame, or `None` if the segment does not contain the
-    /// entry.
-    pub(super) fn locate(&self, index: Index) -> io::Result<Option<u64>> {
-        let Some(row) = self.with_extent(|extent| extent.floor_row(index)) else { return Ok(None) };
-        let mut position = row.position;
-        let mut current = row.index;
+    /// Returns the start of an entry's frame, or `None` if the segment does not contain the entry.
+    pub(super) fn locate(&self, index: Index) -> io::Result<Option<Boundary>> {
+        let Some(mut at) = self.with_extent(|extent| extent.floor_row(index)) else {
+            return Ok(None);
+        };
         let mut buffer = ReadAheadBuffer::new(&*self.file, SCAN_BUFFER_BYTES);
-        while current < index {
-            position += self.header_at(&mut buffer, position, current)?.frame_bytes();
-            current = current.next();
+        while at.index < index {
+            at = at.after(&self.header_at(&mut buffer, at.position, at.index)?.header);
         }
-        Ok(Some(position))
+        Ok(Some(at))
+    }
+
+    /// Returns the entry that contains `offset`, if the segment does.
+    pub(super) fn find(&self, offset: Offset) -> io::Result<Option<Index>> {
+        let _guard = self.block_truncation();
+        let Some(mut at) = self.with_extent(|extent| extent.row_of_offset(offset)) else {
+            return Ok(None);
+        };
+        let mut buffer = ReadAheadBuffer::new(&*self.file, SCAN_BUFFER_BYTES);
+        loop {
+            let end = at.after(&self.header_at(&mut buffer, at.position, at.index)?.header);
+            if end.offset > offset {
+                return Ok(Some(at.index));
+            }
+            at = end;
+        }
     }
 
     fn header_at(
@@ -294,7 +321,12 @@ impl SegmentFile {
         self.expect_header(bytes, position, index)
     }
 
-    fn expect_header(&self, bytes: &[u8], position: u64, index: Index) -> io::Result<FrameHeader> {
+    pub(super) fn expect_header(
+        &self,
+        bytes: &[u8],
+        position: u64,
+        index: Index,
+    ) -> io::Result<FrameHeader> {
         match FrameHeader::decode(bytes, self.seed) {
             Ok(frame) if frame.header.position.index == index => Ok(frame),
             Ok(frame) => {
@@ -310,7 +342,12 @@ impl SegmentFile {
         }
     }
 
-    fn check_payload(&self, frame: &FrameHeader, payload: &[u8], position: u64) -> io::Result<()> {
+    pub(super) fn check_payload(
+        &self,
+        frame: &FrameHeader,
+        payload: &[u8],
+        position: u64,
+    ) -> io::Result<()> {
         let is_complete = to_u64(payload.len()) == u64::from(frame.header.payload_len);
         if planted!(ChecksumUnchecked) && is_complete {
             return Ok(());
@@ -322,7 +359,7 @@ impl SegmentFile {
         Err(self.corrupt_frame(position, "crc"))
     }
 
-    fn bytes_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
+    pub(super) fn bytes_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         Ok(self.file.read_to_vec(position, len)?.into())
     }
 
@@ -351,17 +388,17 @@ pub(super) fn scan_headers(
     let len = file.len()?;
     let mut extent = Extent::empty(first);
     let mut buffer = ReadAheadBuffer::new(file, SCAN_BUFFER_BYTES);
-    while extent.end.max(HEADER_BYTES) + to_u64(FRAME_HEADER_BYTES) <= len {
-        let bytes = buffer.bytes(extent.end, FRAME_HEADER_BYTES)?;
+    while extent.end.position.max(HEADER_BYTES) + to_u64(FRAME_HEADER_BYTES) <= len {
+        let bytes = buffer.bytes(extent.end.position, FRAME_HEADER_BYTES)?;
         if bytes.len() < FRAME_HEADER_BYTES {
             break;
         }
         match FrameHeader::decode(bytes, seed) {
-            Ok(frame) if frame.header.position.index == extent.next => {
-                if extent.end + frame.frame_bytes() > len {
+            Ok(frame) if frame.header.position.index == extent.end.index => {
+                if extent.end.position + frame.frame_bytes() > len {
                     break;
                 }
-                extent.push(frame.frame_bytes());
+                extent.push(&frame.header);
             }
             Ok(_) | Err(FrameHeaderError::Crc | FrameHeaderError::Zero) => break,
         }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   <dir>/segments/<group>/<first index, 20 digits>.log    header │ frame │ frame │ … │ zeros or old
+//!   <dir>/indexes/<group>/<first index>.idx    a cache (see `stored_index`)
 //!   <dir>/spare/    files created in advance or kept for reuse
 //!   <dir>/trash/    files to be removed
 //!   <dir>/journal   writes that small barriers made durable (see `journal`)
@@ -22,6 +23,7 @@
 
 mod active;
 mod barrier;
+mod batch_reads;
 mod extent;
 mod file;
 mod frame;
@@ -32,6 +34,7 @@ mod replacement;
 mod scan;
 mod sealed;
 mod spares;
+mod stored_index;
 mod window;
 mod writeback;
 
@@ -40,9 +43,10 @@ pub use frame::frame_bytes;
 pub use header::HEADER_BYTES;
 pub(crate) use spares::{HelperThreadMode, discard_leftovers};
 
+use super::batches::{BatchRead, ReadPlan};
 use super::{Engine, Frame, KnownSegmentState, NextFrames, OnCorruption, RecoverError, SegmentId};
 use crate::disk::{Disk, DiskFile};
-use crate::{Fault, GroupId, Header, Index, MemoryPart, Offset, StoredEntry};
+use crate::{Fault, GroupId, Header, Index, MemoryPart, Offset, StoreMemory, StoredEntry};
 use active::ActiveSegmentWriter;
 use barrier::SyncPool;
 use extent::Extent;
@@ -57,8 +61,10 @@ use sealed::{SealedFileCache, SealedSegmentHandle, expect_header};
 use spares::Spares;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use stored_index::StoredIndexes;
 use writeback::Writeback;
 
 /// The estimated memory per segment in addition to its index: two copies of its path, its slot in
@@ -74,6 +80,7 @@ pub struct SegmentEngine {
     segment_bytes: u64,
     slots: RwLock<BTreeMap<SegmentId, SegmentSlot>>,
     sealed_files: SealedFileCache,
+    indexes: StoredIndexes,
     spares: Spares,
     journal: Journal,
     pool: Option<SyncPool>,
@@ -90,7 +97,7 @@ enum SegmentSlot {
 impl SegmentEngine {
     /// Opens the engine in a data directory. New segment files are `segment_bytes` long.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> io::Result<Self> {
-        Self::open_with(disk, dir, segment_bytes, HelperThreadMode::Threads)
+        Self::open_with(disk, dir, segment_bytes, HelperThreadMode::Threads, StoreMemory::MAX)
     }
 
     /// Opens the engine in a data directory. `helpers` specifies whether background threads do the
@@ -100,6 +107,7 @@ impl SegmentEngine {
         dir: &Path,
         segment_bytes: u64,
         helpers: HelperThreadMode,
+        memory: StoreMemory,
     ) -> io::Result<Self> {
         let segments_dir = dir.join("segments");
         disk.create_dir(&segments_dir)?;
@@ -111,6 +119,8 @@ impl SegmentEngine {
         // A killed process may have left the entries of group directories only in the page cache.
         // See `recover`.
         disk.sync_dir(&segments_dir)?;
+        let indexes = StoredIndexes::new(Arc::clone(&disk), dir);
+        indexes.remove_orphans(&segments_dir);
         let has_threads = helpers == HelperThreadMode::Threads;
         let pool = has_threads.then(SyncPool::start).transpose()?;
         let writeback = has_threads.then(Writeback::start).transpose()?;
@@ -119,7 +129,8 @@ impl SegmentEngine {
             segments_dir,
             segment_bytes,
             slots: RwLock::default(),
-            sealed_files: SealedFileCache::new(),
+            sealed_files: SealedFileCache::new(memory.sealed_indexes),
+            indexes,
             spares,
             journal,
             pool,
@@ -162,7 +173,8 @@ impl SegmentEngine {
         match self.slot(id)? {
             SegmentSlot::Active(active) => Ok(Arc::clone(active.file())),
             SegmentSlot::Sealed(sealed) => self.retry_on_emfile(|| {
-                self.sealed_files.get(&sealed, &*self.disk, self.next_first(id))
+                let open = || sealed.open(&*self.disk, &self.indexes, self.next_first(id));
+                self.sealed_files.get(&sealed, open)
             }),
         }
     }
@@ -191,17 +203,23 @@ impl SegmentEngine {
     /// Makes a segment the group's active one and seals the one before it.
     fn activate(&self, active: ActiveSegmentWriter) {
         let id = active.file().id;
+        let mut sealed = None;
         let mut slots = self.slots_mut();
         for (_, slot) in slots.range_mut(SegmentId { group: id.group, first: Index::ZERO }..id) {
             if let SegmentSlot::Active(previous) = slot {
                 // Keep the file open. Its last writes may still need a barrier, which must observe
                 // their errors.
                 self.sealed_files.insert(Arc::clone(previous.file()));
+                sealed = Some(Arc::clone(previous.file()));
                 *slot = SegmentSlot::Sealed(Arc::clone(previous).seal());
             }
         }
         self.sealed_files.forget(id);
         slots.insert(id, SegmentSlot::Active(Arc::new(active)));
+        drop(slots);
+        if let Some(sealed) = sealed {
+            self.indexes.save(&sealed);
+        }
     }
 
     fn new_writer(
@@ -308,6 +326,7 @@ impl SegmentEngine {
         });
         drop(slots);
         self.sealed_files.forget(segment);
+        self.indexes.remove(segment);
         self.disk.sync_dir(&self.group_dir(segment.group))
     }
 
@@ -340,7 +359,7 @@ impl SegmentEngine {
         if file.len()? < self.segment_bytes {
             file.set_len(self.segment_bytes)?;
         }
-        let end = scan.extent.end;
+        let end = scan.extent.end.position;
         let active = self.new_writer(header, file, scan.extent);
         match scan.observations.decide() {
             TailRecoveryDecision::Intact => {}
@@ -492,7 +511,7 @@ impl Engine for SegmentEngine {
         let previous = self.segment_file(segment)?;
         let outcome = FileHeader::read(&*previous.file)?;
         let base_offset = expect_header(&outcome, segment, &previous.path)?.base_offset;
-        let next = previous.with_extent(|extent| extent.next);
+        let next = previous.with_extent(|extent| extent.end.index);
         let spare = self.spares.create_empty()?;
         let replaced = Replacement::begin(&spare, FileHeader::new(segment, base_offset))
             .and_then(|replacement| replacement.fill(frames, next))
@@ -508,6 +527,7 @@ impl Engine for SegmentEngine {
         self.journal.forget(|id| id == segment);
         let slot = self.slots_mut().remove(&segment);
         let open = self.sealed_files.forget(segment);
+        self.indexes.remove(segment);
         let path = self.path(segment);
         let retired = match (slot, open) {
             (Some(SegmentSlot::Active(active)), _) => {
@@ -531,6 +551,8 @@ impl Engine for SegmentEngine {
             }
             id.group != group
         });
+        // Indexes that remain are removed at the next start.
+        drop(self.spares.discard(&self.indexes.group_dir(group)));
         none_if_missing(self.spares.discard(&self.group_dir(group)))?;
         // Sync even if the directory was gone. After a failed sync, a power cut could otherwise
         // bring the segments back without the rows that the caller deletes next.
@@ -554,6 +576,40 @@ impl Engine for SegmentEngine {
         count_max: usize,
     ) -> io::Result<Vec<StoredEntry>> {
         let read = self.segment_file(segment).and_then(|file| file.headers(from, count_max));
+        read.map_err(|error| self.not_found_if_removed(segment, error))
+    }
+
+    fn find(&self, segment: SegmentId, entries: Range<Index>, offset: Offset) -> io::Result<Index> {
+        let found = self.segment_file(segment).and_then(|file| file.find(offset));
+        Ok(found.map_err(|error| self.not_found_if_removed(segment, error))?.unwrap_or(entries.end))
+    }
+
+    fn plan(&self, segment: SegmentId, _: Range<Index>, plan: &mut ReadPlan) -> io::Result<()> {
+        let planned = self.segment_file(segment).map(|file| file.plan(plan));
+        planned.map_err(|error| self.not_found_if_removed(segment, error))
+    }
+
+    fn plan_from_memory(&self, segment: SegmentId, plan: &mut ReadPlan) {
+        // A replacement holds this lock while it waits for the disk.
+        let Some(slots) = self.slots.try_read() else { return };
+        match slots.get(&segment) {
+            Some(SegmentSlot::Active(active)) => active.file().plan(plan),
+            Some(SegmentSlot::Sealed(sealed)) => {
+                if let Some(file) = self.sealed_files.cached(sealed) {
+                    file.plan(plan);
+                }
+            }
+            None => {}
+        }
+    }
+
+    fn read_batches(
+        &self,
+        segment: SegmentId,
+        entries: Range<Index>,
+        read: &mut BatchRead,
+    ) -> io::Result<()> {
+        let read = self.segment_file(segment).and_then(|file| file.read_batches(entries.end, read));
         read.map_err(|error| self.not_found_if_removed(segment, error))
     }
 

@@ -50,23 +50,23 @@ pub(super) fn scan(
                 claim = claim.max(frame.durable);
                 next_offset = frame.header.next_offset();
                 headers.push(frame.header);
-                extent.push(frame.frame_bytes());
-                ends.push(extent.end);
+                extent.push(&frame.header);
+                ends.push(extent.end.position);
             }
             Err(stopped) => break stopped,
         }
     };
     claim = claim.max(stop_header.and_then(|frame| frame.durable));
-    let later = search_later_frames(file, seed, extent.end + ALIGN_BYTES)?;
+    let later = search_later_frames(file, seed, extent.end.position + ALIGN_BYTES)?;
     claim = claim.max(later.and_then(|later| later.claim));
     let claimed = claim.map_or(0, |claim| claim.next().get().saturating_sub(first.get()));
     let unclaimed_position = match to_usize(claimed).checked_sub(1) {
-        None => Extent::empty(first).end,
-        Some(last) => ends.get(last).copied().unwrap_or(extent.end),
+        None => Extent::empty(first).end.position,
+        Some(last) => ends.get(last).copied().unwrap_or(extent.end.position),
     };
     let observations = ScanObservations {
         first,
-        missing: extent.next,
+        missing: extent.end.index,
         stop,
         has_later_frames: later.is_some(),
         claim,
@@ -82,7 +82,7 @@ fn next_frame(
     extent: &Extent,
     file_bytes: u64,
 ) -> io::Result<Result<FrameHeader, (ScanStopReason, Option<FrameHeader>)>> {
-    let position = extent.end;
+    let position = extent.end.position;
     let bytes = buffer.bytes(position, FRAME_HEADER_BYTES)?;
     if bytes.len() < FRAME_HEADER_BYTES {
         return Ok(Err((ScanStopReason::End, None)));
@@ -92,7 +92,7 @@ fn next_frame(
         Err(FrameHeaderError::Zero) => return Ok(Err((ScanStopReason::Zero, None))),
         Err(FrameHeaderError::Crc) => return Ok(Err((ScanStopReason::Header, None))),
     };
-    if decoded.header.position.index != extent.next {
+    if decoded.header.position.index != extent.end.index {
         return Ok(Err((ScanStopReason::Gap, Some(decoded))));
     }
     let len = to_usize(decoded.frame_bytes());
@@ -214,7 +214,8 @@ mod tests {
         };
         let encoded = FrameHeader { header, durable: None, payload_crc: 0 }.encode(seed);
         let file = FaultyDisk::new(0).create(Path::new("/segment")).unwrap();
-        file.write_all_at(Extent::empty(first).end, &mut [IoSlice::new(&encoded)]).unwrap();
+        file.write_all_at(Extent::empty(first).end.position, &mut [IoSlice::new(&encoded)])
+            .unwrap();
         let file = ReadTrackingFile { file, largest_read: AtomicUsize::new(0) };
         let known = KnownSegmentState { base_offset: Offset::ZERO, durable: None };
         let observations = scan(&file, seed, first, known).unwrap().observations;

@@ -1,26 +1,26 @@
 //! Sealed segments, which accept no more writes, and a bounded cache of their open files.
 //!
 //! A sealed segment is represented only by its path until it is first read. The read opens the file
-//! and scans its frame headers once to build the sparse index. Both stay cached until they are the
-//! least recently used. Replacing a segment's contents increments its generation, and files of
-//! earlier generations are never returned.
+//! and loads its stored index, or else scans its frame headers and stores one. Both stay cached
+//! until they are the least recently used. Replacing a segment's contents increments its
+//! generation, and files of earlier generations are never returned.
 
 use super::file::{SegmentFile, scan_headers};
 use super::frame::ChecksumSeed;
 use super::header::{FileHeader, FileHeaderOutcome};
+use super::stored_index::StoredIndexes;
 use crate::Index;
 use crate::disk::Disk;
 use crate::engine::SegmentId;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Resource, getrlimit};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The maximum number of open sealed segments. Each uses a file descriptor and, for a 64 MiB file,
-/// up to about 32 KiB of index.
-const SEALED_OPEN_MAX: usize = 256;
+/// The maximum number of open sealed segments.
+const SEALED_OPEN_MAX: usize = 4096;
 /// Sealed segments use at most 1/N of the process's file descriptor limit.
 const FD_LIMIT_DIVISOR: u64 = 8;
 
@@ -44,19 +44,30 @@ impl SealedSegmentHandle {
         Self { generation: self.generation + 1, ..self.clone() }
     }
 
-    /// Opens the file and builds its index; `next` is the first index of the segment that follows.
-    fn open(&self, disk: &dyn Disk, next: Option<Index>) -> io::Result<SegmentFile> {
+    /// Opens the file with its index; `next` is the first index of the segment that follows.
+    pub(super) fn open(
+        &self,
+        disk: &dyn Disk,
+        indexes: &StoredIndexes,
+        next: Option<Index>,
+    ) -> io::Result<SegmentFile> {
         let file = disk.open(&self.path)?;
         let header = expect_header(&FileHeader::read(&*file)?, self.id, &self.path)?;
         let seed = ChecksumSeed::from_salt(header.salt);
+        if let Some(extent) = next.and_then(|next| indexes.load(self.id, &*file, seed, next)) {
+            return Ok(SegmentFile::new(self.id, self.path.clone(), file, seed, extent));
+        }
         let extent = scan_headers(&*file, seed, self.id.first)?;
         let end = extent.end;
-        let actual_next = extent.next;
         let segment = SegmentFile::new(self.id, self.path.clone(), file, seed, extent);
         match next {
-            Some(next) if actual_next < next => Err(segment.corrupt_frame(end, "crc")),
-            Some(_) | None => Ok(segment),
+            Some(next) if end.index < next => {
+                return Err(segment.corrupt_frame(end.position, "crc"));
+            }
+            Some(_) => indexes.save(&segment),
+            None => {}
         }
+        Ok(segment)
     }
 }
 
@@ -85,7 +96,11 @@ pub(super) struct SealedFileCache {
 
 struct SealedFileCacheState {
     files: HashMap<SegmentId, CachedSegmentFile>,
+    /// The keys of `files`, by their last use.
+    by_use: BTreeMap<u64, SegmentId>,
     clock: u64,
+    index_bytes: usize,
+    index_bytes_max: usize,
     /// The maximum number of open files.
     capacity: usize,
 }
@@ -94,6 +109,7 @@ struct CachedSegmentFile {
     file: Arc<SegmentFile>,
     generation: u64,
     last_used: u64,
+    index_bytes: usize,
 }
 
 impl CachedSegmentFile {
@@ -107,12 +123,19 @@ impl CachedSegmentFile {
 
 impl SealedFileCache {
     /// Creates an empty cache whose capacity depends on the process's file descriptor limit.
-    pub(super) fn new() -> Self {
+    pub(super) fn new(index_bytes_max: usize) -> Self {
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let share = usize::try_from(descriptors / FD_LIMIT_DIVISOR).unwrap_or(usize::MAX);
         let capacity = SEALED_OPEN_MAX.min(share.max(1));
         Self {
-            state: Mutex::new(SealedFileCacheState { files: HashMap::new(), clock: 0, capacity }),
+            state: Mutex::new(SealedFileCacheState {
+                files: HashMap::new(),
+                by_use: BTreeMap::new(),
+                index_bytes: 0,
+                index_bytes_max,
+                clock: 0,
+                capacity,
+            }),
         }
     }
 
@@ -123,69 +146,47 @@ impl SealedFileCache {
 
     /// Returns the memory used by the indexes of the open files.
     pub(super) fn index_bytes(&self) -> usize {
-        self.lock().files.values().map(|cached| cached.file.index_bytes()).sum()
+        self.lock().index_bytes
     }
 
     /// Closes all idle files, and returns whether there were any.
     pub(super) fn close_idle(&self) -> bool {
         let mut state = self.lock();
         let before = state.files.len();
-        state.files.retain(|_, cached| !cached.is_idle());
+        while state.close_oldest() {}
         state.files.len() < before
     }
 
-    /// Returns the open file of a sealed segment, opening it if necessary.
+    /// Returns the open file of a sealed segment, and calls `open` if it is not cached.
     pub(super) fn get(
         &self,
         sealed: &SealedSegmentHandle,
-        disk: &dyn Disk,
-        next: Option<Index>,
+        open: impl FnOnce() -> io::Result<SegmentFile>,
     ) -> io::Result<Arc<SegmentFile>> {
-        if let Some(file) = self.touch(sealed) {
+        if let Some(file) = self.cached(sealed) {
             return Ok(file);
         }
         // Open the file without holding the lock. If two readers race, the first result is kept.
-        let opened = Arc::new(sealed.open(disk, next)?);
-        Ok(self.insert_if_newer(opened, sealed.generation))
+        let opened = Arc::new(open()?);
+        let mut state = self.lock();
+        Ok(state.touch(sealed).unwrap_or_else(|| {
+            state.insert(Arc::clone(&opened), sealed.generation);
+            opened
+        }))
+    }
+
+    /// Returns the file of a sealed segment if it is open.
+    pub(super) fn cached(&self, sealed: &SealedSegmentHandle) -> Option<Arc<SegmentFile>> {
+        self.lock().touch(sealed)
     }
 
     /// Adds the file of a segment that was just sealed.
     pub(super) fn insert(&self, file: Arc<SegmentFile>) {
-        let mut state = self.lock();
-        let last_used = state.tick();
-        state.files.insert(file.id, CachedSegmentFile { file, generation: 0, last_used });
-        state.close_oldest();
-    }
-
-    /// Caches `file` unless a file of the same or a later generation is already cached. Returns the
-    /// cached file.
-    fn insert_if_newer(&self, file: Arc<SegmentFile>, generation: u64) -> Arc<SegmentFile> {
-        let mut state = self.lock();
-        let last_used = state.tick();
-        let cached = state.files.get(&file.id).filter(|cached| cached.generation >= generation);
-        let newest = cached.map_or(file, |cached| Arc::clone(&cached.file));
-        let generation = cached.map_or(generation, |cached| cached.generation);
-        state.files.insert(
-            newest.id,
-            CachedSegmentFile { file: Arc::clone(&newest), generation, last_used },
-        );
-        state.close_oldest();
-        newest
+        self.lock().insert(file, 0);
     }
 
     pub(super) fn forget(&self, id: SegmentId) -> Option<Arc<SegmentFile>> {
-        self.lock().files.remove(&id).map(|cached| cached.file)
-    }
-
-    fn touch(&self, sealed: &SealedSegmentHandle) -> Option<Arc<SegmentFile>> {
-        let mut state = self.lock();
-        let last_used = state.tick();
-        let cached = state
-            .files
-            .get_mut(&sealed.id)
-            .filter(|cached| cached.generation >= sealed.generation)?;
-        cached.last_used = last_used;
-        Some(Arc::clone(&cached.file))
+        self.lock().remove(id)
     }
 
     fn lock(&self) -> MutexGuard<'_, SealedFileCacheState> {
@@ -194,21 +195,47 @@ impl SealedFileCache {
 }
 
 impl SealedFileCacheState {
-    fn tick(&mut self) -> u64 {
+    /// Returns the cached file unless it is of an earlier generation, and marks it as used.
+    fn touch(&mut self, sealed: &SealedSegmentHandle) -> Option<Arc<SegmentFile>> {
+        let cached =
+            self.files.get_mut(&sealed.id).filter(|it| it.generation >= sealed.generation)?;
         self.clock += 1;
-        self.clock
+        self.by_use.remove(&cached.last_used);
+        self.by_use.insert(self.clock, sealed.id);
+        cached.last_used = self.clock;
+        Some(Arc::clone(&cached.file))
     }
 
-    /// Closes the least recently used idle files until the cache fits. A file in use stays cached,
-    /// because a truncation must lock the same file object as its readers.
-    fn close_oldest(&mut self) {
-        while self.files.len() > self.capacity {
-            let idle = self.files.iter().filter(|(_, cached)| cached.is_idle());
-            let Some(oldest) = idle.min_by_key(|(_, cached)| cached.last_used).map(|(id, _)| *id)
-            else {
-                return;
-            };
-            self.files.remove(&oldest);
-        }
+    fn insert(&mut self, file: Arc<SegmentFile>, generation: u64) {
+        self.remove(file.id);
+        file.publish(|extent| extent.rows.shrink_to_fit());
+        let index_bytes = file.index_bytes();
+        self.clock += 1;
+        self.index_bytes += index_bytes;
+        self.by_use.insert(self.clock, file.id);
+        self.files.insert(
+            file.id,
+            CachedSegmentFile { file, generation, last_used: self.clock, index_bytes },
+        );
+        while self.is_over_limit() && self.close_oldest() {}
+    }
+
+    fn remove(&mut self, id: SegmentId) -> Option<Arc<SegmentFile>> {
+        let cached = self.files.remove(&id)?;
+        self.by_use.remove(&cached.last_used);
+        self.index_bytes -= cached.index_bytes;
+        Some(cached.file)
+    }
+
+    fn is_over_limit(&self) -> bool {
+        self.files.len() > self.capacity || self.index_bytes > self.index_bytes_max
+    }
+
+    /// Closes the least recently used idle file, and returns whether there was one. A file in use
+    /// stays cached, because a truncation must lock the same file object as its readers.
+    fn close_oldest(&mut self) -> bool {
+        let is_idle = |id: &SegmentId| self.files.get(id).is_some_and(CachedSegmentFile::is_idle);
+        let oldest = self.by_use.values().copied().find(is_idle);
+        oldest.and_then(|id| self.remove(id)).is_some()
     }
 }
