@@ -4,7 +4,7 @@
 use crate::adapter::codec::RpcKind;
 use crate::adapter::differences::Differences;
 use crate::adapter::handle::RaftHandle;
-use crate::adapter::log_store::{LogStore, blocking};
+use crate::adapter::log_store::{CATCH_UP_READS_MAX, LogStore, blocking};
 use crate::adapter::machine::{Raft, StateMachine};
 use crate::adapter::network::Network;
 use crate::adapter::pipeline::Links;
@@ -40,7 +40,7 @@ use std::io;
 use std::sync::{Arc, Mutex, RwLock, Weak};
 use std::time::Duration;
 use storage::{Fault, GroupId, MemoryPart, Store, Term, planted};
-use tokio::sync::{OwnedMutexGuard, watch};
+use tokio::sync::{OwnedMutexGuard, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -109,6 +109,7 @@ struct Inner {
     leadership_logger: Arc<LeadershipChangeLogger>,
     rate_limiters: Arc<CatchUpRateLimiters>,
     links: Arc<Links>,
+    catch_up_reads: Arc<Semaphore>,
     pacer: Arc<Pacer<Weak<GroupInner>>>,
     forced_pacing: Arc<ForcedPacing>,
     tasks: TaskTracker,
@@ -226,11 +227,14 @@ impl Node {
         listener: impl Into<Endpoint>,
         upper_layer: Arc<dyn Handler>,
     ) -> io::Result<Self> {
-        Self::start_on(options, listener.into(), upper_layer)
+        Self::start_within(options, Limits::default(), listener.into(), upper_layer)
     }
 
-    fn start_on(
+    /// Starts the node as [`Node::start`] does, with the given limits for its transport.
+    #[doc(hidden)]
+    pub fn start_within(
         options: NodeOptions,
+        limits: Limits,
         endpoint: Endpoint,
         upper_layer: Arc<dyn Handler>,
     ) -> io::Result<Self> {
@@ -253,7 +257,7 @@ impl Node {
         let handler: Arc<GroupRegistry> = Arc::clone(&registry);
         // Allows two transport heartbeats to be lost or late.
         let heartbeat_interval = options.timing.election_min / 3;
-        let limits = Limits { sign_of_life: heartbeat_interval, ..Limits::default() };
+        let limits = Limits { sign_of_life: heartbeat_interval, ..limits };
         let transport = Transport::start(limits, transport_options, endpoint, handler)?;
         let node = Self {
             inner: Arc::new(Inner {
@@ -266,6 +270,7 @@ impl Node {
                 registry,
                 counters: Arc::default(),
                 links: Arc::default(),
+                catch_up_reads: Arc::new(Semaphore::new(CATCH_UP_READS_MAX)),
                 pacer: Arc::default(),
                 forced_pacing: Arc::default(),
                 leadership_logger: Arc::default(),
@@ -392,7 +397,8 @@ impl Node {
             closing: closing.clone(),
         };
         let config = Arc::new(config(&spec.name, options.timing)?);
-        let log_store = LogStore::new(Arc::clone(&replica));
+        let log_store = LogStore::new(Arc::clone(&replica))
+            .with_catch_up_reads(Arc::clone(&self.inner.catch_up_reads));
         let task = ReplicaTask::default();
         let raft = Raft::new(member.raft_id(), config, network, log_store, machine);
         // openraft keeps only the text of an error. The repair of a replica depends on its fault.

@@ -22,11 +22,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use storage::{EntryKind, Index, Marker, StoredEntry, planted};
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 /// The payload limit of one AppendEntries request; openraft itself only limits the entry count. The
 /// first entry is always sent, regardless of its size.
 const REPLICATION_BYTES_MAX: usize = 1 << 20;
+/// The number of reads for lagging followers that a node runs at a time. When a node returns, every
+/// group wants one at once. Their results go straight into a bounded queue of the transport.
+pub(crate) const CATCH_UP_READS_MAX: usize = 8;
 /// The number of headers read at a time when applying entries.
 const HEADERS_MAX: usize = 256;
 
@@ -34,11 +37,17 @@ const HEADERS_MAX: usize = 256;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     replica: Arc<Replica>,
+    /// The permits that the groups of a node share. A store that feeds no follower has none.
+    catch_up_reads: Option<Arc<Semaphore>>,
 }
 
 impl LogStore {
     pub(crate) fn new(replica: Arc<Replica>) -> Self {
-        Self { replica }
+        Self { replica, catch_up_reads: None }
+    }
+
+    pub(crate) fn with_catch_up_reads(self, permits: Arc<Semaphore>) -> Self {
+        Self { catch_up_reads: Some(permits), ..self }
     }
 
     /// Reads the entries of `range` that exist in the log. Data entries contain only their batch
@@ -104,6 +113,12 @@ impl RaftLogReader<Types> for LogStore {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let log = self.replica.log.clone();
         let is_cached = log.is_cached(Index::new(start));
+        // Commits must not wait here, and the budget of proposals bounds the uncommitted entries.
+        let is_applied = || self.replica.watermark.borrow().applied >= Some(Index::new(start));
+        let _permit = match &self.catch_up_reads {
+            Some(permits) if !is_cached && is_applied() => permits.acquire().await.ok(),
+            Some(_) | None => None,
+        };
         let read = move || log.entries(Index::new(start)..Index::new(end), REPLICATION_BYTES_MAX);
         let stored = if is_cached { read()? } else { blocking(read).await? };
         stored.into_iter().map(from_stored).collect()

@@ -393,7 +393,14 @@ impl RaftNetworkV2<Types> for PeerClient {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         let client = &*self;
-        let Network { replica, counters, .. } = &client.network;
+        let Network { replica, counters, transport, .. } = &client.network;
+        // Each attempt would read entries from the disk, for as long as the follower is down.
+        if !client.sends_heartbeats
+            && let Some(reason) = transport.entries_refusal(client.target.node)
+        {
+            client.observed().has_failed = true;
+            return std::future::ready(Err(Unreachable::from_string(reason).into())).boxed();
+        }
         let responses = if client.sends_heartbeats {
             input.then(|request| client.append_alone(request)).boxed()
         } else {

@@ -409,6 +409,24 @@ impl Group {
         below: Offset,
         bytes_max: usize,
     ) -> io::Result<Vec<RecordBatch>> {
+        if from >= below.min(self.watermark().high_watermark) {
+            return Ok(Vec::new());
+        }
+        if self.inner.log.is_offset_cached(from) {
+            return self.read_blocking(from, below, bytes_max);
+        }
+        let group = self.clone();
+        blocking(move || group.read_blocking(from, below, bytes_max)).await
+    }
+
+    /// Reads as [`Group::read_below`] does, on the calling thread.
+    #[doc(hidden)]
+    pub fn read_blocking(
+        &self,
+        from: Offset,
+        below: Offset,
+        bytes_max: usize,
+    ) -> io::Result<Vec<RecordBatch>> {
         let watermark = self.watermark();
         let below = below.min(watermark.high_watermark);
         if from < watermark.log_start || from >= below {
@@ -418,10 +436,7 @@ impl Group {
             let message = format!("{}: offset {from} is missing on this replica", self.name());
             return Err(io::Error::other(message));
         }
-        let log = self.inner.log.clone();
-        let is_cached = log.is_offset_cached(from);
-        let read = move || log.read(from, below, bytes_max);
-        let payloads = if is_cached { read()? } else { blocking(read).await? };
+        let payloads = self.inner.log.read(from, below, bytes_max)?;
         let parse = |payload| RecordBatch::stored(payload).map_err(io::Error::other);
         payloads.into_iter().map(parse).collect()
     }

@@ -257,6 +257,12 @@ impl PendingCalls {
         self.fail_queued(reason, ConnectionOutlook::Unavailable(reason.to_owned()));
     }
 
+    /// Returns why calls fail, if there is no connection and no attempt is due.
+    pub(super) fn unavailability(&self) -> Option<String> {
+        let ConnectionOutlook::Unavailable(reason) = &self.lock().outlook else { return None };
+        Some(reason.clone())
+    }
+
     /// Fails all current and future calls, because the node is shutting down.
     pub(super) fn close(&self) {
         let reason = "this node is shutting down";

@@ -207,6 +207,13 @@ impl Transport {
         }
     }
 
+    /// Returns why entries for the peer would fail at once, on both connections that carry them.
+    pub(crate) fn entries_refusal(&self, node: NodeId) -> Option<String> {
+        let peer = self.peers.get(node)?;
+        peer.calls.of(ConnectionClass::Data).unavailability()?;
+        peer.calls.of(ConnectionClass::CatchUp).unavailability()
+    }
+
     /// Returns whether the connection of this class to the peer is established.
     pub fn is_connected(&self, node: NodeId, class: ConnectionClass) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.is_connected(class))
