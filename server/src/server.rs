@@ -26,6 +26,7 @@ use server_broker::{
     AccessOptions, Broker, BrokerLimits, BrokerOptions, LoginPolicy, connections_max,
 };
 use server_core::config::{Config, Engine, KafkaListener, LiveConfig, NodeConfig};
+use server_core::memory::MemoryBudgets;
 use server_core::metadata::Listeners;
 use server_core::metadata::identity::{self, Identity};
 use server_core::security::{Tls, tls};
@@ -130,6 +131,7 @@ impl Server {
         store: impl Future<Output = io::Result<Store>>,
         tier: Option<Arc<dyn ObjectStore>>,
     ) -> io::Result<Self> {
+        let budgets = memory_budgets(&config)?;
         let Endpoints { http, peer, kafka } = endpoints;
         let http_address = http.local_addr()?;
         let peer_address = peer.local_addr()?;
@@ -183,7 +185,7 @@ impl Server {
             kafka: advertise_kafka,
         };
         let live = LiveConfig::for_node(config.clone());
-        let options = broker_options(&live, store.clone(), advertised, secret, &security);
+        let options = broker_options(&live, &budgets, store.clone(), advertised, secret, &security);
         let broker = Box::pin(Broker::start(options, peer)).await?;
         if let Some(tier) = tier {
             broker.tiering().set_store(tier);
@@ -209,6 +211,7 @@ impl Server {
             ?kafka,
             engine = %engine_kind(config.engine),
             data = %config.data.display(),
+            memory = %budgets.limit,
             "started"
         );
         let http = http_address;
@@ -328,6 +331,7 @@ struct AdvertisedAddresses {
 /// secret.
 fn broker_options(
     live: &LiveConfig,
+    budgets: &MemoryBudgets,
     store: Store,
     advertised: AdvertisedAddresses,
     secret: ClusterSecret,
@@ -366,9 +370,9 @@ fn broker_options(
         feature_level: config.feature_level,
         limits: BrokerLimits {
             fetches_max: config.fetches_max,
-            produce_bytes_max: config.produce_bytes_max,
-            proposal_bytes_max: config.proposal_bytes_max,
-            replicas_max: config.replicas_max,
+            produce_bytes_max: budgets.produce,
+            proposal_bytes_max: budgets.proposals,
+            replicas_max: budgets.replicas_max,
         },
     }
 }
@@ -388,20 +392,25 @@ fn check_implicit_bootstrap(config: &Config) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
+fn memory_budgets(config: &NodeConfig) -> io::Result<MemoryBudgets> {
+    MemoryBudgets::of(config).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
+}
+
 async fn open_store(config: NodeConfig) -> io::Result<Store> {
+    let budgets = memory_budgets(&config)?;
     let options = StoreOptions {
         dir: config.data.clone(),
         engine: engine_kind(config.engine),
         disk: Arc::new(RealDisk),
         segment_bytes: config.segment_bytes,
-        tail_cache_bytes: config.tail_cache_bytes,
+        tail_cache_bytes: budgets.tail_cache,
     };
     let space = SpaceOptions {
         low: config.disk_low_bytes,
         least: config.disk_full_bytes,
         reserve: config.disk_reserve_bytes,
     };
-    let opened = blocking(move || Store::open_with(options, space)).await;
+    let opened = blocking(move || Store::open_within(options, space, budgets.store)).await;
     opened.map_err(io::Error::other)?.map_err(|error| {
         fault::with_message(&error, format!("data {}: {error}", config.data.display()))
     })
@@ -425,9 +434,11 @@ fn serve_clients(
 ) -> Tasks {
     let tasks = Tasks::new();
     let stopping = tasks.stopping().clone();
-    let kafka_metrics = KafkaMetrics::default();
+    let memory = broker.replicas().node_memory();
+    let budgets = &memory.budgets;
+    let kafka_metrics = KafkaMetrics::within(memory);
     let options = HttpOptions {
-        limits: http_limits(config),
+        limits: http_limits(config, budgets),
         access: HostPolicy::of(config),
         console: Console::of(config),
         other_metrics: Some(OtherMetrics {
@@ -447,8 +458,8 @@ fn serve_clients(
     });
     let options = KafkaOptions {
         auto_create_topics: config.auto_create_topics,
-        connections_max: config.kafka_connections_max.min(connections_max()),
-        request_bytes_max: config.http_body_bytes_max,
+        connections_max: budgets.kafka_connections_max.min(connections_max()),
+        request_bytes_max: budgets.request,
         tls: tls.cloned(),
     };
     let stopping = tasks.stopping().clone();
@@ -469,14 +480,22 @@ fn schema_registry(config: &Config) -> io::Result<Option<schema::Registry>> {
     })
 }
 
-fn http_limits(config: &Config) -> Limits {
-    let connections_max = config.http_connections_max.min(connections_max());
+fn http_limits(config: &Config, budgets: &MemoryBudgets) -> Limits {
+    let most = Limits::DEFAULT;
+    let bodies_bytes_per_address_max =
+        most.bodies_bytes_per_address_max.min(budgets.incoming / 4 * 3);
+    let connections_max = budgets.http_connections_max.min(connections_max());
     Limits {
-        body_bytes_max: config.http_body_bytes_max,
+        body_bytes_max: budgets.request,
         requests_max: config.http_requests_max,
         reads_max: config.http_requests_max,
         connections_max,
         connections_per_address_max: connections_max - connections_max / 4,
-        ..Limits::DEFAULT
+        bodies_bytes_max: most.bodies_bytes_max.min(budgets.incoming),
+        bodies_bytes_per_address_max,
+        // A parsed document takes up to sixteen times its size.
+        document_bytes_max: most.document_bytes_max.min(bodies_bytes_per_address_max / 16),
+        answers_bytes_max: most.answers_bytes_max.min(budgets.outgoing),
+        ..most
     }
 }

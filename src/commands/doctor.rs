@@ -3,6 +3,7 @@
 
 mod access;
 mod checklist;
+mod memory;
 
 use super::{bundle, kernel, security};
 use crate::cli::exit::Exit;
@@ -30,9 +31,6 @@ use tokio::time::timeout;
 const OPEN_FILES_MIN: u64 = 65_536;
 /// The recommended minimum of free disk space, in bytes.
 const FREE_DISK_BYTES_MIN: u64 = 10 << 30;
-/// The free memory below which a node with default settings risks being killed by the kernel, in
-/// bytes.
-const FREE_MEMORY_BYTES_MIN: u64 = 1 << 30;
 /// The recommended maximum time to flush 4 KiB. Every acknowledgement waits for a flush.
 const FLUSH_LATENCY_MAX: Duration = Duration::from_millis(20);
 /// The number of flushes to measure. The median is reported.
@@ -124,7 +122,7 @@ pub(crate) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let dir = nearest_existing_dir(&args.data);
-    let mut findings = vec![check_kernel(), check_open_files(), check_memory()];
+    let mut findings = vec![check_kernel(), check_open_files(), memory::check_machine()];
     findings.extend(check_disk(&dir));
     findings.extend(check_cluster(client, args.is_cluster_optional).await);
     if let Some(path) = &args.bundle {
@@ -170,23 +168,6 @@ fn check_open_files() -> Finding {
     }
     let advice = "each partition needs at least one open file: raise the hard limit (ulimit -Hn, or LimitNOFILE= in a systemd unit)";
     finding.with_advice(Level::Note, advice)
-}
-
-fn check_memory() -> Finding {
-    let Some(free) = process::available_memory() else {
-        return Finding::new("memory", "not checked: the free memory cannot be read").with_advice(
-            Level::Note,
-            format!("make sure that {} are free", Size(FREE_MEMORY_BYTES_MIN)),
-        );
-    };
-    let finding = Finding::new("memory", format!("{} free", Size(free)));
-    if free >= FREE_MEMORY_BYTES_MIN {
-        return finding;
-    }
-    finding.with_advice(
-        Level::Note,
-        "lower --tail-cache-bytes and the request limits (see ottla server --help)",
-    )
 }
 
 fn check_disk(dir: &Path) -> Vec<Finding> {
@@ -275,6 +256,7 @@ async fn check_cluster(client: &Client, is_optional: bool) -> Vec<Finding> {
         Err(error) => vec![Finding::not_checked("cluster", error.into())],
     };
     findings.push(check_versions(&view));
+    findings.extend(memory::check_brokers(client, &view).await);
     findings.extend(checklist::check(client, &view).await);
     findings.extend(access::check(client).await);
     findings.extend(check_events(client).await);

@@ -2,6 +2,7 @@
 //! occurs.
 
 mod alias;
+mod allocator;
 
 use super::{kernel, systemd, tier_location};
 use crate::cli::args;
@@ -12,7 +13,7 @@ use crate::is_stderr_coloured;
 use clap::FromArgMatches;
 use clap::parser::ValueSource;
 use server::config::{
-    Config, KafkaListener, LIVE, LiveConfig, LogFormat, NodeConfig, SettingsFile,
+    Config, KafkaListener, LIVE, LiveConfig, LogFormat, MemoryBudgets, NodeConfig, SettingsFile,
 };
 use server::tier::ObjectStore;
 use server::{Cause, Failure, Server};
@@ -76,6 +77,11 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
         Ok(filter) => filter,
         Err(reason) => return report_fatal(&reason, Exit::Usage),
     };
+    if let Ok(budgets) = MemoryBudgets::of(&config)
+        && let Err(advice) = allocator::fit(budgets.limit.bytes, args.file.as_deref())
+    {
+        tracing::warn!("{advice}");
+    }
     if let Some(problem) = kernel::problem(&server::process::kernel()) {
         tracing::warn!("{problem}");
     }
@@ -230,17 +236,22 @@ fn configure(config: NodeConfig, file: Option<&Path>) -> Result<NodeConfig, Stri
             let text = textfile::read(path)
                 .map_err(|error| format!("config {}: {error}", path.display()))?;
             let file = SettingsFile::read(path, &text).map_err(|error| error.0)?;
+            let names = file.names();
             let command =
                 args::command().mut_subcommand("server", |server| file.apply_defaults(server));
             let matches = command.get_matches();
             let server = matches
                 .subcommand_matches("server")
                 .expect("the first parse found this subcommand");
-            NodeConfig::from_arg_matches(server).map_err(|error| error.to_string())?
+            let mut config =
+                NodeConfig::from_arg_matches(server).map_err(|error| error.to_string())?;
+            config.explicit.0.extend(names);
+            config
         }
         None => config,
     };
     config.check().map_err(|error| error.0)?;
+    MemoryBudgets::of(&config).map_err(|error| error.0)?;
     Ok(config)
 }
 

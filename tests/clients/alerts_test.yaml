@@ -240,3 +240,19 @@ tests:
       - expr: ALERTS
         eval_time: 35m
         exp_samples: []
+  - name: memory is compared with the limit of its own node
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_node_memory_limit_bytes{job="ottla",instance="n1",source="cgroup"}', values: 1000+0x20 }
+      - { series: 'ottla_node_memory_limit_bytes{job="ottla",instance="n2",source="machine"}', values: 8000+0x20 }
+      - { series: 'ottla_node_memory_used_bytes{job="ottla",instance="n1"}', values: 950+0x9 700+0x10 }
+      - { series: 'ottla_node_memory_used_bytes{job="ottla",instance="n2"}', values: 950+0x20 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="OttlaMemoryNearLimit",instance="n1"}', value: 1 }
+      - expr: ALERTS
+        eval_time: 15m
+        exp_samples: []

@@ -4,12 +4,9 @@
 //! The operations manual describes each part and the setting that changes its limit.
 
 use super::{Broker, BrokerComponents, Replicas};
+use server_core::memory::REPLICA_BYTES;
 use server_core::producers::ProducerMemoryUsage;
 use storage::MemoryPart;
-
-/// The memory use of a replica: its Raft core, its queues and tasks, and its log's metadata. See
-/// `docs/operate/sizing.md` for the measurement.
-const REPLICA_BYTES: usize = 64 << 10;
 
 impl Broker {
     /// Returns the memory use of each cache and queue of this node. It is cheap enough to call on
@@ -27,6 +24,7 @@ impl Broker {
             compaction.usage(),
         ]);
         memory.extend(producer_state_memory(replicas));
+        memory.extend(replicas.node_memory().parts());
         memory.extend(groups.memory());
         memory.push(self.components.transactions.memory());
         memory.extend(self.components.queues.memory());

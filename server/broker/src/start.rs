@@ -22,6 +22,7 @@ use super::{Broker, BrokerComponents};
 use raft::transport::{Endpoint, PeerTls};
 use raft::{ClusterSecret, GroupSpec, Node, NodeId, NodeOptions, Timing};
 use server_core::config::{Bootstrap, InitialMember, LiveConfig};
+use server_core::memory::{MemoryBudgets, NodeMemory};
 use server_core::metadata::settings::Tuning;
 use server_core::metadata::{
     Listeners, METADATA_GROUP, MetadataMachine, Registration, Software, identity,
@@ -100,6 +101,8 @@ impl Broker {
     #[expect(deprecated, reason = "`NodeOptions` must be given its deprecated field")]
     pub async fn start(options: BrokerOptions, listener: impl Into<Endpoint>) -> io::Result<Self> {
         let BrokerOptions { id, store, timing, http, peer, rack, bootstrap, limits, .. } = options;
+        let budgets = MemoryBudgets::of(&options.live.current())
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let (initial_members, join) = resolve_bootstrap(id, bootstrap);
         let member_ids = initial_members.iter().map(|member| NodeId(member.id)).collect();
         let identity = identity::Identity::open(store.state(), id, member_ids)?;
@@ -126,17 +129,18 @@ impl Broker {
             catch_up_bytes_per_second: options.live.current().move_bytes_per_second,
         };
         let handler: Arc<PeerService> = Arc::clone(&service);
-        let node = Node::start(node_options, listener, handler)?;
+        let node = Node::start_within(node_options, budgets.transport, listener.into(), handler)?;
         set_peer_addresses(&node, &known_peers, &initial_members);
         let software = Software::current(options.feature_level);
         let (machine, images) = MetadataMachine::new(software.clone());
         let metadata = node.open(metadata_spec(&store, voters.clone()), Box::new(machine)).await?;
         let router = Arc::new(Router::new(node, images, peers));
         let admission = Admission::new(limits.fetches_max, limits.produce_bytes_max);
+        let memory = NodeMemory::new(budgets);
         let copies = Copies::new(Arc::clone(&router), metadata.clone());
         let tasks = Tasks::new();
         let replicas =
-            Arc::new(Replicas::new(Arc::clone(&router), store, admission, copies, &tasks)?);
+            Arc::new(Replicas::new(Arc::clone(&router), store, admission, memory, copies, &tasks)?);
         let registration = Registration { id, http, peer, rack, disk };
         let listeners = options.listeners;
         let initial_state = options.founding;
@@ -263,6 +267,7 @@ impl BrokerComponents {
         let comparisons =
             Comparisons::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
         Self {
+            compaction: KeyMemory::new(replicas.node_memory().budgets.compaction),
             tiering: Arc::new(tiering),
             comparisons: Arc::new(comparisons),
             schemas: Schemas::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster)),
@@ -274,7 +279,7 @@ impl BrokerComponents {
             groups,
             transactions,
             queues,
-            compaction: KeyMemory::of_this_machine(),
+
             replicas_max,
             tasks,
         }

@@ -12,6 +12,7 @@
 //!   tier                   the records that are kept in a bucket
 //!   security               authentication and authorization
 //!   client_limits          client connections and their memory limits
+//!   memory                 the node's memory limit, and the budgets that follow from it
 //!   stages                 the latency breakdown of a request
 //!   config error process records tasks
 //! ```
@@ -28,6 +29,7 @@ pub mod config;
 pub mod coordinator;
 pub mod error;
 mod invariants;
+pub mod memory;
 pub mod metadata;
 pub mod partition;
 pub mod process;

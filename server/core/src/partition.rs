@@ -11,6 +11,8 @@
 //!   isolation            ── hides markers and aborted batches from readers
 //!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records
 //!                           are available
+//!   plan                 ── finds the size of a read, and loads it within its reserved memory
+//!   read                 ── waits for batches, and reads them
 //!   remote_reads         ── reads the records that were evicted to the tier
 //!   tiering              ── builds the objects of the tier, and checks them
 //!   machine, state       ── the replicated state other than records, and its checkpoints
@@ -32,6 +34,8 @@ mod follower;
 mod isolation;
 mod lookup;
 mod machine;
+mod plan;
+mod read;
 mod remote_reads;
 mod state;
 mod tiering;
@@ -49,18 +53,19 @@ pub use lookup::EpochEnd;
 pub use lookup::epoch_starts;
 pub use machine::encode_queue_command;
 pub use machine::{Command, PartitionMachine};
+pub use plan::{LoadedRead, PlannedRead};
 pub use state::{CompactionDecisions, PartitionState};
 pub use tiering::{Loss, Unconfirmed};
 pub use transactional_append::Enlistment;
 pub use transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};
 
-use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
+use crate::memory::{attach, decompression};
 use crate::stages::{self, Stage};
 use crate::tasks::blocking;
 use crate::tier::TierReadError;
-use isolation::StoredBatches;
+
 use protocol::api::Isolation;
-use protocol::batch::{BatchError, RecordBatch};
+use protocol::batch::RecordBatch;
 use raft::{
     FlushPolicy, Group, GroupHealth, MissingRecords, NodeId, Offset, Outcome, ReadRefused, Role,
     Term, Watermark,
@@ -70,10 +75,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use storage::planted;
-use tokio::time::{Instant, sleep_until};
-
-/// The maximum size of the batches that one fetch skips before it returns how far it got.
-const SKIPPED_BYTES_MAX: usize = 64 << 20;
+use tokio::time::Instant;
 
 /// The start position of a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,6 +145,8 @@ pub enum PartitionReadError {
     Tier(TierReadError),
     /// The leader lacks the requested records, and no replica that has them can take over.
     Missing(MissingRecords),
+    /// Other readers are using the memory, and the turn of this read has not come in time.
+    NoMemory,
 }
 
 impl From<ReadRefused> for PartitionReadError {
@@ -272,146 +276,6 @@ impl Partition {
         Ok(stable)
     }
 
-    /// Reads committed batches, waiting until `wait_until` for at least `bytes_min` bytes. Stops at
-    /// the last stable offset, and returns markers and aborted batches as holes.
-    pub async fn fetch(
-        &self,
-        params: PartitionFetchParams,
-    ) -> Result<PartitionFetchResult, PartitionReadError> {
-        Ok(self.read(params, ReadView::COMMITTED).await?.fetched)
-    }
-
-    /// Reads batches in the given view, waiting until `wait_until` for at least `bytes_min` bytes.
-    pub async fn read(
-        &self,
-        params: PartitionFetchParams,
-        view: ReadView,
-    ) -> Result<PartitionRead, PartitionReadError> {
-        let mut watermarks = self.group.watch_watermark();
-        let mut roles = self.group.watch_role();
-        let from = self.resolve(&params, view.isolation).await?;
-        let mut read = ReadProgress {
-            from,
-            next: from,
-            batches: Vec::new(),
-            aborted: Vec::new(),
-            bytes: 0,
-            skipped_bytes: 0,
-            has_records: true,
-        };
-        let ends = loop {
-            let term = self.read_term()?;
-            watermarks.borrow_and_update();
-            roles.borrow_and_update();
-            let previous = read.next;
-            let below = self.ends_from(term, &self.group.watermark()).end(view.isolation);
-            self.read_more(&mut read, Offset::new(below), params.bytes_max, view).await?;
-            let ends = self.ends_from(term, &self.group.watermark());
-            if read.batches.is_empty() && read.next.get() < ends.ends.log_start {
-                // The log was trimmed after the start offset was resolved.
-                if !params.skips_removed {
-                    return Err(out_of_range(read.next.get(), &ends.ends));
-                }
-                read.next = Offset::new(ends.ends.log_start);
-                continue;
-            }
-            let has_enough = read.bytes >= params.bytes_min.min(params.bytes_max)
-                || read.skipped_bytes >= SKIPPED_BYTES_MAX;
-            if !has_enough && read.next > previous && read.next.get() < ends.end(view.isolation) {
-                // A purge cut the read short, or it found only holes. More records follow.
-                continue;
-            }
-            if has_enough || Instant::now() >= params.wait_until {
-                // During the wait, a new leader may have accepted records that this one does not
-                // know about.
-                let _confirm_stage = stages::begin(Stage::Confirm, Some(self.group.id()));
-                self.confirm_lease(params.deadline).await?;
-                break ends;
-            }
-            let _wait_stage = stages::begin(Stage::Wait, Some(self.group.id()));
-            tokio::select! {
-                changed = watermarks.changed() => if changed.is_err() { return Err(shutting_down()) },
-                changed = roles.changed() => if changed.is_err() { return Err(shutting_down()) },
-                () = self.lease_revoked() => {}
-                () = sleep_until(params.wait_until) => {}
-            }
-            if self.follower_lease.is_none() && !self.is_leader() && !read.batches.is_empty() {
-                // Leadership was lost during the wait, but the batches already read are committed.
-                break ends;
-            }
-        };
-        let has_skipped =
-            matches!(params.from, FetchFrom::Offset(asked) if asked < read.next.get());
-        if view.is_raw && has_skipped && read.batches.is_empty() {
-            // Only a batch moves a Kafka consumer, which would otherwise never reach the end of a
-            // log that compaction has emptied.
-            read.batches.push(RecordBatch::hole(read.next.get().cast_signed() - 1, 1));
-        }
-        let mut result = PartitionRead::empty(from.get(), ends);
-        if view == ReadView::raw(Isolation::Committed) {
-            result.aborted = isolation::list_aborts(&mut read.batches, read.aborted);
-        }
-        result.fetched.batches = read.batches;
-        Ok(result)
-    }
-
-    /// Adds the next batches below the offset `below` to a read.
-    async fn read_more(
-        &self,
-        read: &mut ReadProgress,
-        below: Offset,
-        bytes_max: usize,
-        view: ReadView,
-    ) -> Result<(), PartitionReadError> {
-        let _read_stage = stages::begin(Stage::Read, Some(self.group.id()));
-        let bytes_left = bytes_max.saturating_sub(read.bytes);
-        let StoredBatches { mut batches, aborted } =
-            self.read_stored(read.next, below, bytes_left, view.isolation).await?;
-        read.skipped_bytes += batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
-        isolation::hide_batches(&mut batches, &aborted, view);
-        read.aborted.extend(aborted);
-        for batch in batches {
-            read.next = end_offset(&batch);
-            // A batch without requested records only marks how far the log was read. It does not
-            // count towards `bytes_min`, and the next batch replaces it.
-            if !read.has_records {
-                read.batches.pop();
-            }
-            read.has_records = has_record_from(&batch, read.from).await;
-            if read.has_records {
-                read.bytes += batch.bytes().len();
-                read.skipped_bytes -= batch.bytes().len();
-            }
-            read.batches.push(batch);
-        }
-        Ok(())
-    }
-
-    /// Reads batches as [`Group::read_below`] does, from the log or from the tier.
-    async fn read_stored(
-        &self,
-        from: Offset,
-        below: Offset,
-        bytes_max: usize,
-        isolation: Isolation,
-    ) -> Result<StoredBatches, PartitionReadError> {
-        self.check_present(&(from.get()..below.get()))?;
-        let is_local = || from.get() >= self.local_start();
-        if is_local() {
-            let stored = match isolation {
-                Isolation::Committed => self.read_with_aborts(from, below, bytes_max).await?,
-                Isolation::Uncommitted => {
-                    let batches = self.group.read_below(from, below, bytes_max).await?;
-                    StoredBatches { batches, aborted: Vec::new() }
-                }
-            };
-            if is_local() {
-                return Ok(stored);
-            }
-        }
-        Box::pin(self.read_remote(from.get()..below.get(), bytes_max)).await
-    }
-
     /// Fails if this replica lacks any of the offsets that it would read from its log, or is known
     /// to have wrong records there.
     fn check_present(&self, offsets: &Range<u64>) -> Result<(), PartitionReadError> {
@@ -433,9 +297,11 @@ impl Partition {
 
     /// Returns the batch that contains an offset, or the next one.
     async fn batch_at(&self, offset: Offset) -> Result<Option<RecordBatch>, PartitionReadError> {
-        let stored =
-            self.read_stored(offset, Offset::new(u64::MAX), 1, Isolation::Uncommitted).await?;
-        Ok(stored.batches.into_iter().next())
+        let planned = self.plan(offset, 1, Isolation::Uncommitted).await?;
+        let (loaded, reservation) = self.reserve_and_load(planned, true).await?;
+        let mut batches = self.read_stored(loaded, Isolation::Uncommitted).await?.batches;
+        attach(&mut batches, vec![reservation]);
+        Ok(batches.into_iter().next())
     }
 
     /// Returns the first batch that ends after `from` and whose latest timestamp is at least
@@ -527,7 +393,7 @@ impl Partition {
             let end = end_offset(&batch);
             // Decompression takes milliseconds, so it must not block a runtime thread.
             let decoded = blocking(move || {
-                let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?;
+                let records = decompression::decode(&batch)?;
                 let from = i64::try_from(from.get()).unwrap_or(i64::MAX);
                 let mut matching = records.iter_from(from).filter(|record| {
                     record.as_ref().map_or(true, |record| record.timestamp >= timestamp)
@@ -574,23 +440,6 @@ impl Partition {
     }
 }
 
-/// The state of a read that may take several passes over the log.
-struct ReadProgress {
-    /// The first requested offset.
-    from: Offset,
-    /// The offset after the last batch.
-    next: Offset,
-    batches: Vec<RecordBatch>,
-    /// The aborted transactions that overlap the batches.
-    aborted: Vec<AbortedTransaction>,
-    /// The size of the batches that have requested records.
-    bytes: usize,
-    /// The stored size of all other batches.
-    skipped_bytes: usize,
-    /// Whether the last batch contains any of the requested records.
-    has_records: bool,
-}
-
 /// Returns whether, under `policy`, a quorum acknowledgement means that the write has been flushed
 /// to disk.
 pub fn is_durable(policy: FlushPolicy) -> bool {
@@ -606,25 +455,6 @@ fn out_of_range(offset: u64, ends: &LogEnds) -> PartitionReadError {
 
 fn shutting_down() -> PartitionReadError {
     PartitionReadError::NotLeader { leader: None }
-}
-
-/// Returns whether a batch has a record at or after offset `from`.
-async fn has_record_from(batch: &RecordBatch, from: Offset) -> bool {
-    let from = i64::try_from(from.get()).unwrap_or(i64::MAX);
-    let records = batch.record_count();
-    let is_whole = batch.record_count() == batch.span();
-    if records == 0 || is_whole || batch.base_offset() >= from {
-        return records > 0;
-    }
-    // In a compacted batch, all remaining records may be below `from`.
-    let batch = batch.clone();
-    let decoded = blocking(move || {
-        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?;
-        let found = records.iter_from(from).next().is_some();
-        Ok::<_, BatchError>(found)
-    });
-    // An undecodable batch is returned anyway, so that the client sees the error.
-    !matches!(decoded.await, Ok(Ok(false)))
 }
 
 fn end_offset(batch: &RecordBatch) -> Offset {

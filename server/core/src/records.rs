@@ -1,6 +1,6 @@
 //! Counts the records of a stored batch.
 
-use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
+use crate::memory::decompression;
 use protocol::batch::RecordBatch;
 use std::ops::Range;
 
@@ -15,7 +15,7 @@ pub(crate) fn records_within(batch: &RecordBatch, range: &Range<u64>) -> u64 {
     if at_most == 0 || overlap == span || records == span {
         return at_most;
     }
-    let Ok(decoded) = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX) else { return at_most };
+    let Ok(decoded) = decompression::decode(batch) else { return at_most };
     let offsets = decoded.iter().map_while(Result::ok).map(|it| it.offset.cast_unsigned());
     offsets.filter(|offset| range.contains(offset)).map(|_| 1).sum()
 }

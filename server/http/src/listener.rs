@@ -19,12 +19,13 @@ use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use raft::transport::{Endpoint, Secured, Socket as Connection, begins_with_tls};
 use server_broker::{Identity, LoginPolicy};
 use server_core::client_limits::Caller;
+use server_core::memory::ReadMemory;
 use server_core::security::tls::until_invalid;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
@@ -175,6 +176,7 @@ async fn serve_requests(
         ConnectionInfo { ip: peer.ip().to_canonical(), certificate_identity, is_tls };
     let findings = Arc::new(HeaderScanFindings::default());
     let socket = Socket::new(stream, SocketLimits::from(limits), Arc::clone(&findings));
+    let stalled = until_stalled(state, caller.clone(), Arc::clone(&socket.written));
     let request_limit =
         ConnectionRequestLimit(Arc::new(Semaphore::new(limits.requests_per_connection_max)));
     let requests = AtomicU64::new(0);
@@ -205,8 +207,30 @@ async fn serve_requests(
     });
     let builder = connection_builder(limits);
     let connection = builder.serve_connection(TokioIo::new(socket), service).into_owned();
-    if let Err(error) = watcher.watch(connection).await {
-        tracing::debug!(%error, "a connection ended early");
+    tokio::select! {
+        biased;
+        result = watcher.watch(connection) => if let Err(error) = result {
+            tracing::debug!(%error, "a connection ended early");
+        },
+        () = stalled => tracing::debug!("closed a connection whose unread responses delay others"),
+    }
+}
+
+/// Completes once a client leaves its responses unread while reads wait for their memory. An HTTP/2
+/// client can do that without ever blocking a write to the socket.
+async fn until_stalled(state: &HttpState, caller: Caller, written: Arc<AtomicUsize>) {
+    let memory = &state.broker.replicas().node_memory().reads;
+    let progress = state.limits.answer_progress_bytes;
+    loop {
+        memory.contended().await;
+        let unread = caller.response_bytes();
+        let before = written.load(Ordering::Relaxed);
+        tokio::time::sleep(ReadMemory::STALL_MAX).await;
+        if unread.min(caller.response_bytes()) > progress
+            && written.load(Ordering::Relaxed) - before < progress
+        {
+            return;
+        }
     }
 }
 
@@ -229,7 +253,8 @@ fn connection_builder(limits: &Limits) -> auto::Builder<TokioExecutor> {
         .max_header_list_size(u32::try_from(header_bytes).unwrap_or(u32::MAX))
         .max_concurrent_streams(u32::try_from(streams).unwrap_or(u32::MAX))
         .keep_alive_interval(Duration::from_secs(30))
-        .adaptive_window(true);
+        // An adaptive window lets each connection buffer up to 16 MiB that no budget counts.
+        .adaptive_window(limits.bodies_bytes_max >= Limits::DEFAULT.bodies_bytes_max);
     builder
 }
 

@@ -117,7 +117,7 @@ impl HttpMetrics {
             );
             registry.register(
                 "http_fetched_batch_bytes",
-                "Bytes of the record batches read for HTTP fetches",
+                "Bytes of the HTTP responses with records",
                 fetched_bytes.clone(),
             );
             if let Some(register) = register_others {

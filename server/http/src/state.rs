@@ -95,8 +95,11 @@ impl HttpState {
             Budget::new(vec![MemoryPool::new(bytes_max, description)], Arc::clone(&limiter))
         };
         let follows = ConcurrencyLimit::new(limits.follows_max, "streams that follow a log");
-        let request_budget = budget(limits.bodies_bytes_max, "request body bytes");
-        let response_budget = budget(limits.answers_bytes_max, "response bytes");
+        let memory = broker.replicas().node_memory();
+        let request_budget =
+            budget(limits.bodies_bytes_max, "request body bytes").within(&memory.incoming);
+        let response_budget =
+            budget(limits.answers_bytes_max, "response bytes").within(&memory.outgoing);
         let metrics = HttpMetrics::new(
             &broker,
             &request_budget,
@@ -135,6 +138,13 @@ impl HttpState {
         let address_limit =
             request.extensions().get::<Caller>().map(|caller| caller.request_limit(is_read));
         ConcurrencyPermit::try_acquire(address_limit.into_iter().chain([node_limit]))
+    }
+
+    /// Returns the maximum size of a request body or a new batch after decompression.
+    pub(super) fn decompressed_request_max(&self) -> usize {
+        self.limits
+            .inflated_bytes_max
+            .min(self.broker.replicas().node_memory().budgets.decompressed_request)
     }
 
     /// Returns the memory budget for a request's body.

@@ -29,15 +29,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug, Default)]
 pub(super) struct EncodedResponse {
     bytes: Vec<Bytes>,
-    /// The memory reservation, held until the response is written.
-    reservation: Option<MemoryReservation>,
+    /// The memory of the client and of the node, held until the response is written.
+    reservations: Option<[MemoryReservation; 2]>,
     /// The request's timing, which is completed when the response is written.
     timing: Option<RequestTiming>,
 }
 
 impl EncodedResponse {
     pub(super) fn write(self, buffers: &mut ResponseBuffers) {
-        buffers.extend(self.bytes, self.reservation);
+        buffers.extend(self.bytes, self.reservations.into_iter().flatten());
         buffers.push_timing(self.timing);
     }
 }
@@ -127,8 +127,11 @@ async fn respond(
     let framed = header.respond(response);
     let sent = framed.iter().map(Bytes::len).sum();
     client.state.metrics.record_request(name, received, sent, started.elapsed());
+    // This replaces the reservation of a fetch. It never waits, so that consumers cannot delay the
+    // acknowledgements of producers.
+    let outgoing = client.state.outgoing.charge(sent);
     let reservation = reserve_memory(client, sent).await?;
-    Ok(EncodedResponse { bytes: framed, reservation: Some(reservation), timing: None })
+    Ok(EncodedResponse { bytes: framed, reservations: Some([reservation, outgoing]), timing: None })
 }
 
 /// Returns the handler future for any request except `Produce` and `ApiVersions`.

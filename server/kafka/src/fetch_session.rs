@@ -36,8 +36,8 @@ const CLOSE_EPOCH: i32 = -1;
 const TOPIC_ID_VERSION: i16 = 13;
 /// The estimated memory of a partition with its watchers, in addition to its topic's name.
 const PARTITION_BYTES: usize = 1024;
-/// The interval at which parked partitions are read too. No watcher fires on a leader that has lost
-/// its quorum.
+/// The interval at which parked partitions are read too, while they can change without a watcher
+/// completing.
 const FULL_READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Completes when a parked partition may have changed.
@@ -181,12 +181,18 @@ impl FetchSession {
         }
     }
 
-    /// Replaces the partitions of the request with those that must be read now.
-    pub(super) fn select_partitions(&mut self, request: &mut Request, metadata_revision: u64) {
+    /// Replaces the partitions of the request with those that must be read now. `is_settled` is
+    /// true if every change of a parked partition completes its watcher.
+    pub(super) fn select_partitions(
+        &mut self,
+        request: &mut Request,
+        metadata_revision: u64,
+        is_settled: bool,
+    ) {
         let isolation = request.isolation_level;
         // A change of the metadata may have deleted a topic or revoked a permission.
         let can_skip_parked = self.last_full_read.as_ref().is_some_and(|last| {
-            last.at.elapsed() < FULL_READ_INTERVAL
+            (is_settled || last.at.elapsed() < FULL_READ_INTERVAL)
                 && last.metadata_revision == metadata_revision
                 && last.isolation == isolation
         });

@@ -71,7 +71,10 @@ impl<R: AsyncRead + Unpin> RequestFrameReader<R> {
             let step = missing.clamp(LENGTH_BYTES, READ_STEP_BYTES.max(self.buffer.len()));
             let timeout = if self.buffer.is_empty() { IDLE_TIMEOUT } else { READ_TIMEOUT };
             let deadline = self.last_read_at + timeout;
-            if self.reservation.grow_to(self.buffer.len() + step).is_err() {
+            let needed = self.buffer.len() + step;
+            let may_grow = needed <= self.reservation.bytes()
+                || self.reservation.can_complete(self.buffer.len() + missing);
+            if !may_grow || self.reservation.grow_to(needed).is_err() {
                 if Instant::now() >= deadline {
                     return Err(CloseReason::Busy);
                 }

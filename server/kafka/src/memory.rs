@@ -1,8 +1,7 @@
 //! Memory budgets for Kafka requests and responses.
 
-use server_core::client_limits::{Budget, DecompressionLimiter, MemoryPool};
-use std::sync::Arc;
-use std::time::Duration;
+use server_core::client_limits::{Budget, MemoryPool};
+use server_core::memory::NodeMemory;
 use storage::MemoryPart;
 
 /// The maximum total size in bytes of the requests being read or processed.
@@ -22,20 +21,29 @@ pub(super) struct KafkaMemory {
 
 impl Default for KafkaMemory {
     fn default() -> Self {
-        // Kafka requests are never decompressed as a whole, so the decompression limiter is unused.
-        let limiter = Arc::new(DecompressionLimiter::new(1, Duration::ZERO));
-        let budget = |capacity, description| {
-            Budget::new(vec![MemoryPool::new(capacity, description)], Arc::clone(&limiter))
-        };
-        Self {
-            requests: budget(REQUESTS_BYTES_MAX, "request bytes"),
-            responses: budget(RESPONSES_BYTES_MAX, "response bytes"),
-            fetch_sessions: budget(FETCH_SESSIONS_BYTES_MAX, "bytes of fetch sessions"),
-        }
+        Self::new(REQUESTS_BYTES_MAX, RESPONSES_BYTES_MAX, FETCH_SESSIONS_BYTES_MAX)
     }
 }
 
 impl KafkaMemory {
+    fn new(requests: usize, responses: usize, fetch_sessions: usize) -> Self {
+        let budget = |bytes, description| Budget::of(MemoryPool::new(bytes, description));
+        Self {
+            requests: budget(requests, "request bytes"),
+            responses: budget(responses, "response bytes"),
+            fetch_sessions: budget(fetch_sessions, "bytes of fetch sessions"),
+        }
+    }
+
+    pub(super) fn within(node: &NodeMemory) -> Self {
+        let memory = Self::new(
+            REQUESTS_BYTES_MAX.min(node.budgets.incoming),
+            RESPONSES_BYTES_MAX.min(node.budgets.outgoing),
+            node.budgets.fetch_sessions,
+        );
+        Self { requests: memory.requests.within(&node.incoming), ..memory }
+    }
+
     pub(super) fn parts(&self) -> Vec<MemoryPart> {
         vec![
             self.requests.memory("kafka_requests"),

@@ -10,6 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 use protocol::kafka::ErrorCode;
+use server_core::memory::NodeMemory;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,6 +76,12 @@ impl Default for KafkaMetrics {
 }
 
 impl KafkaMetrics {
+    /// Creates the metrics of listeners that keep to a node's memory limit.
+    #[doc(hidden)]
+    pub fn within(node: &NodeMemory) -> Self {
+        Self { memory: KafkaMemory::within(node), ..Self::default() }
+    }
+
     /// Returns a function that registers the metrics in a registry.
     pub fn registration(self) -> impl FnOnce(&mut Registry) + Send {
         move |registry| {

@@ -4,8 +4,10 @@ use super::close_reason::CloseReason;
 use super::measure::RequestTiming;
 use bytes::{Buf, Bytes};
 use server_core::client_limits::MemoryReservation;
+use server_core::memory::ReadMemory;
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
@@ -23,11 +25,20 @@ pub(super) struct ResponseBuffers {
     reservations: Vec<MemoryReservation>,
     /// The timings of the requests whose responses are queued.
     timings: Vec<RequestTiming>,
+    read_memory: Arc<ReadMemory>,
 }
 
 impl ResponseBuffers {
+    pub(super) fn new(read_memory: Arc<ReadMemory>) -> Self {
+        Self { bytes: VecDeque::new(), reservations: Vec::new(), timings: Vec::new(), read_memory }
+    }
+
     /// Queues a response with its memory reservation.
-    pub(super) fn extend(&mut self, chunks: Vec<Bytes>, reservation: Option<MemoryReservation>) {
+    pub(super) fn extend(
+        &mut self,
+        chunks: Vec<Bytes>,
+        reservation: impl IntoIterator<Item = MemoryReservation>,
+    ) {
         self.bytes.extend(chunks.into_iter().filter(|chunk| !chunk.is_empty()));
         self.reservations.extend(reservation);
     }
@@ -49,8 +60,14 @@ impl ResponseBuffers {
     ) -> Result<(), CloseReason> {
         let mut deadline = Instant::now() + WRITE_TIMEOUT;
         let mut missing = PROGRESS_BYTES;
+        let memory = Arc::clone(&self.read_memory);
         while self.has_remaining() {
-            let written = timeout_at(deadline, stream.write_buf(self)).await;
+            let stalled_at = deadline - WRITE_TIMEOUT;
+            let written = tokio::select! {
+                biased;
+                written = timeout_at(deadline, stream.write_buf(self)) => written,
+                () = memory.needed_after_stall(stalled_at) => return Err(CloseReason::TimedOut),
+            };
             let written = written.map_err(|_elapsed| CloseReason::TimedOut)??;
             if written == 0 {
                 return Err(CloseReason::Truncated);
@@ -70,6 +87,10 @@ impl ResponseBuffers {
 impl Buf for ResponseBuffers {
     fn remaining(&self) -> usize {
         self.bytes.iter().map(Bytes::len).sum()
+    }
+
+    fn has_remaining(&self) -> bool {
+        !self.bytes.is_empty()
     }
 
     fn chunk(&self) -> &[u8] {

@@ -36,6 +36,8 @@ pub(super) struct Inner {
     pub(super) connection_permits: Arc<Semaphore>,
     pub(super) share_sessions: Arc<SessionTable>,
     pub(super) lookups: SharedLookups,
+    /// The node's memory for reads and responses.
+    pub(super) outgoing: Budget,
     /// Cancelled once the node is shutting down.
     pub(super) stopping: CancellationToken,
 }
@@ -54,9 +56,10 @@ impl KafkaState {
         metrics: KafkaMetrics,
         stopping: CancellationToken,
     ) -> Self {
+        let memory = broker.replicas().node_memory();
         let caller_limits = CallerLimits {
             connections: options.connections_max - options.connections_max / 4,
-            request_bytes: REQUESTS_BYTES_MAX / 2,
+            request_bytes: (REQUESTS_BYTES_MAX / 2).min(memory.budgets.incoming / 4 * 3),
             // Allow for one request being read while earlier ones are processed.
             request_bytes_per_connection: 2 * options.request_bytes_max,
             response_bytes: RESPONSES_BYTES_MAX / 2,
@@ -66,6 +69,7 @@ impl KafkaState {
             streams: 0,
         };
         Self(Arc::new(Inner {
+            outgoing: Budget::of(memory.outgoing.clone()),
             metrics,
             broker,
             callers: Arc::new(Callers::new(caller_limits)),

@@ -11,6 +11,8 @@ pub use server_core::config::{
     InitialMember, KafkaListener, LIVE, LiveConfig, LogFormat, SettingsFile, TopicSettings,
     TraceUrl, WebOrigin, check_live, explain, nearest, plain_value, sample, setting_names,
 };
+#[doc(hidden)]
+pub use server_core::memory::{MemoryBudgets, MemoryLimit};
 
 /// Durations and sizes with units, for flags, node settings and topic settings.
 pub mod units {

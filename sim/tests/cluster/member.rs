@@ -27,6 +27,8 @@ pub const KAFKA_PORT: u16 = 9092;
 /// Minimal segment and cache sizes, so that logs have many segments and most older records are read
 /// from disk.
 const SIZES: StoreSizes = StoreSizes { segment_bytes: 64 << 10, tail_cache_bytes: 64 << 10 };
+/// The memory for reads on every other node, where they wait for each other and are cut short.
+const SCARCE_READ_BYTES: usize = 32 << 10;
 /// How long the tasks of a killed process may take to shut down in the background.
 const BACKGROUND_SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long a node that the cluster rejects may take to exit.
@@ -164,7 +166,11 @@ impl Member {
         };
         let store = life.store.clone();
         let tier = topology.bucket.as_ref().map(|bucket| bucket.connect(&life.death));
-        let starting = Server::start_node_on(config.into(), endpoints, async { Ok(store) }, tier);
+        let mut config = server::config::NodeConfig::from(config);
+        // A seed must not depend on the memory of the machine.
+        config.memory_limit_bytes = Some(1 << 30);
+        config.read_memory_bytes = id.0.is_multiple_of(2).then_some(SCARCE_READ_BYTES);
+        let starting = Server::start_node_on(config, endpoints, async { Ok(store) }, tier);
         let started = Box::pin(starting).await;
         let server = match started {
             Ok(server) => server,

@@ -115,6 +115,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open file limit."
+      - alert: OttlaMemoryNearLimit
+        expr: ottla_node_memory_used_bytes / ignoring (source) ottla_node_memory_limit_bytes >= 0.9
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit."
       - alert: OttlaLimitNear
         expr: max by (job, cluster, namespace, limit) (ottla_limit_used / ottla_limit_max) >= 0.8
         for: 5m

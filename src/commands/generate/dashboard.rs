@@ -230,7 +230,14 @@ const ROWS: &[(&str, &[Panel])] = &[
                 "percentunit",
                 &[("rate(process_cpu_seconds_total[1m])", "{{instance}}")],
             ),
-            ("Memory", "bytes", &[("process_resident_memory_bytes", "{{instance}}")]),
+            (
+                "Memory",
+                "bytes",
+                &[
+                    ("process_resident_memory_bytes", "{{instance}}"),
+                    ("ottla_node_memory_limit_bytes", "{{instance}} limit"),
+                ],
+            ),
             ("Free disk", "bytes", &[("ottla_storage_disk_free_bytes", "{{instance}}")]),
             (
                 "Traces dropped per minute",

@@ -168,6 +168,8 @@ spec:
             capabilities: { drop: [ALL] }
           resources:
             requests: { cpu: "1", memory: 1Gi }
+            # The node sizes its caches and buffers by this limit.
+            limits: { memory: 2Gi }
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: secret, mountPath: /etc/ottla, readOnly: true }

@@ -73,6 +73,8 @@ impl World {
         let location = format!("--tier-location={}", tier.path().display());
         let mut flags = vec![segment_bytes.as_str(), &location, "--rack=rack-{id}"];
         flags.push("--scrub-every-ms=20000");
+        // Concurrent reads then have to wait for each other, and long ones are cut short.
+        flags.extend(["--memory-limit-bytes=256MiB", "--read-memory-bytes=16KiB"]);
         if features.contains(&Feature::Pacing) {
             flags.push("--force-pacing");
         }

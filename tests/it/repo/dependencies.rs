@@ -66,8 +66,12 @@ fn only_the_codec_uses_bincode() {
 #[test]
 fn only_the_platform_layers_use_proc_and_sys() {
     // Without `/proc/stat`, the commit delay is zero.
-    let allowed =
-        ["server/core/src/process/linux.rs", "storage/src/commit/delay.rs"].map(Path::new);
+    let allowed = [
+        "server/core/src/process/linux.rs",
+        "server/core/src/process/cgroup.rs",
+        "storage/src/commit/delay.rs",
+    ]
+    .map(Path::new);
     let violations: Vec<String> =
         sources(&["src", "server", "client/src", "raft/src", "storage/src"])
             .iter()

@@ -25,10 +25,10 @@
 use super::ConsumerGroups;
 use super::calls::{BeginPoll, BeginPollReply, EndPoll, MemberHeartbeat};
 use super::request::{Delivered, OffsetReset, Poll, Polled, PolledPartition};
-use crate::read::{ends_wait, has_records, long_poll};
+use crate::read::{CONCURRENT_READS_MAX, Gather, ends_wait, has_records, long_poll};
 use crate::replicas::{Fetch, READ_TIMEOUT, ReadSource};
 use futures::StreamExt;
-use futures::stream::{self, FuturesUnordered};
+use futures::stream::FuturesUnordered;
 use protocol::TopicPartition;
 use protocol::api::Isolation;
 use server_core::coordinator::{Advance, Denied, Received};
@@ -36,9 +36,6 @@ use server_core::error::{Error, ErrorKind};
 use server_core::partition::{FetchFrom, Freshness, PartitionFetchResult};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
-
-/// The maximum number of partitions that are read concurrently.
-const READS_IN_FLIGHT_MAX: usize = 8;
 
 /// The result of reading one partition.
 struct PartitionPollResult {
@@ -131,6 +128,8 @@ impl ConsumerGroups {
                 return Ok(empty_delivery(render(&polled, prepare(&polled).await?)?.0));
             }
             let mut read = self.read_available(&started, source, poll.bytes_max).await?;
+            // The reads may have waited for memory.
+            let deadline = deadline.max(Instant::now() + READ_TIMEOUT);
             if read.is_empty() || (!read.has_records() && Instant::now() < wait_deadline) {
                 let starts: Vec<Advance> =
                     read.reads.iter().filter_map(|read| read.advance_to(read.found.from)).collect();
@@ -161,7 +160,7 @@ impl ConsumerGroups {
             let prepared = prepare(&polled).await?;
             let deadline = deadline + preparing.elapsed();
             let (response, next_offsets) = render(&polled, prepared)?;
-            let steps = read.reads.iter().zip(next_offsets);
+            let steps = read.reads.iter().zip(next_offsets.iter().copied());
             let advances: Vec<Advance> =
                 steps.filter_map(|(read, next)| read.advance_to(next)).collect();
             if advances.is_empty() {
@@ -169,6 +168,9 @@ impl ConsumerGroups {
             }
             match self.end_poll(&poll, &started, advances, deadline).await? {
                 Ok(number) => {
+                    for (read, next) in read.reads.iter().zip(next_offsets) {
+                        self.replicas.record_sent(&read.partition.topic, &read.found, next);
+                    }
                     let receipts = &self.receipts;
                     let receipt = receipts.issue(&poll.group, &poll.member, number);
                     return Ok(Delivered { answer: response, number, receipt: Some(receipt) });
@@ -227,40 +229,44 @@ impl ConsumerGroups {
         let positions = &started.start.positions;
         let count = positions.len().max(1);
         let rotation = usize::try_from(started.start.ticket).unwrap_or(0) % count;
-        let share = (bytes_max / count.min(READS_IN_FLIGHT_MAX)).max(1);
+        let share = (bytes_max / count.min(CONCURRENT_READS_MAX)).max(1);
         let order: Vec<(TopicPartition, Option<u64>)> = positions
             .iter()
             .skip(rotation)
             .chain(positions.iter().take(rotation))
             .cloned()
             .collect();
-        let mut reading = stream::iter(order)
-            .map(|(partition, position)| async move {
+        let mut order = order.into_iter();
+        let mut start = |_room| {
+            let (partition, position) = order.next()?;
+            Some(async move {
                 let found =
                     self.read_partition(source, &partition, position, started.reset, share).await;
                 (partition, position, found)
             })
-            .buffered(READS_IN_FLIGHT_MAX);
+        };
+        let mut gather = Gather::new(&self.replicas.node_memory().reads, bytes_max);
         let mut reads =
             MemberPollResult { reads: Vec::with_capacity(positions.len()), error: None };
-        let mut bytes = 0;
-        while let Some((partition, position, found)) = reading.next().await {
+
+        while let Some((partition, position, found)) = gather.next(&mut start).await {
             match found {
                 Ok(found) => {
-                    // Holes do not count, or the poll could wait without having read every
-                    // partition.
-                    let filled = found.batches.iter().filter(|batch| batch.record_count() > 0);
-                    bytes += filled.map(|batch| batch.bytes().len()).sum::<usize>();
+                    gather.add(&found);
                     reads.reads.push(PartitionPollResult { partition, position, found });
                 }
                 Err(error) if error.kind == ErrorKind::OffsetOutOfRange => return Err(error),
+                // The other partitions would wait as long.
+                Err(error) if error.kind == ErrorKind::Busy => {
+                    // A start that is not recorded would be resolved again, to a later offset.
+                    let has_starts =
+                        reads.reads.iter().any(|it| it.position != Some(it.found.from));
+                    return if reads.has_records() || has_starts { Ok(reads) } else { Err(error) };
+                }
                 Err(error) => {
                     tracing::debug!(partition = %partition, %error, "cannot read the partition for a member");
                     reads.error = Some(error);
                 }
-            }
-            if bytes >= bytes_max {
-                break;
             }
         }
         Ok(reads)

@@ -1,8 +1,8 @@
 //! Shares the disk and the memory among the topics that a node compacts at the same time.
 
 use super::throttle::throttle;
-use server_core::compaction::{KEYS_BYTES_MAX, keys_within};
-use server_core::process::available_memory;
+use server_core::compaction::keys_within;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use storage::MemoryPart;
@@ -12,10 +12,6 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 /// segment.
 const TURN_BYTES: u64 = 16 << 20;
 const TURN_STEPS: usize = 64;
-/// Key maps may take 1/N of the memory that is available when the node starts, within these bounds.
-const MEMORY_DIVISOR: u64 = 16;
-const MEMORY_BYTES_MIN: usize = 2 * KEYS_BYTES_MAX;
-const MEMORY_BYTES_MAX: usize = 32 * KEYS_BYTES_MAX;
 
 /// One topic's access to the disk. The turn is held until its bytes are paid for, so all topics
 /// together keep to the rate limit.
@@ -64,10 +60,8 @@ pub(crate) struct KeyMemory {
 }
 
 impl KeyMemory {
-    pub(crate) fn of_this_machine() -> Self {
-        let share = available_memory().unwrap_or(0) / MEMORY_DIVISOR;
-        let share = usize::try_from(share).unwrap_or(usize::MAX);
-        Self { used: Arc::default(), limit: share.clamp(MEMORY_BYTES_MIN, MEMORY_BYTES_MAX) }
+    pub(crate) fn new(limit: usize) -> Self {
+        Self { used: Arc::default(), limit }
     }
 
     pub(crate) fn usage(&self) -> MemoryPart {
@@ -109,6 +103,7 @@ impl Drop for KeyMemoryShare<'_> {
 mod tests {
     use super::*;
     use parking_lot::Mutex;
+    use server_core::compaction::KEYS_BYTES_MAX;
     use server_core::compaction::KEYS_MAX;
 
     #[tokio::test]
@@ -131,7 +126,7 @@ mod tests {
 
     #[test]
     fn each_pass_may_take_half_of_the_remaining_memory() {
-        let memory = KeyMemory { used: Arc::default(), limit: MEMORY_BYTES_MIN };
+        let memory = KeyMemory { used: Arc::default(), limit: 2 * KEYS_BYTES_MAX };
         let mut first = memory.share();
         assert_eq!(first.keys_max(), KEYS_MAX);
         first.set(KEYS_BYTES_MAX);

@@ -13,7 +13,9 @@ use protocol::TopicPartition;
 use protocol::batch::RecordBatch;
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
+use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
+use server_core::memory::{attach, memory_of};
 use server_core::queue::{DeliveryReceipt, Dispatcher, Holder, Next};
 use std::ops::Range;
 use std::sync::Arc;
@@ -122,6 +124,8 @@ struct Locks<'a> {
     records: Vec<LockedRecord>,
     /// The size of the reads for these records and for those of the receiver in earlier partitions.
     scanned_bytes: usize,
+    /// The decoded reads that these records keep in memory.
+    memory: MemoryReservation,
 }
 
 struct LockedRecord {
@@ -158,7 +162,15 @@ impl Queues {
     ) -> Vec<(GroupId, Result<Acquired, NotServed>)> {
         let acquisition = self.lock_partitions(leaders, limits, deadline).await;
         acquisition.await_first_commit(deadline).await;
-        acquisition.hand_out_committed(deadline).await
+        let outcomes = acquisition.hand_out_committed(deadline).await;
+        for acquired in outcomes.iter().flat_map(|(_, outcome)| outcome) {
+            self.replicas.record_sent_batches(
+                &acquired.partition.topic,
+                &acquired.batches,
+                0..u64::MAX,
+            );
+        }
+        outcomes
     }
 
     /// Locks records in one partition after another, and starts to replicate the locks of each.
@@ -170,6 +182,7 @@ impl Queues {
     ) -> Acquisition<'a> {
         let mut acquisition =
             Acquisition { locked: Vec::new(), failed: Vec::new(), cutoff: deadline };
+        let memory = &self.replicas.node_memory().reads;
         for leader in leaders {
             if limits.is_exhausted() || acquisition.is_past_cutoff() {
                 break;
@@ -181,13 +194,18 @@ impl Queues {
                 until_ms: None,
                 records: Vec::new(),
                 scanned_bytes: acquisition.scanned_bytes(),
+                memory: memory.charge(0),
             };
             let locking = self.lock_records(&mut locks, limits, deadline);
             let result = if is_first {
                 locking.await
             } else {
                 // A slow read is no failure: the receiver gets what was locked by then.
-                timeout_at(acquisition.cutoff, locking).await.unwrap_or(Ok(()))
+                tokio::select! {
+                    biased;
+                    locked = timeout_at(acquisition.cutoff, locking) => locked.unwrap_or(Ok(())),
+                    () = memory.contended() => Ok(()),
+                }
             };
 
             // An error after the first lock is not reported, because the locked records can still
@@ -240,18 +258,28 @@ impl Queues {
             if chunk.is_some() {
                 continue;
             }
+            let memory = &self.replicas.node_memory().reads;
+            if locks.records.is_empty() {
+                locks.memory.settle(0);
+            } else if memory.is_short() {
+                break;
+            }
             if locks.scanned_bytes >= SCANNED_BYTES_MAX || Instant::now() >= deadline {
                 break;
             }
             match Box::pin(self.read_to_deliver(leader, &mut reader, offset, deadline)).await {
                 Ok(read) => {
                     locks.scanned_bytes += read.bytes;
+                    locks.memory.settle(locks.memory.bytes() + read.bytes);
                     reader.keep(chunk.insert(Arc::new(read)), &self.read_ahead);
                 }
                 // The log was trimmed meanwhile, which the next update takes into account.
                 Err(NotServed::Failed(error))
                     if error.kind == ErrorKind::OffsetOutOfRange
                         && offset < leader.replica.watermark().log_start.get() => {}
+                Err(NotServed::Failed(error)) if error.kind == ErrorKind::Busy => {
+                    return Err(error.into());
+                }
                 // An evicted record that cannot be read holds back no other record.
                 Err(error @ NotServed::Failed(_)) if offset < leader.log.local_start() => {
                     result = Err(error);
@@ -378,9 +406,12 @@ impl Locks<'_> {
         let leader = self.leader;
         let mut records = std::mem::take(&mut self.records);
         records.sort_by_key(|record| record.stored.offset);
+        let mut batches = excerpts(&records);
+        let memory = self.memory.budget().charge(memory_of(&batches));
+        attach(&mut batches, vec![memory]);
         Acquired {
             partition: leader.partition.clone(),
-            batches: excerpts(&records),
+            batches,
             ranges: delivered_ranges(&records),
             locked_until_ms: self.until_ms.unwrap_or_default(),
             receipt: DeliveryReceipt {

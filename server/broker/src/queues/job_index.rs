@@ -13,9 +13,6 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// The maximum memory of the indexes of all queues on a node, which is enough for five million
-/// jobs. Any others are read for each request.
-pub(super) const NODE_BYTES_MAX: usize = 128 << 20;
 /// The time after which an unused index is dropped.
 const IDLE_MAX: Duration = Duration::from_mins(10);
 /// The number of jobs at which a block takes no more.

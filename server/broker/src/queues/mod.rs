@@ -109,6 +109,10 @@ impl Queues {
         groups: Arc<ConsumerGroups>,
         tasks: Tasks,
     ) -> Arc<Self> {
+        // A receiver that finds no cached chunk reads and decodes it again, so chunks come first.
+        let memory = replicas.node_memory().budgets.queue_caches;
+        let read_ahead = reader::READ_AHEAD_BYTES_MAX.min(memory / 2);
+        let upcoming = upcoming::NODE_BYTES_MAX.min((memory - read_ahead) / 3);
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             router,
@@ -117,9 +121,10 @@ impl Queues {
             groups,
             leaders: Mutex::default(),
             watchers: Mutex::default(),
-            read_ahead: Arc::new(Semaphore::new(reader::READ_AHEAD_BYTES_MAX)),
-            upcoming: Arc::new(Semaphore::new(upcoming::NODE_BYTES_MAX)),
-            job_indexes: Arc::new(Semaphore::new(job_index::NODE_BYTES_MAX)),
+            read_ahead: Arc::new(Semaphore::new(read_ahead)),
+            upcoming: Arc::new(Semaphore::new(upcoming)),
+            // A MiB holds 40,000 jobs. Any others are read for each request.
+            job_indexes: Arc::new(Semaphore::new(memory - read_ahead - upcoming)),
             decompressions: Arc::new(Semaphore::new(reader::DECOMPRESSIONS_MAX)),
             dead_letter_writers: Semaphore::new(dead_letters::WRITERS_MAX),
             incomplete_letters: AtomicU64::new(0),
@@ -251,8 +256,7 @@ impl Queues {
         let leaders: Vec<_> = self.leaders.lock().values().cloned().collect();
         let cached = leaders.iter().map(|leader| leader.state.lock().dispatcher.schedule_bytes());
         let cached: Vec<usize> = cached.filter(|bytes| *bytes > 0).collect();
-        let read_limit =
-            reader::READ_AHEAD_BYTES_MAX + upcoming::NODE_BYTES_MAX + job_index::NODE_BYTES_MAX;
+        let read_limit = self.replicas.node_memory().budgets.queue_caches;
         let budgets = [&self.read_ahead, &self.upcoming, &self.job_indexes];
         let unused: usize = budgets.iter().map(|budget| budget.available_permits()).sum();
         [

@@ -3,11 +3,11 @@
 
 use super::Queues;
 use super::upcoming::{Upcoming, copy_wanted};
-use crate::replicas::ReadPurpose;
 use crate::routing::{NotServed, Target};
 use protocol::batch::{BatchError, Compression, EncodedRecord, RecordBatch, RecordRef, Records};
-use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
+use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
+use server_core::memory::decompression;
 use server_core::queue::{Arrival, Slot, delivery_time};
 use server_core::tasks::blocking;
 use std::collections::{BTreeSet, VecDeque};
@@ -62,6 +62,7 @@ pub(super) struct LogRead<'a> {
     from: u64,
     deadline: Instant,
     batches: Vec<RecordBatch>,
+    memory: Vec<MemoryReservation>,
     /// The offsets of the batches. The first one may begin before `from`.
     pub(super) offsets: Range<u64>,
 }
@@ -73,18 +74,17 @@ impl<'a> LogRead<'a> {
         target: &'a Target,
         from: u64,
         bytes: u64,
-        purpose: ReadPurpose,
         deadline: Instant,
     ) -> Result<Self, NotServed> {
-        let read = queues.replicas.read_committed(target, from, bytes, purpose, deadline);
-        let batches = Box::pin(read).await?;
+        let read = queues.replicas.read_committed(target, from, bytes, deadline);
+        let (batches, memory) = Box::pin(read).await?;
         let start = batches.first().map_or(from, |it| it.base_offset().cast_unsigned());
         let end = batches.last().map_or(from, |it| it.next_offset().cast_unsigned());
         if end <= from {
             let message = format!("{}: offset {from} was removed during the read", target.name);
             return Err(Error::new(ErrorKind::OffsetOutOfRange, message).into());
         }
-        Ok(Self { queues, target, from, deadline, batches, offsets: start..end })
+        Ok(Self { queues, target, from, deadline, batches, memory, offsets: start..end })
     }
 
     /// Returns the chunk that starts where the read does, and a batch for each `wanted` record.
@@ -105,7 +105,7 @@ impl<'a> LogRead<'a> {
         let decode = move |batches: Vec<RecordBatch>| {
             let mut selected = Vec::new();
             for batch in batches {
-                for record in batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?.iter_from(from) {
+                for record in decompression::decode(&batch)?.iter_from(from) {
                     let record = record?;
                     selected.extend(select(record.offset.cast_unsigned(), &record));
                 }
@@ -120,7 +120,7 @@ impl<'a> LogRead<'a> {
         self,
         decode: impl FnOnce(Vec<RecordBatch>) -> Result<T, BatchError> + Send + 'static,
     ) -> Result<T, NotServed> {
-        let Self { queues, target, from, deadline, batches, .. } = self;
+        let Self { queues, target, from, deadline, batches, memory: _memory, .. } = self;
         let failed = |reason: &dyn std::fmt::Display| {
             Error::new(
                 ErrorKind::PartitionBroken,
@@ -160,10 +160,9 @@ impl Chunk {
         queues: &Queues,
         target: &Target,
         offset: u64,
-        purpose: ReadPurpose,
         deadline: Instant,
     ) -> Result<Self, NotServed> {
-        let batches = LogRead::read(queues, target, offset, READ_BYTES, purpose, deadline).await?;
+        let batches = LogRead::read(queues, target, offset, READ_BYTES, deadline).await?;
         Ok(batches.into_chunk(BTreeSet::new()).await?.0)
     }
 
@@ -182,7 +181,7 @@ impl Chunk {
             if !has_room && !has_wanted {
                 continue;
             }
-            let decoded = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?;
+            let decoded = decompression::decode(&batch)?;
             if has_wanted {
                 copy_wanted(&batch, &decoded, wanted, &mut copies)?;
             }

@@ -7,7 +7,6 @@
 use super::Queues;
 use super::leader::QueueLeader;
 use super::reader::Chunk;
-use crate::replicas::ReadPurpose;
 use crate::routing::NotServed;
 use server_core::queue::UNFINISHED_MAX;
 use std::time::Duration;
@@ -128,14 +127,7 @@ impl Queues {
         leader: &QueueLeader,
         offset: u64,
     ) -> Result<Chunk, NotServed> {
-        Chunk::read(
-            self,
-            &leader.target,
-            offset,
-            ReadPurpose::Bookkeeping,
-            Instant::now() + READ_TIMEOUT,
-        )
-        .await
+        Chunk::read(self, &leader.target, offset, Instant::now() + READ_TIMEOUT).await
     }
 }
 

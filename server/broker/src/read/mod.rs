@@ -3,16 +3,19 @@
 //! ```text
 //!   long_poll     a fetch that keeps waiting when it finds only holes
 //!   topic_fetch   one fetch from several partitions
+//!   gather        the concurrent reads of one response
 //!   search        a scan of a topic for the records that match a filter
 //!   filter        the conditions of a search
 //! ```
 
 mod filter;
+mod gather;
 mod long_poll;
 mod search;
 mod topic_fetch;
 
 pub use filter::{DecodedText, RecordFilter, SearchConditions};
+pub(super) use gather::{CONCURRENT_READS_MAX, Gather};
 pub use long_poll::long_poll;
 pub(super) use long_poll::{ends_wait, has_records};
 pub use search::{PageMatcher, SearchStep, TopicSearch};

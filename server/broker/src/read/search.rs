@@ -5,7 +5,7 @@
 //! it does not delay producers.
 
 use super::filter::{DecodedText, RecordFilter};
-use crate::replicas::{Fetch, Fetched, Replicas};
+use crate::replicas::{Fetch, Fetched, ReadSource, Replicas};
 use futures::future::try_join_all;
 use protocol::api::{HeldPartition, Isolation};
 use protocol::batch::RecordRef;
@@ -210,10 +210,11 @@ impl PartitionScan {
         isolation: Isolation,
         until: Option<i64>,
     ) -> Result<Self, Error> {
-        let probe = |from| Fetch { from, bytes_max: 1, ..fetch.clone() };
-        let opened = replicas.read(probe(fetch.from), isolation).await?;
+        let locate =
+            |from| replicas.locate(ReadSource::Leader, Fetch { from, ..fetch.clone() }, isolation);
+        let opened = locate(fetch.from).await?;
         let end = match until {
-            Some(until) => replicas.read(probe(FetchFrom::Timestamp(until)), isolation).await?.from,
+            Some(until) => locate(FetchFrom::Timestamp(until)).await?.from,
             None => u64::MAX,
         };
         let readable = opened.end(isolation);

@@ -4,6 +4,7 @@
 //! and then returns as soon as one does. Each fetch starts with a different partition, so that a
 //! busy partition cannot use up the byte limit every time and starve the others.
 
+use super::gather::{CONCURRENT_READS_MAX, Gather};
 use super::long_poll::{ends_wait, has_records, long_poll};
 use crate::replicas::{Fetch, ReadSource, Replicas};
 use futures::stream::{self, FuturesUnordered, StreamExt};
@@ -11,11 +12,10 @@ use protocol::PartitionId;
 use protocol::api::Isolation;
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::{FetchFrom, PartitionRead};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The maximum number of partitions that one fetch reads concurrently.
-const CONCURRENT_READS_MAX: usize = 8;
 /// The round-robin counter that selects the first partition of a fetch.
 static ROUND_ROBIN: AtomicUsize = AtomicUsize::new(0);
 
@@ -55,25 +55,49 @@ impl<'a> TopicFetch<'a> {
         let mut order = fetches.to_vec();
         order.rotate_left(first);
         let bytes_max = fetches.first().map_or(0, |fetch| fetch.bytes_max);
-        let mut pending = stream::iter(order)
-            .map(|fetch| async move {
-                let partition = fetch.partition;
-                let result = replicas
-                    .read_from(source, Fetch { wait: Duration::ZERO, ..fetch }, isolation)
-                    .await;
-                PartitionReadResult { partition, result }
-            })
-            .buffered(CONCURRENT_READS_MAX);
-        let mut reads = Vec::with_capacity(fetches.len());
-        let mut bytes = 0;
-        while let Some(mut read) = pending.next().await {
-            if let Ok(PartitionRead { fetched, .. }) = &mut read.result {
-                if bytes >= bytes_max {
-                    fetched.batches.clear();
-                }
-                bytes += fetched.batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
+        // Every partition reports its offsets, but only those that fit are read.
+        let locate = |fetch: Fetch| async move {
+            let partition = fetch.partition;
+            PartitionReadResult {
+                partition,
+                result: replicas.locate(source, fetch, isolation).await,
             }
-            reads.push(read);
+        };
+        let mut reads: Vec<_> =
+            stream::iter(order.clone()).map(locate).buffered(CONCURRENT_READS_MAX).collect().await;
+        let mut backlog = VecDeque::new();
+        for (index, (mut fetch, read)) in order.into_iter().zip(&reads).enumerate() {
+            if let Ok(found) = &read.result
+                && found.from < found.end(isolation)
+            {
+                // The earliest offset may be trimmed before it is read.
+                if fetch.from != FetchFrom::Earliest {
+                    fetch.from = FetchFrom::Offset(found.from);
+                }
+                backlog.push_back((index, fetch));
+            }
+        }
+        let mut start = |bytes_max| {
+            let (index, fetch) = backlog.pop_front()?;
+            let fetch = Fetch { bytes_max, wait: Duration::ZERO, ..fetch };
+            Some(async move { (index, replicas.read_from(source, fetch, isolation).await) })
+        };
+        let mut gather = Gather::new(&replicas.node_memory().reads, bytes_max);
+        while let Some((index, result)) = gather.next(&mut start).await {
+            match &result {
+                Ok(found) => gather.add(found),
+                // The other partitions would wait as long. They keep their offsets.
+                Err(error) if error.kind == ErrorKind::Busy => {
+                    if reads.iter().any(PartitionReadResult::has_records) {
+                        break;
+                    }
+                    return Err(error.clone());
+                }
+                Err(_) => {}
+            }
+            if let Some(read) = reads.get_mut(index) {
+                read.result = result;
+            }
         }
         match error_if_all_failed(&reads) {
             Some(error) => Err(error.clone()),

@@ -96,11 +96,12 @@ impl Replicas {
         let Fetch { topic, partition, from, bytes_max, freshness, .. } = fetch;
         let target = self.router.partition(&topic, partition)?;
         let transfer_time = self.router.image().topic(&topic)?.settings.transfer_time();
-        let bytes_max = bytes_max.min(super::FETCH_BYTES_MAX).try_into().unwrap_or(u64::MAX);
+        let bytes_max = bytes_max.clamp(1, super::FETCH_BYTES_MAX).try_into().unwrap_or(u64::MAX);
         let call = FetchBatches { from, bytes_max, bytes_min: 1, wait: Duration::ZERO, freshness };
         let _permit = self.admission.fetch()?;
         let deadline = Instant::now() + READ_TIMEOUT + transfer_time;
-        self.router.route(self, &target, ReadWithMarkers(call), deadline).await
+        let send = |call| self.router.route(self, &target, ReadWithMarkers(call), deadline);
+        self.read_within_memory(&target, call, deadline, send).await
     }
 
     /// Appends batches and commit markers of another log at their original offsets, for the session

@@ -1,16 +1,15 @@
 //! Reads the records of a batch that is being appended, within the limits on decompression.
 
 use protocol::batch::{BatchError, Compression, RecordBatch, RecordRef};
-use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server_core::error::{Error, ErrorKind};
+use server_core::memory::decompression;
 use server_core::tasks::blocking;
 use tokio::sync::Semaphore;
 
 /// The size above which a batch is decoded on a blocking thread rather than on the async runtime.
 pub(super) const INLINE_DECODE_BYTES_MAX: usize = 256 << 10;
 
-/// The maximum number of batches that are decompressed for validation concurrently. Each may grow
-/// to [`DECOMPRESSED_BATCH_BYTES_MAX`].
+/// The maximum number of batches that are decompressed for validation concurrently.
 const DECOMPRESSIONS_MAX: usize = 4;
 pub(super) static DECOMPRESSION_PERMITS: Semaphore = Semaphore::const_new(DECOMPRESSIONS_MAX);
 
@@ -26,7 +25,7 @@ pub(super) async fn visit_records(
     let name = name.to_owned();
     let mut visit_all = move || {
         let to_error = |error: BatchError| invalid_batch(&name, &error);
-        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(to_error)?;
+        let records = decompression::decode(&batch).map_err(to_error)?;
         for (index, record) in records.iter().enumerate() {
             visit(index, &record.map_err(to_error)?)?;
         }

@@ -86,7 +86,9 @@ impl Replicas {
         // discards the new state machine.
         let empty = || {
             let transactions = PartitionTransactions::new(self.store.state().clone(), group);
-            let state = PartitionState::new(Arc::new(transactions));
+            let read_memory = Arc::clone(&self.memory.reads);
+            let state =
+                PartitionState { read_memory, ..PartitionState::new(Arc::new(transactions)) };
             state.tier.connect(&self.remote_tier);
             Arc::new(state)
         };

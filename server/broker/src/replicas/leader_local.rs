@@ -10,26 +10,23 @@ use super::{
 };
 use crate::routing::{LeaderRequirement, Leaders, NotServed, Serve, Target};
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::future::{BoxFuture, Either, OptionFuture, join_all};
-use futures::stream::FuturesUnordered;
+use futures::future::BoxFuture;
 use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
-use raft::{Acks, ProposalObserver, Role};
+use raft::{Acks, GroupHealth, ProposalObserver, Role};
 use server_core::error::Error;
 use server_core::metadata::{Placement, Topic};
 use server_core::partition::{
     Enlistment, EpochEnd, FetchFrom, Freshness, LogEnds, Partition, PartitionRead, ReadView,
     StableEnds, Submitter,
 };
-use server_core::stages::{self, Stage};
+
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
-/// How long a fetch without records waits for a download from the tier, even if it has asked for
-/// less.
-const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
+/// How long all fetch sessions share one examination of the local leaders.
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A partition that was resolved in the metadata.
 #[derive(Debug, Clone)]
@@ -134,7 +131,8 @@ impl Replicas {
             super::check_batch_size(&target.name, records.len(), topic.settings.batch_bytes_max())?;
         }
         let permit = self.admission.produce(records.len())?;
-        let batch = validate_batch(&target.name, records, enlistment.is_some()).await?;
+        let bytes_max = self.memory.budgets.decompressed_request;
+        let batch = validate_batch(&target.name, records, enlistment.is_some(), bytes_max).await?;
         super::check_acks(&batch, acks)?;
         let append = AppendBatch { batch, acks, expected_end: None };
         let submitter = match observer {
@@ -181,65 +179,8 @@ impl Replicas {
         limits: ReadLimits,
         isolation: Isolation,
     ) -> Result<Vec<Result<PartitionRead, NotServed>>, Error> {
-        Ok(self.read_local_until(source, reads, limits, isolation, None).await?.unwrap_or_default())
-    }
-
-    /// Reads as [`Replicas::read_local_from`] does. Returns `None` if `interrupt` completes while
-    /// the read waits for records.
-    #[doc(hidden)]
-    pub async fn read_local_until(
-        &self,
-        source: ReadSource,
-        reads: &[LocalRead],
-        limits: ReadLimits,
-        isolation: Isolation,
-        mut interrupt: Option<BoxFuture<'_, ()>>,
-    ) -> Result<Option<Vec<Result<PartitionRead, NotServed>>>, Error> {
-        let _permit = self.admission.fetch()?;
-        let can_change = !reads.is_empty() || interrupt.is_some();
-        let started_at = Instant::now();
-        loop {
-            let followers = match source {
-                ReadSource::Leader => Vec::new(),
-                ReadSource::LocalRack => {
-                    let starts: Vec<_> =
-                        reads.iter().map(|read| (read.at.target.group, read.offset)).collect();
-                    Box::pin(self.leased_followers(&starts)).await
-                }
-            };
-            let (results, downloads) =
-                self.read_available(reads, &followers, limits.bytes_max, isolation).await;
-            let batches = results.iter().flatten().flat_map(|results| &results.batches);
-            let bytes: usize = batches.map(|batch| batch.bytes().len()).sum();
-            // A reader that does not wait would otherwise ask again and again until its first
-            // download is complete.
-            let needs_download = bytes == 0 && !downloads.is_empty();
-            let wait_min = if needs_download { DOWNLOAD_WAIT_MIN } else { Duration::ZERO };
-            let wait_deadline = started_at + limits.wait.max(wait_min);
-            let has_enough = bytes >= limits.bytes_min && !needs_download;
-            let is_done = has_enough || results.iter().any(Result::is_err);
-            if is_done || !can_change || Instant::now() >= wait_deadline {
-                return Ok(Some(results));
-            }
-            let mut followers = followers.into_iter();
-            let await_growth =
-                |(read, results): (&LocalRead, &Result<PartitionRead, NotServed>)| {
-                    let end = results.as_ref().map_or(0, |results| results.end(isolation));
-                    let replica = followers.next().flatten().or_else(|| self.replica(&read.at))?;
-                    Some(replica.wait_for_readable(end, isolation))
-                };
-            let mut changes: FuturesUnordered<_> =
-                reads.iter().zip(&results).filter_map(await_growth).map(Either::Left).collect();
-            changes.extend(downloads.into_iter().map(Either::Right));
-            let _stage = stages::begin(Stage::Wait, None);
-            // Read again after a change or after the timeout.
-            tokio::select! {
-                biased;
-                Some(()) = OptionFuture::from(interrupt.as_mut()) => return Ok(None),
-                _ = changes.next(), if !reads.is_empty() => {}
-                () = sleep_until(wait_deadline) => {}
-            }
-        }
+        let fetched = self.read_local_until(source, reads, limits, isolation, None).await?;
+        Ok(fetched.map(|(results, _memory)| results).unwrap_or_default())
     }
 
     /// Returns a future that completes once the offsets or the leader of a partition may differ
@@ -254,85 +195,18 @@ impl Replicas {
         Some(Box::pin(self.replica(partition)?.watch_ends(known)?))
     }
 
-    /// Reads without waiting. `followers` is empty, or has the follower that serves each read, if
-    /// any.
-    ///
-    /// A read that needs a download from the tier is empty, so that it does not delay the others.
-    /// Also returns these downloads.
-    async fn read_available(
-        &self,
-        reads: &[LocalRead],
-        followers: &[Option<Partition>],
-        mut bytes_left: usize,
-        isolation: Isolation,
-    ) -> (Vec<Result<PartitionRead, NotServed>>, Vec<BoxFuture<'static, ()>>) {
-        let mut downloads = Vec::new();
-        let mut results = Vec::with_capacity(reads.len());
-        let mut has_batch = false;
-        // Run these concurrently, because each may wait for a round of heartbeats.
-        let early = join_all(reads.iter().map(|read| self.try_empty_fetch(read, isolation))).await;
-        let mut followers = followers.iter();
-        for (LocalRead { at, offset, bytes_max }, early) in reads.iter().zip(early) {
-            let follower = followers.next().and_then(Option::as_ref);
-            if let Some(result) = early {
-                results.push(result);
-                continue;
-            }
-            if self.remote_tier.has_store()
-                && let Some(replica) = follower.cloned().or_else(|| self.replica(at))
-                && let Some(download) = replica.pending_download(*offset)
-            {
-                downloads.push(download);
-                results.push(Ok(PartitionRead::empty(*offset, replica.local_ends())));
-                continue;
-            }
-            let call = FetchBatches {
-                from: FetchFrom::Offset(*offset),
-                bytes_max: (*bytes_max).min(bytes_left).try_into().unwrap_or(u64::MAX),
-                bytes_min: 0,
-                wait: Duration::ZERO,
-                freshness: Freshness::Leader,
-            };
-            let deadline = Instant::now() + READ_TIMEOUT;
-            let target = &at.target;
-            let view = ReadView::raw(isolation);
-            let mut read = match follower {
-                Some(follower) => {
-                    Box::pin(self.read_follower(target, follower, call, view, deadline)).await
-                }
-                None => Box::pin(self.read_log(target, call, view, deadline)).await,
-            };
-            if let Ok(read) = &mut read {
-                if bytes_left == 0 && has_batch {
-                    // A read returns its first batch regardless of the limit, but the response
-                    // already has a batch.
-                    read.fetched.batches.clear();
-                    read.aborted.clear();
-                }
-                has_batch |= !read.batches.is_empty();
-                let bytes = read.batches.iter().map(|batch| batch.bytes().len()).sum();
-                bytes_left = bytes_left.saturating_sub(bytes);
-            }
-            results.push(read);
-        }
-        (results, downloads)
-    }
-
-    /// Returns the result without reading the log if the leader has no new records or has lost its
-    /// quorum.
-    async fn try_empty_fetch(
-        &self,
-        read: &LocalRead,
-        isolation: Isolation,
-    ) -> Option<Result<PartitionRead, NotServed>> {
-        let group = self.router.node().group(read.at.target.group)?;
-        let Role::Leading { .. } = group.role() else { return None };
-        let replica = self.partition_of(group)?;
-        let deadline = Instant::now() + READ_TIMEOUT;
-        match replica.ends_if_nothing_to_read(read.offset, isolation, deadline).await {
-            Ok(ends) => Some(Ok(PartitionRead::empty(read.offset, ends?))),
-            Err(error) => Some(Err(self.router.read_error(&read.at.target, error))),
-        }
+    /// Returns whether every group that this node leads has recently had a quorum. The loss of a
+    /// quorum completes no future of [`Replicas::watch_ends`].
+    #[doc(hidden)]
+    pub fn all_leaders_have_quorum(&self) -> bool {
+        let mut last = self.quorum_check.lock();
+        last.take_if(|(at, _)| at.elapsed() >= QUORUM_CHECK_INTERVAL);
+        let check = || {
+            let groups = self.router.node().groups();
+            let mut led = groups.iter().filter(|it| matches!(it.role(), Role::Leading { .. }));
+            (Instant::now(), led.all(|it| it.has_quorum() && it.health() == GroupHealth::Running))
+        };
+        last.get_or_insert_with(check).1
     }
 
     /// Returns the log start offset and the high watermark of a partition that this node leads.
@@ -442,7 +316,7 @@ impl Replicas {
         self.store.space()
     }
 
-    fn replica(&self, partition: &LocalPartition) -> Option<Partition> {
+    pub(super) fn replica(&self, partition: &LocalPartition) -> Option<Partition> {
         self.local_replica(partition.target.group)
     }
 }

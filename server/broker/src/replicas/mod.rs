@@ -14,6 +14,8 @@
 //!     ├── calls, serve ── requests that a leader serves from its own log
 //!     ├── leader_local ── requests that are not forwarded, for clients that locate leaders
 //!     │                   themselves
+//!     ├── local_fetch ── their fetches from many partitions, within one reservation
+//!     ├── forwarded ── the memory of reads that another broker serves
 //!     ├── nearest, follower_leases ── reads from the replica in the reader's rack
 //!     ├── transactions ── markers, and the open transactions of the local replicas
 //!     ├── traffic ── produced and fetched totals per topic on this node
@@ -34,6 +36,7 @@ mod counts;
 mod decoding;
 mod disks;
 mod follower_leases;
+mod forwarded;
 mod held_back;
 mod history;
 mod hosted;
@@ -41,6 +44,7 @@ mod idempotence;
 mod leader_append;
 mod leader_local;
 mod letters;
+mod local_fetch;
 mod nearest;
 mod normalize;
 mod request;
@@ -70,7 +74,7 @@ pub use idempotence::Idempotence;
 pub use leader_append::{LocalAppendResult, StartedAppend};
 pub use leader_local::{LocalPartition, LocalProduce, LocalRead, ReadLimits};
 pub(super) use letters::AppendLetter;
-pub(super) use request::ReadPurpose;
+
 pub use request::ReadSource;
 pub use request::{Durability, Fetch, Fetched, Produce, Produced};
 pub(super) use schema_log::GetRevision;
@@ -89,12 +93,14 @@ use protocol::{PartitionId, TopicName};
 use raft::{Acks, GroupId};
 use schema_log::SchemaLog;
 use server_core::error::{Error, ErrorKind};
+use server_core::memory::NodeMemory;
 use server_core::metadata::Topic;
 use server_core::partition::{Freshness, LogEnds, PartitionRead, PartitionState, StableEnds};
 use server_core::tasks::Tasks;
 use server_core::tier::RemoteTier;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use sticky_partitioner::RoundRobinSlots;
@@ -114,6 +120,9 @@ pub struct Replicas {
     router: Arc<Router>,
     store: Store,
     admission: Admission,
+    memory: NodeMemory,
+    /// When the local leaders were last examined, and whether all of them had a quorum.
+    quorum_check: Mutex<Option<(Instant, bool)>>,
     copies: Copies,
     /// The disk usage of other brokers.
     disks: Disks,
@@ -134,15 +143,18 @@ impl Replicas {
         router: Arc<Router>,
         store: Store,
         admission: Admission,
+        memory: NodeMemory,
         copies: Copies,
         tasks: &Tasks,
     ) -> io::Result<Self> {
         Ok(Self {
-            remote_tier: Arc::new(RemoteTier::new(tasks)),
+            remote_tier: Arc::new(RemoteTier::new(tasks, memory.budgets.tier_caches)),
             hosted: HostedReplicas::on_disk(&store)?,
             router,
             store,
             admission,
+            memory,
+            quorum_check: Mutex::default(),
             copies,
             disks: Disks::default(),
             replicated: Mutex::default(),
@@ -215,6 +227,28 @@ impl Replicas {
         fetch: Fetch,
         isolation: Isolation,
     ) -> Result<PartitionRead, Error> {
+        self.route_read(source, Fetch { bytes_max: fetch.bytes_max.max(1), ..fetch }, isolation)
+            .await
+    }
+
+    /// Returns the offset at which a read would start and the ends of the log, but no batches.
+    #[doc(hidden)]
+    pub async fn locate(
+        &self,
+        source: ReadSource,
+        fetch: Fetch,
+        isolation: Isolation,
+    ) -> Result<PartitionRead, Error> {
+        let fetch = Fetch { bytes_max: 0, bytes_min: 0, wait: Duration::ZERO, ..fetch };
+        Box::pin(self.route_read(source, fetch, isolation)).await
+    }
+
+    async fn route_read(
+        &self,
+        source: ReadSource,
+        fetch: Fetch,
+        isolation: Isolation,
+    ) -> Result<PartitionRead, Error> {
         let Fetch { topic, partition, from, bytes_max, bytes_min, wait, freshness } = fetch;
         let target = self.router.partition(&topic, partition)?;
         // While the leader waits for `bytes_min`, it may add one more batch of the largest size.
@@ -243,20 +277,50 @@ impl Replicas {
             call.wait = wait_until.saturating_duration_since(Instant::now());
         }
         let deadline = Instant::now() + call.wait + READ_TIMEOUT + transfer_time;
-        if self.router.image().has_level(TRANSACTIONS_LEVEL) {
-            return self
-                .router
-                .route(self, &target, ReadBatches { fetch: call, isolation }, deadline)
-                .await;
+        let target = &target;
+        let send = |fetch| async move {
+            if self.router.image().has_level(TRANSACTIONS_LEVEL) {
+                return self
+                    .router
+                    .route(self, target, ReadBatches { fetch, isolation }, deadline)
+                    .await;
+            }
+            let fetched: Fetched =
+                Box::pin(self.router.route(self, target, fetch, deadline)).await?;
+            let last_stable_offset = fetched.tail.high_watermark;
+            Ok(PartitionRead { fetched, last_stable_offset, aborted: Vec::new() })
+        };
+        self.read_within_memory(target, call, deadline, send).await
+    }
+
+    /// Counts the fetched records below offset `next` as sent to a client.
+    #[doc(hidden)]
+    pub fn record_sent(&self, topic: &TopicName, fetched: &Fetched, next: u64) {
+        self.record_sent_batches(topic, &fetched.batches, fetched.from..next);
+    }
+
+    /// Counts the records of `batches` within `offsets` as sent to a client.
+    #[doc(hidden)]
+    pub fn record_sent_batches(
+        &self,
+        topic: &TopicName,
+        batches: &[RecordBatch],
+        offsets: Range<u64>,
+    ) {
+        if let Ok(topic) = self.router.image().topic(topic) {
+            self.traffic.record_fetched(topic.id, batches, offsets);
         }
-        let fetched = Box::pin(self.router.route(self, &target, call, deadline)).await?;
-        let last_stable_offset = fetched.tail.high_watermark;
-        Ok(PartitionRead { fetched, last_stable_offset, aborted: Vec::new() })
+    }
+
+    /// Returns the memory budgets of this node.
+    #[doc(hidden)]
+    pub fn node_memory(&self) -> &NodeMemory {
+        &self.memory
     }
 
     /// Counts a shared fetch result as traffic of one more reader.
     pub fn record_shared_fetch(&self, topic: Uuid, fetched: &Fetched) {
-        self.traffic.record_fetched(topic, &fetched.batches);
+        self.traffic.record_fetched(topic, &fetched.batches, 0..u64::MAX);
     }
 
     /// Returns the log start offset and the high watermark of a partition.

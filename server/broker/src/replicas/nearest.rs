@@ -9,9 +9,11 @@ use crate::routing::{NotServed, Serve, Target};
 use protocol::levels::FOLLOWER_READS_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::{GroupId, NodeId};
+use server_core::memory::{ReadMemory, attach};
 use server_core::metadata::{BrokerState, Image};
 use server_core::partition::{
-    FetchFrom, Freshness, Partition, PartitionRead, PartitionReadError, ReadView, StableEnds,
+    FetchFrom, Freshness, LoadedRead, Partition, PartitionRead, PartitionReadError, ReadView,
+    StableEnds,
 };
 use tokio::time::Instant;
 
@@ -85,7 +87,15 @@ impl Replicas {
         if replica == self.router.id() {
             return self.serve(target, ReadReplica(call), deadline).await.ok();
         }
-        self.router.call_broker(replica, target.group, ReadReplica(call), deadline).await.ok()?.ok()
+        let share = self.current_share(&call.fetch);
+        let call = ReadBatches { fetch: share.limit(call.fetch), ..call };
+        let mut read = self
+            .router
+            .call_broker(replica, target.group, ReadReplica(call), deadline)
+            .await
+            .ok()?
+            .ok()?;
+        self.admit_reply(&call.fetch, share, &mut read).then_some(read)
     }
 
     /// Reads from a local follower that holds a lease.
@@ -95,14 +105,17 @@ impl Replicas {
         follower: &Partition,
         fetch: FetchBatches,
         view: ReadView,
+        loaded: Option<LoadedRead>,
         deadline: Instant,
     ) -> Result<PartitionRead, NotServed> {
         let (_, topic) = self.partition(target)?;
-        match follower.read(fetch_params(fetch, &topic, deadline), view).await {
-            Ok(read) => {
-                self.traffic.record_follower_fetch(topic.id, &read.batches);
+        match follower.read_reserved(fetch_params(fetch, &topic, deadline), view, loaded).await {
+            Ok((mut read, memory)) => {
+                attach(&mut read.fetched.batches, memory);
+                self.traffic.record_follower_fetch(&read.batches);
                 Ok(read)
             }
+            Err(PartitionReadError::NoMemory) => Err(ReadMemory::timed_out(&target.name).into()),
             Err(
                 reason @ (PartitionReadError::Damaged(_)
                 | PartitionReadError::Broken(_)
@@ -112,8 +125,11 @@ impl Replicas {
                 // The leader still counts this replica as in sync, so it would send a Kafka client
                 // straight back.
                 tracing::debug!(partition = %target.name, ?reason, "forwarding a failed read to the leader");
-                let call = ReadBatches { fetch, isolation: view.isolation };
-                Ok(Box::pin(self.router.route(self, target, call, deadline)).await?)
+                let send = |fetch| {
+                    let call = ReadBatches { fetch, isolation: view.isolation };
+                    self.router.route(self, target, call, deadline)
+                };
+                Ok(Box::pin(self.read_within_memory(target, fetch, deadline, send)).await?)
             }
             Err(
                 PartitionReadError::NotLeader { .. }
@@ -155,7 +171,7 @@ impl Serve<ReadReplica> for Replicas {
         };
         match follower {
             Some(follower) => {
-                self.read_follower(target, &follower, call.fetch, view, deadline).await
+                self.read_follower(target, &follower, call.fetch, view, None, deadline).await
             }
             None => self.read_log(target, call.fetch, view, deadline).await,
         }

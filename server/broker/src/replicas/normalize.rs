@@ -25,6 +25,7 @@ use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use raft::GroupId;
 use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server_core::error::{Error, ErrorKind};
+use server_core::memory::decompression;
 use server_core::metadata::settings::{TimestampBounds, TimestampType};
 use server_core::metadata::{Settings, Topic};
 use server_core::queue::{DeliveryTimeBounds, delivery_time};
@@ -81,6 +82,7 @@ pub(super) async fn validate_batch(
     name: &str,
     bytes: Bytes,
     in_transaction: bool,
+    decompressed_bytes_max: usize,
 ) -> Result<RecordBatch, Error> {
     let check = if in_transaction { RecordBatch::check_transactional } else { RecordBatch::check };
     if bytes.len() <= INLINE_DECODE_BYTES_MAX {
@@ -102,7 +104,9 @@ pub(super) async fn validate_batch(
         let batch = check(bytes).and_then(|batch| match batch.compression() {
             Compression::None => Ok(batch),
             Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
-                batch.validated(DECOMPRESSED_BATCH_BYTES_MAX)
+                decompression::run(&batch, decompressed_bytes_max, |limit| {
+                    batch.clone().validated(limit)
+                })
             }
         });
         batch.map_err(|error| invalid_batch(&name, &error))
@@ -120,7 +124,11 @@ pub(super) async fn validate_copies(
     let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
     let name = name.to_owned();
     let validated = blocking(move || {
-        let validated = batches.into_iter().map(|it| check(it, DECOMPRESSED_BATCH_BYTES_MAX));
+        let validated = batches.iter().map(|batch| {
+            decompression::run(batch, DECOMPRESSED_BATCH_BYTES_MAX, |limit| {
+                check(batch.clone(), limit)
+            })
+        });
         validated.collect::<Result<_, _>>().map_err(|error| invalid_batch(&name, &error))
     });
     validated.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
@@ -147,6 +155,7 @@ pub(super) async fn normalize_batch(
         conform(name, batch, required)?
     } else {
         let name = name.to_owned();
+        let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
         let conforming = blocking(move || conform(&name, batch, required));
         conforming.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))??
     };
@@ -223,7 +232,7 @@ impl Replicas {
         let mut schema_ids = self.schema_id_check(group, self.cached_catalog());
         let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
         let invalid = blocking(move || {
-            let Ok(records) = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX) else { return Vec::new() };
+            let Ok(records) = decompression::decode(&batch) else { return Vec::new() };
             let numbered = records.iter().map_while(Result::ok).enumerate();
             numbered
                 .filter_map(|(index, record)| {
@@ -247,12 +256,16 @@ fn conform(
 ) -> Result<RecordBatch, Error> {
     let to_error = |error: BatchError| invalid_batch(name, &error);
     if required.requires_keys || required.checks_each_timestamp() {
-        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(to_error)?;
+        let records = decompression::decode(&batch).map_err(to_error)?;
         for (index, record) in records.iter().enumerate() {
             required.check(name, index, &record.map_err(to_error)?)?;
         }
     }
-    batch.recompress(required.codec, DECOMPRESSED_BATCH_BYTES_MAX).map_err(to_error)
+    if required.codec == batch.compression() {
+        return Ok(batch);
+    }
+    let recompress = |limit| batch.clone().recompress(required.codec, limit);
+    decompression::run(&batch, DECOMPRESSED_BATCH_BYTES_MAX, recompress).map_err(to_error)
 }
 
 fn timestamp_out_of_range(name: &str, timestamp: i64, bounds: TimestampBounds) -> Error {

@@ -88,13 +88,6 @@ pub enum ReadSource {
 /// The batches that a fetch found.
 pub use server_core::partition::PartitionFetchResult as Fetched;
 
-/// Why records are read. Only those for a client count as a topic's traffic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ReadPurpose {
-    Delivery,
-    Bookkeeping,
-}
-
 /// Who appends a batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Writer {

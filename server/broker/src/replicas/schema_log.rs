@@ -12,8 +12,8 @@ use protocol::batch::{BatchError, RecordBatch};
 use protocol::levels::REGISTRY_LEVEL;
 use raft::Member;
 use serde::{Deserialize, Serialize};
-use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server_core::error::{Error, ErrorKind};
+use server_core::memory::decompression;
 use server_core::metadata::{Image, METADATA_GROUP};
 use server_core::partition::{FetchFrom, Freshness};
 use server_core::registry::limits::LOADED_BYTES_MAX;
@@ -313,7 +313,7 @@ impl Replay {
         self.enter_epoch(u64::try_from(batch.leader_epoch()).unwrap_or(0));
         let corrupt =
             |error: BatchError| Error::new(ErrorKind::CorruptBatch, format!("{TOPIC}: {error}"));
-        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(corrupt)?;
+        let records = decompression::decode(batch).map_err(corrupt)?;
         for record in records.iter_from(i64::try_from(self.end).unwrap_or(i64::MAX)) {
             let record = record.map_err(corrupt)?;
             if let Err(reason) = self.catalog.replay(record.key, record.value)

@@ -1,17 +1,18 @@
 //! The handlers of reads and trims on the leader, which serves them from its own log.
 
 use super::normalize::validate_batch;
-use super::request::ReadPurpose;
 use super::{
     AppendBatch, FetchBatches, Fetched, GetStableEnds, GetTail, ReadBatches, Replicas, TrimLog,
 };
 use crate::routing::{NotServed, Serve, Target, outcome_unknown, stopped_error};
 use protocol::batch::RecordBatch;
 use raft::{Group, GroupId, Offset};
+use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
+use server_core::memory::attach;
 use server_core::metadata::{METADATA_GROUP, Topic};
 use server_core::partition::{
-    FetchFrom, Freshness, LogEnds, Partition, PartitionFetchParams, PartitionRead,
+    FetchFrom, Freshness, LoadedRead, LogEnds, Partition, PartitionFetchParams, PartitionRead,
     PartitionReadError, ReadView, StableEnds,
 };
 use std::sync::Arc;
@@ -55,22 +56,20 @@ impl Serve<GetStableEnds> for Replicas {
 
 impl Replicas {
     /// Reads the committed batches of a partition that this node leads, without waiting for any.
+    /// Their memory is returned separately, because a queue caches them under a limit of its own.
     pub(crate) async fn read_committed(
         &self,
         target: &Target,
         offset: u64,
         bytes_max: u64,
-        purpose: ReadPurpose,
         deadline: Instant,
-    ) -> Result<Vec<RecordBatch>, NotServed> {
+    ) -> Result<(Vec<RecordBatch>, Vec<MemoryReservation>), NotServed> {
         let from = FetchFrom::Offset(offset);
         let freshness = Freshness::Leader;
         let call = FetchBatches { from, bytes_max, bytes_min: 1, wait: Duration::ZERO, freshness };
-        Ok(self
-            .read_for(purpose, target, call, ReadView::COMMITTED, deadline)
-            .await?
-            .fetched
-            .batches)
+        let (read, memory) =
+            self.read_leader(target, call, ReadView::COMMITTED, None, deadline).await?;
+        Ok((read.fetched.batches, memory))
     }
 
     /// Reads a partition that this node leads.
@@ -81,25 +80,23 @@ impl Replicas {
         view: ReadView,
         deadline: Instant,
     ) -> Result<PartitionRead, NotServed> {
-        self.read_for(ReadPurpose::Delivery, target, call, view, deadline).await
+        let (mut read, memory) = self.read_leader(target, call, view, None, deadline).await?;
+        attach(&mut read.fetched.batches, memory);
+        Ok(read)
     }
 
-    async fn read_for(
+    /// Reads a partition that this node leads, as [`Partition::read_reserved`] does.
+    pub(super) async fn read_leader(
         &self,
-        purpose: ReadPurpose,
         target: &Target,
         call: FetchBatches,
         view: ReadView,
+        loaded: Option<LoadedRead>,
         deadline: Instant,
-    ) -> Result<PartitionRead, NotServed> {
+    ) -> Result<(PartitionRead, Vec<MemoryReservation>), NotServed> {
         let (partition, topic) = self.partition(target)?;
-        match partition.read(fetch_params(call, &topic, deadline), view).await {
-            Ok(found) => {
-                if purpose == ReadPurpose::Delivery {
-                    self.traffic.record_fetched(topic.id, &found.batches);
-                }
-                Ok(found)
-            }
+        match partition.read_reserved(fetch_params(call, &topic, deadline), view, loaded).await {
+            Ok(found) => Ok(found),
             Err(PartitionReadError::Damaged(reason)) => {
                 Err(self.handle_damaged_read(target, &reason).await)
             }
@@ -186,7 +183,8 @@ impl Replicas {
         target: &Target,
         call: AppendBatch,
     ) -> Result<AppendBatch, Error> {
-        let batch = validate_batch(&target.name, call.batch.into_bytes(), false).await?;
+        let bytes_max = self.memory.budgets.decompressed_request;
+        let batch = validate_batch(&target.name, call.batch.into_bytes(), false, bytes_max).await?;
         Ok(AppendBatch { batch, ..call })
     }
 

@@ -1,10 +1,11 @@
-//! Produce and fetch counters per topic. They cover the requests that this node's replicas serve,
-//! and the additional readers of shared fetch results.
+//! Produce and fetch counters per topic. They cover the records that this node appends as a
+//! leader, and those that it sends to its clients.
 
 use parking_lot::Mutex;
 use protocol::batch::RecordBatch;
 use server_core::metadata::Image;
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use uuid::Uuid;
@@ -35,7 +36,7 @@ struct RecordByteCounts {
 pub(crate) struct TopicTraffic {
     /// Records that were appended, and their bytes.
     pub(crate) produced: (u64, u64),
-    /// Records in the batches that were read, and their bytes.
+    /// Records that were sent, and their stored bytes.
     pub(crate) fetched: (u64, u64),
 }
 
@@ -59,18 +60,26 @@ impl Traffic {
         self.counters(topic).produced.add(records.into(), bytes);
     }
 
-    pub(super) fn record_fetched(&self, topic: Uuid, batches: &[RecordBatch]) {
+    /// Counts the part of `batches` within `offsets`. A batch that was sent in part counts in
+    /// proportion, such that its parts add up to the whole.
+    pub(super) fn record_fetched(&self, topic: Uuid, batches: &[RecordBatch], offsets: Range<u64>) {
         if batches.is_empty() {
             return;
         }
-        let data = batches.iter().filter(|batch| !batch.is_control());
-        let records = data.map(|batch| u64::from(batch.record_count())).sum();
-        let bytes = batches.iter().map(|batch| batch.bytes().len()).sum();
-        self.counters(topic).fetched.add(records, bytes);
+        let mut records = 0;
+        let mut bytes = 0;
+        for batch in batches {
+            let span = u64::from(batch.span()).max(1);
+            let [start, end] = [offsets.start, offsets.end]
+                .map(|offset| offset.saturating_sub(batch.base_offset().cast_unsigned()).min(span));
+            let part_of = |total: u64| (total * end / span).saturating_sub(total * start / span);
+            records += if batch.is_control() { 0 } else { part_of(batch.record_count().into()) };
+            bytes += part_of(u64::try_from(batch.bytes().len()).unwrap_or(0));
+        }
+        self.counters(topic).fetched.add(records, usize::try_from(bytes).unwrap_or(usize::MAX));
     }
 
-    pub(super) fn record_follower_fetch(&self, topic: Uuid, batches: &[RecordBatch]) {
-        self.record_fetched(topic, batches);
+    pub(super) fn record_follower_fetch(&self, batches: &[RecordBatch]) {
         let bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
         self.follower_bytes.fetch_add(u64::try_from(bytes).unwrap_or(u64::MAX), Ordering::Relaxed);
     }

@@ -3,6 +3,7 @@
 use super::{NotServed, Router, Target};
 use raft::{Appended, NotAppended, Outcome, ReadRefused};
 use server_core::error::{Error, ErrorKind};
+use server_core::memory::ReadMemory;
 use server_core::partition::PartitionReadError;
 use std::time::Duration;
 
@@ -60,6 +61,7 @@ impl Router {
                 let message = format!("{}: offset {offset} is not in {start}..={end}", target.name);
                 Error::new(ErrorKind::OffsetOutOfRange, message).with_range(start, end).into()
             }
+            PartitionReadError::NoMemory => ReadMemory::timed_out(&target.name).into(),
             PartitionReadError::TimedOut => {
                 let message = format!("{}: leadership could not be confirmed in time", target.name);
                 Error::new(ErrorKind::ReadTimedOut, message).into()

@@ -286,14 +286,15 @@ impl Tiering {
         let permit = self.upload_permits.acquire().await;
         // In a directory that is no longer mounted, the upload would succeed on the local disk.
         self.check_location().await?;
-        let Upload { object, chunks, epochs } = match partition.build_object(&tier, planned).await {
-            Ok(Some(upload)) => upload,
-            Err(PartitionReadError::Broken(reason) | PartitionReadError::Damaged(reason)) => {
-                return Err(TieringError::Log(reason));
-            }
-            // The records were trimmed, or this replica was deposed.
-            Ok(None) | Err(_) => return Ok(Step::Abandoned(Unconfirmed::Outdated)),
-        };
+        let Upload { object, chunks, epochs } =
+            match partition.build_object(&tier, planned, self.object_bytes_max).await {
+                Ok(Some(upload)) => upload,
+                Err(PartitionReadError::Broken(reason) | PartitionReadError::Damaged(reason)) => {
+                    return Err(TieringError::Log(reason));
+                }
+                // The records were trimmed, or this replica was deposed.
+                Ok(None) | Err(_) => return Ok(Step::Abandoned(Unconfirmed::Outdated)),
+            };
         debug_assert!(object.name.first == tier.end, "invariant violated: an upload leaves a gap");
         // The object is written before it is listed. If the command is lost, the sweep deletes it.
         let written = self.remote().put(&tier.path_of(&object), chunks).await;

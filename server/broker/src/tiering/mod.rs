@@ -55,10 +55,6 @@ use storage::MemoryPart;
 use sweep::Deletions;
 use tokio::sync::{Notify, Semaphore};
 
-/// The maximum number of objects that are built and uploaded at a time. Each is in memory as a
-/// whole.
-const UPLOADS_MAX: usize = 2;
-
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the interval at which the location and the partitions are checked.
@@ -72,7 +68,10 @@ pub struct Tiering {
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
     live: LiveConfig,
+    /// One for each object that fits into the memory for uploads. Each is built as a whole.
     upload_permits: Semaphore,
+    uploads_max: usize,
+    object_bytes_max: u64,
     has_new_store: Notify,
     location: Mutex<LocationState>,
     /// The newest manifest of each partition that this node leads.
@@ -89,12 +88,17 @@ impl Tiering {
         cluster: Arc<Cluster>,
         live: LiveConfig,
     ) -> Self {
+        let memory = u64::try_from(replicas.node_memory().budgets.tier_uploads).unwrap_or(u64::MAX);
+        let object_bytes_max = OBJECT_BYTES_MAX.min(memory);
+        let uploads_max = usize::try_from(memory / object_bytes_max).unwrap_or(1);
         Self {
             router,
             replicas,
             cluster,
             live,
-            upload_permits: Semaphore::new(UPLOADS_MAX),
+            upload_permits: Semaphore::new(uploads_max),
+            uploads_max,
+            object_bytes_max,
             has_new_store: Notify::new(),
             location: Mutex::default(),
             manifests: Mutex::default(),
@@ -145,10 +149,13 @@ impl Tiering {
         if !self.has_store() {
             return Vec::new();
         }
-        let object_bytes = usize::try_from(OBJECT_BYTES_MAX).unwrap_or(0);
-        let uploads = UPLOADS_MAX - self.upload_permits.available_permits();
-        let uploads =
-            MemoryPart::new("tier_uploads", uploads * object_bytes, UPLOADS_MAX * object_bytes);
+        let object_bytes = usize::try_from(self.object_bytes_max).unwrap_or(0);
+        let uploads = self.uploads_max - self.upload_permits.available_permits();
+        let uploads = MemoryPart::new(
+            "tier_uploads",
+            uploads * object_bytes,
+            self.uploads_max * object_bytes,
+        );
         self.remote().memory().into_iter().chain([uploads]).collect()
     }
 

@@ -4,15 +4,21 @@
 //! that are announced but have not arrived are not counted.
 
 use super::decompression::DecompressionLimiter;
+use super::pool::MemoryPool;
 use crate::error::{Error, ErrorKind};
 use bytes::{Bytes, BytesMut};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
+use std::time::Duration;
 use storage::MemoryPart;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The granularity of memory accounting: one semaphore permit stands for this many bytes.
+/// The granularity of memory accounting.
 const UNIT_BYTES: usize = 1024;
+/// The size up to which a request may use the part of a pool that larger ones leave free.
+const SMALL_REQUEST_BYTES: usize = 64 << 10;
+/// Large requests leave 1/N of a pool free, for heartbeats and fetches.
+const HEADROOM_DIVISOR: usize = 8;
 
 /// A limit on the number of concurrent requests or streams.
 #[derive(Debug, Clone)]
@@ -29,19 +35,12 @@ pub struct ConcurrencyPermit {
     _permits: Vec<OwnedSemaphorePermit>,
 }
 
-/// A memory pool: a limit on the number of bytes in use at the same time.
-#[derive(Debug, Clone)]
-pub struct MemoryPool {
-    permits: Arc<Semaphore>,
-    limit: usize,
-    /// A description of the pool, for error messages.
-    description: &'static str,
-}
-
 /// The limits that apply to one client. Every reservation is charged to all of the pools.
 #[derive(Debug, Clone)]
 pub struct Budget {
-    pools: Vec<MemoryPool>,
+    pools: Arc<[MemoryPool]>,
+    /// The one among `pools` that both protocols share.
+    node_pool: Option<MemoryPool>,
     /// The limits on the client's streams that follow a log.
     stream_limits: Vec<ConcurrencyLimit>,
     /// The permits for large decompressions.
@@ -52,8 +51,7 @@ pub struct Budget {
 #[derive(Debug)]
 pub struct MemoryReservation {
     budget: Budget,
-    units: u32,
-    permits: Vec<OwnedSemaphorePermit>,
+    bytes: usize,
 }
 
 /// A response buffer together with its memory reservation.
@@ -95,27 +93,54 @@ impl ConcurrencyPermit {
     }
 }
 
-impl MemoryPool {
-    /// Creates a pool of `limit` bytes.
-    pub fn new(limit: usize, description: &'static str) -> Self {
-        let units = (limit / UNIT_BYTES).min(Semaphore::MAX_PERMITS);
-        Self { permits: Arc::new(Semaphore::new(units)), limit, description }
-    }
-}
-
 impl Budget {
     /// Creates a budget that charges all of `pools`.
     pub fn new(pools: Vec<MemoryPool>, decompressions: Arc<DecompressionLimiter>) -> Self {
-        Self { pools, stream_limits: Vec::new(), decompressions }
+        Self { pools: pools.into(), node_pool: None, stream_limits: Vec::new(), decompressions }
+    }
+
+    /// Creates a budget of one pool, for bytes that are never decompressed as a whole.
+    pub fn of(pool: MemoryPool) -> Self {
+        Self::new(vec![pool], Arc::new(DecompressionLimiter::new(1, Duration::ZERO)))
+    }
+
+    /// Makes the budget a part of a pool that both protocols share.
+    pub fn within(self, node_pool: &MemoryPool) -> Self {
+        let pools = self.pools.iter().chain([node_pool]).cloned().collect();
+        Self { pools, node_pool: Some(node_pool.clone()), ..self }
+    }
+
+    /// Returns the [share](MemoryPool::share) of the node's pool.
+    pub fn share(&self) -> usize {
+        self.node_pool.as_ref().map_or(usize::MAX, MemoryPool::share)
+    }
+
+    /// Returns the size of the node's pool.
+    pub fn node_limit(&self) -> usize {
+        self.node_pool.as_ref().map_or(usize::MAX, MemoryPool::limit)
+    }
+
+    /// Returns the budget for bytes that the node's pool already counts.
+    pub fn without_node_pool(&self) -> Self {
+        let others = self.pools.iter().filter(|pool| self.node_pool.as_ref() != Some(pool));
+        Self { pools: others.cloned().collect(), node_pool: None, ..self.clone() }
+    }
+
+    /// Returns the size of the largest reservation that would succeed now.
+    pub fn free(&self) -> usize {
+        self.pools.iter().map(MemoryPool::free).min().unwrap_or(usize::MAX)
+    }
+
+    /// Counts `bytes` whether or not they fit. Later reservations then fail or wait.
+    pub fn charge(&self, bytes: usize) -> MemoryReservation {
+        let mut reservation = self.reservation();
+        reservation.settle(bytes);
+        reservation
     }
 
     /// Returns the usage of the first pool, which is the one that all clients share.
     pub fn memory(&self, name: &'static str) -> MemoryPart {
-        let Some(MemoryPool { permits: available, limit, .. }) = self.pools.first() else {
-            return MemoryPart::without_limit(name, 0);
-        };
-        let available = available.available_permits() * UNIT_BYTES;
-        MemoryPart::new(name, limit.saturating_sub(available), *limit)
+        self.pools.first().map_or(MemoryPart::without_limit(name, 0), |pool| pool.usage(name))
     }
 
     /// Returns a copy of this budget that also charges the pools in `extra`.
@@ -137,40 +162,64 @@ impl Budget {
 
     /// Returns an empty reservation against this budget.
     pub fn reservation(&self) -> MemoryReservation {
-        MemoryReservation { budget: self.clone(), units: 0, permits: Vec::new() }
+        MemoryReservation { budget: self.clone(), bytes: 0 }
     }
 }
 
 impl MemoryReservation {
-    /// Grows the reservation to `bytes` in total. A reservation never shrinks.
+    /// Grows the reservation to at least `bytes` in total.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), Error> {
-        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
-        let Some(extra) = units.checked_sub(self.units).filter(|extra| *extra > 0) else {
+        if bytes <= self.bytes {
             return Ok(());
-        };
-        let mut acquired = Vec::with_capacity(self.budget.pools.len());
-        for MemoryPool { permits, limit, description } in &self.budget.pools {
-            let permit = Arc::clone(permits).try_acquire_many_owned(extra).map_err(|_full| {
-                let message = format!(
-                    "cannot reserve {bytes} bytes within the limit on {description}: {limit}"
-                );
-                Error::new(ErrorKind::Busy, message)
-            })?;
-            acquired.push(permit);
         }
-        self.units = units;
-        for (index, permit) in acquired.into_iter().enumerate() {
-            match self.permits.get_mut(index) {
-                Some(held) => held.merge(permit),
-                None => self.permits.push(permit),
+        let extra = (bytes - self.bytes).checked_next_multiple_of(UNIT_BYTES).unwrap_or(usize::MAX);
+        for (index, pool) in self.budget.pools.iter().enumerate() {
+            if !pool.try_take(extra) {
+                self.budget.pools.iter().take(index).for_each(|taken| taken.release(extra));
+                return Err(pool.refusal(bytes));
             }
         }
+        self.bytes += extra;
         Ok(())
+    }
+
+    /// Sets the reservation to the size that is really in use, whether or not that fits.
+    pub fn settle(&mut self, bytes: usize) {
+        let previous = std::mem::replace(&mut self.bytes, bytes);
+        for pool in self.budget.pools.iter().filter(|_| bytes != previous) {
+            match bytes.checked_sub(previous) {
+                Some(extra) => pool.charge(extra),
+                None => pool.release(previous - bytes),
+            }
+        }
+    }
+
+    /// Returns whether a request of `total` bytes may receive more of them. That is so only if all
+    /// of its remainder fits. The request that grew last can then always complete, whereas many
+    /// partial requests could fill a pool and wait for each other.
+    pub fn can_complete(&self, total: usize) -> bool {
+        let fits = |pool: &MemoryPool| {
+            let needed = total.saturating_add(pool.limit() / HEADROOM_DIVISOR);
+            // A request that needs nearly all of a pool competes for it as it arrives.
+            needed > pool.limit() || needed <= self.bytes + pool.free()
+        };
+        total <= SMALL_REQUEST_BYTES.max(self.bytes) || self.budget.pools.iter().all(fits)
+    }
+
+    /// Returns the reserved size.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Returns the budget that this reservation is charged to.
     pub fn budget(&self) -> &Budget {
         &self.budget
+    }
+}
+
+impl Drop for MemoryReservation {
+    fn drop(&mut self) {
+        self.settle(0);
     }
 }
 
@@ -226,7 +275,6 @@ impl DerefMut for ResponseBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     fn budget(sizes: &[usize]) -> Budget {
         let pools = sizes.iter().map(|limit| MemoryPool::new(*limit, "a purse")).collect();
@@ -244,7 +292,7 @@ mod tests {
         assert_eq!(error.kind, ErrorKind::Busy);
         assert!(error.message.contains("a purse: 4096"), "{error}");
         let available = |budget: &Budget| {
-            budget.pools.iter().map(|pool| pool.permits.available_permits()).collect::<Vec<_>>()
+            budget.pools.iter().map(|pool| pool.free() / UNIT_BYTES).collect::<Vec<_>>()
         };
         assert_eq!(available(&budget), [8, 2]);
         let limit = 10 * UNIT_BYTES;
@@ -256,6 +304,22 @@ mod tests {
     }
 
     #[test]
+    fn requests_that_arrive_together_all_complete_and_leave_room_for_small_ones() {
+        const TOTAL: usize = 1 << 20;
+        let budget = budget(&[4 * TOTAL]);
+        let mut requests: Vec<_> = (0..200).map(|_| budget.reservation()).collect();
+        while !requests.is_empty() {
+            let free = budget.free();
+            for request in requests.iter_mut().filter(|it| it.can_complete(TOTAL)) {
+                request.grow_to(request.bytes() + TOTAL / 16).unwrap();
+            }
+            assert!(budget.free() < free, "{} requests wait for each other", requests.len());
+            assert!(budget.free() >= TOTAL / 2);
+            requests.retain(|request| request.bytes() < TOTAL);
+        }
+    }
+
+    #[test]
     fn a_response_holds_its_budget_until_its_last_bytes_are_dropped() {
         let budget = budget(&[4 * UNIT_BYTES]);
         let mut response = ResponseBuffer::new(&budget);
@@ -264,9 +328,9 @@ mod tests {
         let mut bytes = response.finish();
         let rest = bytes.split_off(1);
         drop(bytes);
-        assert_eq!(budget.pools[0].permits.available_permits(), 2);
+        assert_eq!(budget.pools[0].free() / UNIT_BYTES, 2);
         assert_eq!(rest, "bc");
         drop(rest);
-        assert_eq!(budget.pools[0].permits.available_permits(), 4);
+        assert_eq!(budget.pools[0].free() / UNIT_BYTES, 4);
     }
 }

@@ -5,6 +5,7 @@
 //! ```text
 //!   Callers ── Caller ── a connection and its limits
 //!     budget           memory reservations and concurrency permits
+//!     pool             the bytes that reservations share
 //!     decompression    permits for large decompressions
 //!     request_time     the thread time that a request uses
 //!     unauthenticated  connections that have not authenticated
@@ -12,14 +13,16 @@
 
 mod budget;
 mod decompression;
+mod pool;
 mod request_time;
 mod unauthenticated;
 
 pub use budget::{
-    Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryPool, MemoryReservation, ResponseBuffer,
+    Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryReservation, ResponseBuffer,
     with_reservation,
 };
 pub use decompression::{DecompressionLimiter, INLINE_BYTES_MAX, block_if_large};
+pub use pool::MemoryPool;
 pub use request_time::timed;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -216,6 +219,11 @@ impl Caller {
     /// address and connection.
     pub fn body_budget(&self, node: &Budget) -> Budget {
         node.with_pools([&self.0.address_pools.bodies, &self.0.pools.bodies])
+    }
+
+    /// Returns the memory that the responses of this connection hold.
+    pub fn response_bytes(&self) -> usize {
+        self.0.pools.responses.used()
     }
 
     /// Returns the budget for responses: the node-wide budget `node` plus the limits of the address

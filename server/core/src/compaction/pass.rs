@@ -20,6 +20,7 @@
 use super::Goal;
 use super::keys::{KEYS_MAX, LatestKeys};
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
+use crate::memory::decompression;
 use protocol::batch::{self, Decision, RecordBatch};
 use raft::{Index, Offset};
 use std::collections::VecDeque;
@@ -291,13 +292,15 @@ impl CompactionFilter<'_> {
         }
         let is_void = decision.is_some() || is_aborted(self.aborts, &batch, base.get())?;
         let mut first = None;
-        let filtered = batch.retain(DECOMPRESSED_BATCH_BYTES_MAX, |record| {
-            let offset = Offset::new(u64::try_from(record.offset).unwrap_or(0));
-            let is_kept = !is_void && self.keeps(record.key, record.value.is_none(), offset);
-            if is_kept {
-                first.get_or_insert(offset);
-            }
-            is_kept
+        let filtered = decompression::run(&batch, DECOMPRESSED_BATCH_BYTES_MAX, |limit| {
+            batch.retain(limit, |record| {
+                let offset = Offset::new(u64::try_from(record.offset).unwrap_or(0));
+                let is_kept = !is_void && self.keeps(record.key, record.value.is_none(), offset);
+                if is_kept {
+                    first.get_or_insert(offset);
+                }
+                is_kept
+            })
         });
         match filtered {
             Ok(filtered) => {
@@ -334,7 +337,7 @@ fn is_aborted(aborts: &mut AbortLookup, batch: &RecordBatch, offset: u64) -> io:
 
 /// Records the keys of a batch. A record that cannot be decoded supersedes nothing.
 fn record_keys(batch: &RecordBatch, keys: &mut LatestKeys) {
-    let Ok(records) = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX) else { return };
+    let Ok(records) = decompression::decode(batch) else { return };
     for record in records.iter().map_while(Result::ok) {
         if let (Some(key), Ok(offset)) = (record.key, u64::try_from(record.offset)) {
             keys.insert(key, offset);

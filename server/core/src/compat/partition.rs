@@ -83,7 +83,7 @@ impl From<internal::PartitionReadError> for PartitionReadError {
         match error {
             Internal::NotLeader { leader } => Self::NotLeader { leader },
             Internal::OutOfRange { offset, start, end } => Self::OutOfRange { offset, start, end },
-            Internal::TimedOut => Self::TimedOut,
+            Internal::TimedOut | Internal::NoMemory => Self::TimedOut,
             Internal::Broken(reason) => Self::Broken(reason),
             Internal::Damaged(reason) => Self::Damaged(reason),
             Internal::Tier(error) => Self::Broken(error.to_string()),

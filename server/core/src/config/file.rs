@@ -39,6 +39,12 @@ impl SettingsFile {
         Ok(Self(settings))
     }
 
+    /// Returns the names of the settings in the file.
+    #[doc(hidden)]
+    pub fn names(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
     /// Returns `command` with these settings as the defaults of its flags.
     pub fn apply_defaults(self, command: Command) -> Command {
         command.mut_args(|flag| match flag.get_long().and_then(|key| self.0.get(key)) {

@@ -8,7 +8,7 @@
 use super::isolation::{ReadView, StoredBatches, hide_batches};
 use super::{Partition, PartitionReadError, end_offset};
 use crate::compaction::Goal;
-use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
+use crate::memory::decompression;
 use crate::tasks::blocking;
 use protocol::batch::{BatchError, HEADER_BYTES, RecordBatch};
 use raft::Offset;
@@ -83,7 +83,7 @@ impl Digest {
 
     fn of_records(batch: &RecordBatch, offsets: &Range<u64>) -> Result<Self, BatchError> {
         let mut digest = Self::default();
-        for record in &batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)? {
+        for record in decompression::decode(batch)?.iter() {
             let record = record?;
             if offsets.contains(&record.offset.cast_unsigned()) {
                 digest += Self::of_record(record.offset, record.timestamp, record.encoded_fields());

@@ -7,7 +7,7 @@
 //! A Kafka client drops a producer's batches from the start of a listed transaction to the next
 //! abort marker. So the list of a response never has a transaction whose marker the response skips.
 
-use super::aborts::is_pruned;
+use super::aborts::{AbortIndex, is_pruned};
 use super::{LogEnds, Partition, PartitionFetchResult, PartitionReadError, end_offset};
 use crate::tasks::blocking;
 use crate::transaction::{AbortedSet, AbortedTransaction};
@@ -15,6 +15,7 @@ use protocol::api::Isolation;
 use protocol::batch::{Decision, RecordBatch};
 use raft::Offset;
 use serde::{Deserialize, Serialize};
+use std::io;
 use std::ops::{Deref, Range};
 use storage::planted;
 
@@ -170,10 +171,7 @@ impl Partition {
         loop {
             let index = self.state.transactions.aborts();
             let batches = self.group.read_below(from, below, bytes_max).await?;
-            let lookup = index.zip(transactional_offsets(&batches));
-            let Some((index, offsets)) =
-                lookup.filter(|(index, offsets)| index.end > offsets.start)
-            else {
+            let Some((index, offsets)) = abort_lookup(index, &batches) else {
                 return Ok(StoredBatches { batches, aborted: Vec::new() });
             };
             let found = blocking(move || index.overlapping(offsets)).await;
@@ -184,6 +182,30 @@ impl Partition {
             }
         }
     }
+
+    /// Reads the log once on the calling thread. Returns `None` if a purge has overtaken the read.
+    pub(super) fn read_blocking(
+        &self,
+        offsets: Range<Offset>,
+        bytes_max: usize,
+        isolation: Isolation,
+    ) -> io::Result<Option<StoredBatches>> {
+        let index = self.state.transactions.aborts().filter(|_| isolation == Isolation::Committed);
+        let batches = self.group.read_blocking(offsets.start, offsets.end, bytes_max)?;
+        let lookup = abort_lookup(index, &batches);
+        match lookup.map_or(Ok(Vec::new()), |(index, offsets)| index.overlapping(offsets)) {
+            Err(error) if is_pruned(&error) => Ok(None),
+            found => Ok(Some(StoredBatches { batches, aborted: found? })),
+        }
+    }
+}
+
+/// Returns the index with the offsets to look up in it, unless none of the batches can be aborted.
+fn abort_lookup(
+    index: Option<AbortIndex>,
+    batches: &[RecordBatch],
+) -> Option<(AbortIndex, Range<u64>)> {
+    index.zip(transactional_offsets(batches)).filter(|(index, offsets)| index.end > offsets.start)
 }
 
 /// Returns the offsets from the first to the last batch that belongs to a transaction.

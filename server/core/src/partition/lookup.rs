@@ -2,7 +2,7 @@
 //! are available.
 
 use super::{Freshness, LogEnds, Partition, PartitionReadError, StableEnds};
-use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
+use crate::memory::decompression;
 use crate::stages::{self, Stage};
 use crate::tasks::blocking;
 use protocol::api::{EpochStart, Isolation};
@@ -145,7 +145,7 @@ impl Partition {
         };
         let end = super::end_offset(&batch);
         let latest = blocking(move || {
-            let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
+            let records = decompression::decode(&batch).ok()?;
             records.iter_from(start).map_while(Result::ok).map(|record| record.timestamp).max()
         });
         Ok((end, latest.await.ok().flatten().filter(|timestamp| *timestamp >= 0)))

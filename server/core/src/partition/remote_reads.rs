@@ -17,9 +17,10 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::api::Isolation;
 use protocol::batch::RecordBatch;
+use raft::Offset;
 use std::ops::Range;
 use std::sync::Arc;
-use storage::planted;
+use storage::{ReadPlan, planted};
 use tokio::time::timeout;
 
 /// The minimum size of a read that counts as sequential, and so prefetches the next blocks.
@@ -30,6 +31,8 @@ struct Loaded {
     end: u64,
     batches: Arc<Vec<RecordBatch>>,
     index: Arc<ObjectIndex>,
+    /// The path of its object and its place there, unless its offsets were discarded.
+    source: Option<(String, Block)>,
 }
 
 /// Consecutive offsets of the tier.
@@ -64,6 +67,28 @@ impl Partition {
             async move { drop(partition.load(&partition.tier().snapshot(), offset).await) };
         let mut download = download.boxed();
         (&mut download).now_or_never().is_none().then_some(download)
+    }
+
+    /// Plans a read from `offset`. It downloads the first block, so that the read does not hold its
+    /// memory while it waits for the bucket.
+    pub(super) async fn plan_remote(
+        &self,
+        offset: u64,
+        plan: &mut ReadPlan,
+    ) -> Result<(), PartitionReadError> {
+        let block = match self.load(&self.tier().snapshot(), offset).await {
+            Err(_) if offset < self.group.watermark().log_start.get() => return Ok(()),
+            loaded => loaded?,
+        };
+        for batch in block.batches_from(offset) {
+            plan.add_block(end_offset(batch), batch.bytes().len(), 1);
+        }
+        // The later blocks may fill any limit.
+        plan.add_block(Offset::new(u64::MAX), usize::MAX / 2, block.batches.len() + 1);
+        if let Some((path, block)) = block.source {
+            self.remote()?.pin_block(path, &block);
+        }
+        Ok(())
     }
 
     /// Reads batches as [`raft::Group::read_below`] does. It waits only for the first block.
@@ -231,7 +256,7 @@ impl Partition {
             let (index, block) = self.locate(tier, &object, offset).await?;
             let batches = self.remote()?.block(&path, &block).await;
             let batches = batches.map_err(|error| self.report(&path, &block.offsets, &error))?;
-            Ok(Loaded { end: block.offsets.end, batches, index })
+            Ok(Loaded { end: block.offsets.end, batches, index, source: Some((path, block)) })
         };
         timeout(RemoteTier::WAIT_MAX, load).await.unwrap_or_else(|_elapsed| {
             let reason = ObjectError::slow().to_string();
@@ -306,7 +331,12 @@ impl Loaded {
     fn without_records(offsets: Range<u64>) -> Self {
         let span = i32::try_from(offsets.end - offsets.start).unwrap_or(i32::MAX).cast_unsigned();
         let hole = RecordBatch::hole(offsets.start.cast_signed(), span);
-        Self { end: end_offset(&hole).get(), batches: Arc::new(vec![hole]), index: Arc::default() }
+        Self {
+            end: end_offset(&hole).get(),
+            batches: Arc::new(vec![hole]),
+            index: Arc::default(),
+            source: None,
+        }
     }
 
     /// Returns the batches that end after an offset.

@@ -3,6 +3,7 @@
 use super::counts::RecordCounts;
 use super::transactions::PartitionTransactions;
 use crate::compaction::{Compactions, Goal, Progress};
+use crate::memory::ReadMemory;
 use crate::producers::ProducerStateManager;
 use crate::queue::PartitionQueues;
 use crate::tier::ReplicaTier;
@@ -29,6 +30,8 @@ pub struct PartitionState {
     pub goal_lock: RwLock<()>,
     /// The offset below which the last pass has left no record.
     pub first_kept: Mutex<Offset>,
+    /// The memory that the reads of all partitions of the node share.
+    pub read_memory: Arc<ReadMemory>,
 }
 
 impl PartitionState {

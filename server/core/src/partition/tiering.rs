@@ -61,11 +61,12 @@ impl Partition {
         &self,
         tier: &Tier,
         planned: PlannedObject,
+        bytes_max: u64,
     ) -> Result<Option<Upload>, PartitionReadError> {
         let term = self.leader_term()?;
         let mut builder =
             ObjectBuilder::new(tier.end, tier.revision, term.get(), planned.appended_ms);
-        while builder.next_offset() < planned.end && !builder.is_full() {
+        while builder.next_offset() < planned.end && !builder.is_full(bytes_max) {
             let from = Offset::new(builder.next_offset());
             let StoredBatches { batches, aborted } =
                 self.read_with_aborts(from, Offset::new(planned.end), BLOCK_BYTES).await?;

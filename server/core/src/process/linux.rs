@@ -1,6 +1,6 @@
 //! The process layer on Linux, which reads and writes `/proc` (proc(5)).
 
-use std::path::Path;
+use super::cgroup;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -69,7 +69,24 @@ pub fn open_files() -> usize {
 /// Returns the memory that this process can still use, in bytes, if it is known.
 pub fn available_memory() -> Option<u64> {
     let host = fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_mem_available(&text));
-    host.into_iter().chain(cgroup_available()).min()
+    let left = container_memory().map(|limit| limit.saturating_sub(private_bytes()));
+    host.into_iter().chain(left).min()
+}
+
+/// Returns the resident memory of this process that no file backs. Unlike its code and the page
+/// cache, the kernel cannot reclaim it.
+pub fn private_bytes() -> u64 {
+    status_bytes(std::process::id(), "RssAnon:")
+}
+
+/// Returns the size of the machine's memory.
+pub(crate) fn machine_memory() -> Option<u64> {
+    parse_meminfo(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")
+}
+
+/// Returns the memory limit of this process's control group.
+pub(crate) fn container_memory() -> Option<u64> {
+    cgroup::memory_limit(|path| Some(String::from_utf8_lossy(&fs::read(path).ok()?).into_owned()))
 }
 
 /// Keeps the memory of this process out of core dumps, wherever the system sends them.
@@ -84,21 +101,13 @@ pub(crate) fn lower_thread_priority(increment: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the memory left under the limit of this process's control group (cgroups(7), version 2),
-/// if it has a limit.
-fn cgroup_available() -> Option<u64> {
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let path = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let read_bytes = |file: &str| -> Option<u64> {
-        let text = fs::read_to_string(Path::new("/sys/fs/cgroup").join(path).join(file)).ok()?;
-        text.trim().parse().ok()
-    };
-    Some(read_bytes("memory.max")?.saturating_sub(read_bytes("memory.current")?))
-}
-
 /// Parses `MemAvailable` from the contents of `/proc/meminfo`, and returns it in bytes.
 fn parse_mem_available(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find(|line| line.starts_with("MemAvailable:"))?;
+    parse_meminfo(meminfo, "MemAvailable:")
+}
+
+fn parse_meminfo(meminfo: &str, name: &str) -> Option<u64> {
+    let line = meminfo.lines().find(|line| line.starts_with(name))?;
     let kilobytes: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
     Some(kilobytes << 10)
 }

@@ -5,6 +5,8 @@
 //! zero if the process has exited, or if the system does not report it.
 
 #[cfg(target_os = "linux")]
+mod cgroup;
+#[cfg(target_os = "linux")]
 mod linux;
 #[cfg(any(test, not(target_os = "linux")))]
 #[cfg_attr(target_os = "linux", expect(unreachable_pub, reason = "exported on other systems"))]
@@ -15,12 +17,12 @@ use linux as native;
 #[cfg(not(target_os = "linux"))]
 use portable as native;
 
-pub(crate) use native::lower_thread_priority;
-pub use native::open_files;
 pub use native::{
     available_memory, cpu, reads, resident_bytes, resident_bytes_max, restrict_core_dumps, threads,
     waits, writes, written_bytes,
 };
+pub(crate) use native::{container_memory, lower_thread_priority, machine_memory};
+pub use native::{open_files, private_bytes};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::system::uname;

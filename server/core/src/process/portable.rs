@@ -64,6 +64,23 @@ pub fn available_memory() -> Option<u64> {
     (system.total_memory() > 0).then(|| system.available_memory())
 }
 
+/// Returns the resident memory of this process, including its code.
+pub fn private_bytes() -> u64 {
+    resident_bytes(std::process::id())
+}
+
+/// Returns the size of the machine's memory.
+pub(crate) fn machine_memory() -> Option<u64> {
+    let mut system = System::new().ok()?;
+    system.refresh_memory();
+    Some(system.total_memory()).filter(|bytes| *bytes > 0)
+}
+
+/// Returns `None`, because only Linux has control groups.
+pub(crate) fn container_memory() -> Option<u64> {
+    None
+}
+
 /// Disables core dumps of this process.
 pub fn restrict_core_dumps() -> io::Result<()> {
     Ok(setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?)
@@ -92,6 +109,7 @@ mod tests {
         let pid = std::process::id();
         assert!(resident_bytes(pid) > 1 << 20 && resident_bytes_max(pid) > 1 << 20);
         assert!(open_files() >= 3 && available_memory() > Some(1 << 20));
+        assert!(machine_memory() > Some(private_bytes()) && container_memory().is_none());
         let missing = i32::MAX.cast_unsigned();
         assert_eq!(cpu(missing), Duration::ZERO);
         for counter in [resident_bytes, written_bytes, reads, writes, waits] {

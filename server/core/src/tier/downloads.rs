@@ -20,6 +20,9 @@ const RUNNING_MAX: usize = 16;
 const UNFINISHED_MAX: usize = 4096;
 /// How long a result waits for its first reader.
 const PIN_TIME: Duration = Duration::from_secs(10);
+/// How long a result waits for a planned read. It is below [`WAIT_MAX`], so that a plan that is
+/// abandoned fails no other download.
+const PLANNED_PIN_TIME: Duration = Duration::from_secs(2);
 /// How long readers wait for a download. Later ones fail at once, so that one object does not delay
 /// other partitions.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(4);
@@ -39,7 +42,7 @@ type Download<T> = BoxFuture<'static, Result<T, ObjectError>>;
 pub(super) struct Downloads<T> {
     state: Mutex<State<T>>,
     permits: Semaphore,
-    bytes_max: usize,
+    pub(super) bytes_max: usize,
     tasks: Tasks,
 }
 
@@ -120,6 +123,17 @@ impl<T: Send + Sync + 'static> Downloads<T> {
         let result = finished.ok().and_then(Result::ok).and_then(|outcome| outcome.clone());
         self.state.lock().read(&key);
         result.unwrap_or_else(|| Err(ObjectError::slow()))
+    }
+
+    /// Keeps a cached result for a read that is planned, and may still have to wait for memory.
+    pub(super) fn pin(&self, key: &Key) {
+        let State { finished, by_expiry, .. } = &mut *self.state.lock();
+        if let Some(finished) = finished.get_mut(key)
+            && let Some(key) = by_expiry.remove(&finished.expiry)
+        {
+            finished.expiry.0 = Instant::now() + PLANNED_PIN_TIME;
+            by_expiry.insert(finished.expiry, key);
+        }
     }
 
     /// Starts a download that will probably be needed, unless it would compete with those that are.

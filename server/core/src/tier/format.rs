@@ -125,8 +125,8 @@ impl ObjectBuilder {
         self.object.name.next
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.object.batch_bytes >= OBJECT_BYTES_MAX || self.aborted.len() >= ABORTS_MAX
+    pub(crate) fn is_full(&self, bytes_max: u64) -> bool {
+        self.object.batch_bytes >= bytes_max || self.aborted.len() >= ABORTS_MAX
     }
 
     /// Adds the batches from [`ObjectBuilder::next_offset`] on as a block. `aborted` has the

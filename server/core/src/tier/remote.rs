@@ -18,12 +18,10 @@ use std::time::Duration;
 use storage::{MemoryPart, planted};
 use tokio::time::timeout;
 
-/// The memory for downloaded blocks.
-const BLOCK_CACHE_BYTES_MAX: usize = 256 << 20;
-/// The memory for the indexes of objects.
-const INDEX_CACHE_BYTES_MAX: usize = 32 << 20;
-/// The memory for the pages of object lists.
-const PAGE_CACHE_BYTES_MAX: usize = 16 << 20;
+/// The proportions in which the caches share their memory.
+const BLOCK_PARTS: usize = 16;
+const INDEX_PARTS: usize = 2;
+const PAGE_PARTS: usize = 1;
 /// The maximum size of an object that is read without knowing its size.
 const SMALL_OBJECT_BYTES_MAX: u64 = 16 << 20;
 /// The number of blocks that one request reads to verify an object.
@@ -59,12 +57,13 @@ impl RemoteTier {
     pub(crate) const WAIT_MAX: Duration = WAIT_MAX;
 
     /// Creates the access of a node that has no location yet. Downloads run as `tasks`.
-    pub fn new(tasks: &Tasks) -> Self {
+    pub fn new(tasks: &Tasks, cache_bytes: usize) -> Self {
+        let part = cache_bytes / (BLOCK_PARTS + INDEX_PARTS + PAGE_PARTS);
         Self {
             store: OnceLock::new(),
-            indexes: Downloads::new(INDEX_CACHE_BYTES_MAX, tasks.clone()),
-            blocks: Downloads::new(BLOCK_CACHE_BYTES_MAX, tasks.clone()),
-            pages: Downloads::new(PAGE_CACHE_BYTES_MAX, tasks.clone()),
+            indexes: Downloads::new(INDEX_PARTS * part, tasks.clone()),
+            blocks: Downloads::new(BLOCK_PARTS * part, tasks.clone()),
+            pages: Downloads::new(PAGE_PARTS * part, tasks.clone()),
             events: Mutex::default(),
             uploaded_bytes: AtomicU64::new(0),
             downloaded_bytes: AtomicU64::new(0),
@@ -82,9 +81,9 @@ impl RemoteTier {
 
     pub fn memory(&self) -> [MemoryPart; 3] {
         [
-            MemoryPart::new("tier_blocks", self.blocks.bytes(), BLOCK_CACHE_BYTES_MAX),
-            MemoryPart::new("tier_indexes", self.indexes.bytes(), INDEX_CACHE_BYTES_MAX),
-            MemoryPart::new("tier_pages", self.pages.bytes(), PAGE_CACHE_BYTES_MAX),
+            MemoryPart::new("tier_blocks", self.blocks.bytes(), self.blocks.bytes_max),
+            MemoryPart::new("tier_indexes", self.indexes.bytes(), self.indexes.bytes_max),
+            MemoryPart::new("tier_pages", self.pages.bytes(), self.pages.bytes_max),
         ]
     }
 
@@ -299,6 +298,11 @@ impl RemoteTier {
         self.blocks.get((path.to_owned(), block.bytes.start), block_memory(block), download).await
     }
 
+    /// Keeps a cached block until a planned read uses it.
+    pub(crate) fn pin_block(&self, path: String, block: &Block) {
+        self.blocks.pin(&(path, block.bytes.start));
+    }
+
     /// Returns the first objects that end after an offset. It stops at a page that is not cached,
     /// and starts its download.
     fn objects_ahead(self: &Arc<Self>, tier: &Tier, offset: u64) -> Vec<Object> {
@@ -357,7 +361,7 @@ fn transfer_timeout(bytes: u64) -> Duration {
 }
 
 fn index_memory(object: &Object) -> usize {
-    usize::try_from(object.index_bytes * INDEX_EXPANSION).unwrap_or(INDEX_CACHE_BYTES_MAX)
+    usize::try_from(object.index_bytes * INDEX_EXPANSION).unwrap_or(usize::MAX)
 }
 
 fn page_memory(page: &Object) -> usize {
@@ -366,7 +370,6 @@ fn page_memory(page: &Object) -> usize {
 }
 
 fn block_memory(block: &Block) -> usize {
-    let bytes =
-        usize::try_from(block.bytes.end - block.bytes.start).unwrap_or(BLOCK_CACHE_BYTES_MAX);
-    bytes + block.batches * size_of::<RecordBatch>()
+    let bytes = usize::try_from(block.bytes.end - block.bytes.start).unwrap_or(usize::MAX);
+    bytes.saturating_add(block.batches * size_of::<RecordBatch>())
 }

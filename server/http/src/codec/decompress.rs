@@ -15,7 +15,7 @@ use std::io::Read;
 /// The initial size of the output buffer for a body, and its minimum growth.
 const STEP_BYTES: usize = 64 * 1024;
 /// The factor by which the output buffer for a batch grows.
-const GROWTH_FACTOR: usize = 4;
+const GROWTH_FACTOR: usize = 2;
 /// The base-2 logarithm of the largest zstd window for a body. RFC 9659 allows 8 MiB (2^23).
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 
@@ -33,7 +33,7 @@ pub(crate) enum ContentEncoding {
 /// The reason why a batch's records cannot be read.
 #[derive(Debug)]
 pub(crate) enum RecordDecodeError {
-    /// No memory or decompression permit is available at the moment.
+    /// No memory or decompression permit is available.
     Busy(Error),
     /// The records are corrupt or exceed the size limit.
     Batch(BatchError),
@@ -156,6 +156,16 @@ fn read_bounded(
     }
 }
 
+/// Returns the error for records that this node could not decode even if it were idle. It is final,
+/// so that a client does not retry forever.
+pub(crate) fn exceeds_node_memory(offset: i64) -> Error {
+    let message = format!(
+        "decoding offset {offset} needs more memory than this node has for responses: raise \
+         memory-limit-bytes, or read it as a record batch or with a Kafka client"
+    );
+    Error::new(ErrorKind::InflatedTooLarge, message)
+}
+
 /// Decompresses a batch's records to at most `bytes_max` bytes. Returns them with the memory
 /// reservation that covers them.
 pub(crate) fn records(
@@ -175,9 +185,14 @@ pub(crate) fn records(
         Err(error) => return Err(RecordDecodeError::Batch(error)),
     }
     let records = budget.decompressions.run_with_permit(|| {
+        // The other half of the memory is for the records in their next form.
+        let capacity_max = bytes_max.min(budget.node_limit() / 2);
         let mut capacity = inline_max;
         loop {
-            capacity = capacity.saturating_mul(GROWTH_FACTOR).min(bytes_max);
+            if capacity >= capacity_max {
+                return Err(exceeds_node_memory(batch.base_offset()).into());
+            }
+            capacity = capacity.saturating_mul(GROWTH_FACTOR).min(capacity_max);
             reservation.grow_to(capacity)?;
             match batch.decode(capacity) {
                 Err(BatchError::TooLarge(_)) if capacity < bytes_max => {}
@@ -185,6 +200,7 @@ pub(crate) fn records(
             }
         }
     })??;
+    reservation.settle(records.len_bytes());
     Ok((records, reservation))
 }
 

@@ -14,6 +14,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -58,6 +59,8 @@ pub(crate) struct Socket<S> {
     /// While a write is blocked, the number of bytes that the peer must still read before the timer
     /// restarts.
     progress_needed: Option<usize>,
+    /// The number of bytes written so far.
+    pub(crate) written: Arc<AtomicUsize>,
     shutdown_state: SocketShutdownState,
 }
 
@@ -87,6 +90,7 @@ impl<S> Socket<S> {
             findings,
             timer,
             progress_needed: None,
+            written: Arc::default(),
             shutdown_state: SocketShutdownState::Open,
         }
     }
@@ -101,9 +105,10 @@ impl<S> Socket<S> {
     ) -> Poll<io::Result<T>> {
         match written {
             Poll::Ready(Ok(output)) => {
+                let bytes = bytes_written(&output);
+                self.written.fetch_add(bytes, Ordering::Relaxed);
                 if let Some(needed) = self.progress_needed {
-                    self.progress_needed =
-                        needed.checked_sub(bytes_written(&output)).filter(|left| *left > 0);
+                    self.progress_needed = needed.checked_sub(bytes).filter(|left| *left > 0);
                 }
                 return Poll::Ready(Ok(output));
             }

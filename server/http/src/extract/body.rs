@@ -1,7 +1,6 @@
 //! Reading and decompressing request bodies within size and time limits.
 
 use crate::codec::decompress::{self, ContentEncoding};
-use crate::limits::Limits;
 use crate::state::HttpState;
 use axum::body::Body;
 use axum::http::request::Parts;
@@ -11,7 +10,13 @@ use futures::StreamExt;
 use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
 use server_core::stages::{self, Stage};
-use tokio::time::{Instant, timeout_at};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// The interval at which a body checks whether memory has become free.
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The number of such checks after which a body is rejected unless its next bytes fit.
+const MEMORY_POLLS_MAX: u32 = 150;
 
 /// A request body and its share of the memory budget, which is released on drop.
 pub(crate) struct ReceivedBody {
@@ -33,7 +38,8 @@ pub(crate) async fn receive(
     parts: &Parts,
     body: Body,
 ) -> Result<ReceivedBody, Error> {
-    let Limits { body_bytes_max: encoded, inflated_bytes_max: decompressed, .. } = state.limits;
+    let encoded = state.limits.body_bytes_max;
+    let decompressed = state.decompressed_request_max();
     receive_within(state, parts, body, BodySizeLimits { encoded, decompressed }).await
 }
 
@@ -85,7 +91,10 @@ async fn read(
     reservation: &mut MemoryReservation,
 ) -> Result<Bytes, Error> {
     let too_large = |bytes: u64| {
-        let message = format!("the body has {bytes} bytes or more; the limit is {bytes_max}");
+        let is_setting = bytes_max == state.broker.replicas().node_memory().budgets.request;
+        let hint =
+            if is_setting { " (see http-body-bytes-max and memory-limit-bytes)" } else { "" };
+        let message = format!("the body has {bytes} bytes or more; the limit is {bytes_max}{hint}");
         Error::new(ErrorKind::BodyTooLarge, message)
     };
     let content_length = headers.get(header::CONTENT_LENGTH);
@@ -104,6 +113,7 @@ async fn read(
     let mut first: Option<Bytes> = None;
     let mut buffer = BytesMut::new();
     let mut received = 0_usize;
+    let mut polls = 0;
     loop {
         let chunk_deadline = (Instant::now() + state.limits.body_pause_max).min(deadline);
         let Ok(chunk) = timeout_at(chunk_deadline, chunks.next()).await else {
@@ -118,6 +128,11 @@ async fn read(
         received += chunk.len();
         if received > bytes_max {
             return Err(too_large(u64::try_from(received).unwrap_or(u64::MAX)));
+        }
+        let total = if content_length == usize::MAX { received } else { content_length };
+        while polls < MEMORY_POLLS_MAX && !reservation.can_complete(total) {
+            polls += 1;
+            sleep(MEMORY_POLL_INTERVAL).await;
         }
         // Bytes that `Content-Length` declares are neither charged nor allocated until they arrive.
         reservation.grow_to(received)?;

@@ -19,6 +19,7 @@ use crate::records::{
 };
 use crate::response::with_content_type;
 use crate::state::HttpState;
+use axum::body::HttpBody;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -256,7 +257,13 @@ pub(super) async fn fetch(
     let decoded = page_decoder.decode([(&topic, &fetched)], bounds, u64::MAX, &budget).await?;
     let (end, mut response) =
         render(media, records, last_stable_offset, decoded.page(0), bounds, &budget)?;
-    state.metrics.record_fetch(end.records, response_bytes(&fetched));
+    let record_sent = |response: Response| {
+        if response.status() != StatusCode::NOT_MODIFIED {
+            state.metrics.record_fetch(end.records, body_bytes(&response));
+            replicas.record_sent(&topic, &fetched, end.next);
+        }
+        response
+    };
     let response_headers = response.headers_mut();
     response_headers.insert(NEXT_OFFSET, end.next.into());
     state.add_partition_headers(response_headers, &fetched.tail, last_stable_offset);
@@ -268,7 +275,7 @@ pub(super) async fn fetch(
         topic_metadata.settings.cleaning().is_some() || query.decode == Some(Decode::Schema);
     if end.records == 0 || can_change || has_markers {
         response_headers.insert(header::CACHE_CONTROL, NO_STORE);
-        return Ok(response);
+        return Ok(record_sent(response));
     }
     let (log_end, scope) = match isolation {
         Isolation::Committed => (last_stable_offset, ""),
@@ -283,7 +290,7 @@ pub(super) async fn fetch(
         "\"{id}.{partition}.{}-{}.{digest:x}.{media}{variant}{scope}\"",
         fetched.from, end.next
     );
-    Ok(with_etag(response, &etag, headers))
+    Ok(record_sent(with_etag(response, &etag, headers)))
 }
 
 /// Returns the header that names `node` as the broker for the client's next fetch.
@@ -331,8 +338,10 @@ fn digest(fetched: &Fetched, next: u64) -> u64 {
     hasher.finish()
 }
 
-fn response_bytes(fetched: &Fetched) -> usize {
-    fetched.batches.iter().map(|batch| batch.bytes().len()).sum()
+fn body_bytes(response: &Response) -> usize {
+    let declared = response.headers().get(header::CONTENT_LENGTH);
+    let declared = declared.and_then(|length| length.to_str().ok()?.parse().ok());
+    declared.unwrap_or_else(|| usize::try_from(response.body().size_hint().lower()).unwrap_or(0))
 }
 
 fn render(
@@ -372,7 +381,7 @@ fn render(
         MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
             v2_page(&mut buf, media, source, bounds)?
         }
-        MediaType::Batches => return render_batches(fetched, budget),
+        MediaType::Batches => return render_batches(fetched, &budget.without_node_pool()),
         MediaType::Octets => return render_value(fetched, bounds.decompressed_bytes_max, budget),
     };
     Ok((end, with_content_type(media.name(), buf.finish())))

@@ -10,7 +10,7 @@ use crate::codec::record::shape::{TopicPage, V2Fetched};
 use crate::codec::record::{JsonRecordFormat, native, v2};
 use crate::decoding::Decode;
 use crate::extract::{QueryParams, TopicPath};
-use crate::records::{Decoded, DecodedPage, PageBounds, PageDecoder, write_separator};
+use crate::records::{Decoded, DecodedPage, PageBounds, PageDecoder, PageEnd, write_separator};
 use crate::response::with_content_type;
 use crate::state::{HttpState, ResponseBudget};
 use axum::extract::State;
@@ -197,7 +197,7 @@ fn build_response(
         if page.buf.len() >= bounds.page_bytes_max {
             bounds.records_max = 0;
         }
-        page.add(*partition, result, decoded.page(index), bounds);
+        page.add(state, *partition, result, decoded.page(index), bounds);
         index += usize::from(result.is_ok());
     }
     let TopicResponseBuilder { mut buf, partitions, records, .. } = page;
@@ -234,6 +234,7 @@ struct TopicResponseBuilder<'a> {
 impl TopicResponseBuilder<'_> {
     fn add(
         &mut self,
+        state: &HttpState,
         partition: PartitionId,
         result: &Result<PartitionRead, Error>,
         decoded: DecodedPage<'_>,
@@ -245,37 +246,28 @@ impl TopicResponseBuilder<'_> {
         let preceding = self.records;
         let start_len = self.buf.len();
         let filled = result.as_ref().map_err(Clone::clone).and_then(|read| {
-            let end =
-                decoded.fill(&mut self.buf, read, bounds, |buf, record, decodings, index| {
-                    match media {
-                        MediaType::Ndjson | MediaType::EventStream => {
-                            native(buf, partition, record, decodings);
-                            buf.put_u8(b'\n');
-                        }
-                        MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
-                            write_separator(buf, preceding + index);
-                            v2(
-                                buf,
-                                JsonRecordFormat::from_media_type(media),
-                                topic,
-                                partition,
-                                record,
-                            );
-                        }
-                        MediaType::Json
-                        | MediaType::V2
-                        | MediaType::Octets
-                        | MediaType::Batches => {
-                            write_separator(buf, preceding + index);
-                            native(buf, partition, record, decodings);
-                        }
+            let end = decoded.fill(&mut self.buf, read, bounds, |buf, record, decodings, index| {
+                match media {
+                    MediaType::Ndjson | MediaType::EventStream => {
+                        native(buf, partition, record, decodings);
+                        buf.put_u8(b'\n');
                     }
-                })?;
-            Ok((end, read))
+                    MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
+                        write_separator(buf, preceding + index);
+                        v2(buf, JsonRecordFormat::from_media_type(media), topic, partition, record);
+                    }
+                    MediaType::Json | MediaType::V2 | MediaType::Octets | MediaType::Batches => {
+                        write_separator(buf, preceding + index);
+                        native(buf, partition, record, decodings);
+                    }
+                }
+            });
+            Ok((PageEnd::empty_if_busy(end, read.from, preceding)?, read))
         });
         match filled {
             Ok((end, read)) => {
                 self.records += end.records;
+                state.broker.replicas().record_sent(self.topic, read, end.next);
                 self.partitions.push(json!({
                     "partition": partition,
                     "next_offset": end.next,

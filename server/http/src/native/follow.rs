@@ -30,7 +30,6 @@ use server_core::error::{Error, ErrorKind};
 use server_core::partition::PartitionRead;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -202,8 +201,7 @@ impl FollowedPartition {
         mut fetch: Fetch,
         isolation: Isolation,
     ) -> Result<Self, Error> {
-        let probe = Fetch { wait: Duration::ZERO, bytes_max: 1, bytes_min: 0, ..fetch.clone() };
-        let opened = state.broker.replicas().read_from(source, probe, isolation).await?;
+        let opened = state.broker.replicas().locate(source, fetch.clone(), isolation).await?;
         fetch.from = FetchFrom::Offset(opened.from);
         fetch.bytes_min = 1;
         Ok(Self { fetch, next: opened.from, end: opened.end(isolation) })
@@ -386,9 +384,6 @@ impl FollowStream {
         let mut buf = ResponseBuffer::new(&self.budget);
         buf.reservation().grow_to(chunk.bytes.len()).ok()?;
         buf.extend_from_slice(&chunk.bytes);
-        if chunk.is_sent.swap(true, Ordering::Relaxed) {
-            self.state.broker.replicas().record_shared_fetch(self.topic_id, &chunk.fetched);
-        }
         Some(self.advance(0, &chunk, buf.finish()))
     }
 
@@ -433,6 +428,7 @@ impl FollowStream {
         self.records_left = self.records_left.saturating_sub(chunk.records);
         self.retry = StreamRetry::Healthy;
         self.state.metrics.record_fetch(chunk.records, bytes.len());
+        self.state.broker.replicas().record_sent(&followed.fetch.topic, &chunk.fetched, chunk.next);
         // The partition just served moves to the back of the queue.
         self.partitions.rotate_left(index + 1);
         if chunk.records == 0 { self.framing.heartbeat() } else { bytes }
@@ -461,8 +457,7 @@ impl ChunkRenderer {
                 framing.write_record(buf, id, |buf| native(buf, partition, record, decodings));
             })?;
         let bytes = buf.finish();
-        let is_sent = false.into();
-        Ok(Chunk { bytes, records: end.records, next: end.next, fetched, is_sent })
+        Ok(Chunk { bytes, records: end.records, next: end.next, fetched })
     }
 }
 

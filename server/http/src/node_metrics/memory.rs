@@ -3,8 +3,10 @@
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use server_broker::Broker;
+use server_core::process;
 use std::fmt;
 use storage::MemoryPart;
 
@@ -26,6 +28,30 @@ impl fmt::Debug for NodeMemory {
 
 impl Collector for NodeMemory {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let memory = self.broker.replicas().node_memory();
+        let limit = memory.budgets.limit;
+        let help = "Memory that this node may use, by the source of that limit";
+        let mut family =
+            encoder.encode_descriptor("node_memory_limit_bytes", help, None, MetricType::Gauge)?;
+        let gauge = ConstGauge::new(i64::try_from(limit.bytes).unwrap_or(i64::MAX));
+        gauge.encode(family.encode_family(&[("source", limit.source)])?)?;
+        let help = "Resident memory of this node without its code, which the kernel can reclaim";
+        let gauge = ConstGauge::new(i64::try_from(process::private_bytes()).unwrap_or(i64::MAX));
+        gauge.encode(encoder.encode_descriptor(
+            "node_memory_used_bytes",
+            help,
+            None,
+            MetricType::Gauge,
+        )?)?;
+        let help = "Reads that had to wait for memory";
+        let waits = ConstCounter::new(memory.reads.waits());
+        waits.encode(encoder.encode_descriptor(
+            "read_memory_waits",
+            help,
+            None,
+            MetricType::Counter,
+        )?)?;
+
         let mut parts = self.broker.memory();
         parts.extend(self.reporters.iter().flat_map(|report| report()));
         let help = "Bytes used by a cache or queue of this node, measured or estimated";

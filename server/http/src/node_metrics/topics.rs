@@ -34,13 +34,13 @@ const METRICS: [TopicMetricSpec; 7] = [
     ),
     (
         "topic_fetched_records",
-        "Records in the batches that were read from this node",
+        "Records that this node sent to clients",
         MetricType::Counter,
         |topic| topic.fetched_records,
     ),
     (
         "topic_fetched_bytes",
-        "Bytes of the batches that were read from this node",
+        "Stored bytes of the records that this node sent to clients",
         MetricType::Counter,
         |topic| topic.fetched_bytes,
     ),

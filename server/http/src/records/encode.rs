@@ -219,7 +219,7 @@ impl<'a> Encoder<'a> {
             )
         })?;
         self.bytes += encoded.len();
-        let bytes_max = self.state.limits.inflated_bytes_max;
+        let bytes_max = self.state.decompressed_request_max();
         if self.bytes > bytes_max {
             let message = format!("the encoded records exceed the limit of {bytes_max} bytes");
             return Err(Error::new(ErrorKind::InflatedTooLarge, message));

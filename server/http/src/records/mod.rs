@@ -21,7 +21,9 @@ mod selection;
 pub(super) use decode::{Decoded, DecodedPage, PageDecoder};
 pub(super) use encode::{Encoder, ProxySchema, push_encoded};
 pub(super) use fetch::{PartitionRecords, fetch_until_shutdown, v2_page};
-pub(super) use page::{PageBounds, PageEnd, fill_page, record_bytes, write_separator};
+pub(super) use page::{
+    PageBounds, PageEnd, fill_page, record_bytes, reserve_record, write_separator,
+};
 pub(super) use poll::{GroupPage, PageLimits, PartitionPosition, poll_page};
 pub(super) use produce::read_records;
 pub(super) use selection::{

@@ -4,10 +4,11 @@
 
 use crate::codec::decompress::{self, RecordDecodeError};
 use bytes::{BufMut, BytesMut};
-use protocol::batch::RecordRef;
+use protocol::batch::{Compression, RecordRef};
 use server_broker::Fetched;
-use server_core::client_limits::ResponseBuffer;
+use server_core::client_limits::{INLINE_BYTES_MAX, ResponseBuffer};
 use server_core::error::{Error, ErrorKind};
+use server_core::memory::memory_of;
 
 /// The limits of a page. The page ends at whichever is reached first.
 #[derive(Debug, Clone, Copy)]
@@ -50,6 +51,8 @@ impl PageEnd {
 /// The factor by which a typical record grows at most when rendered as JSON, allowing for base64
 /// and some escapes.
 const JSON_GROWTH_FACTOR: usize = 2;
+/// The size of the records that a page may have however short memory is.
+const SHARE_BYTES_MIN: usize = 128 << 10;
 
 /// Renders fetched records into a response with `render`, within `bounds` and the memory budget.
 pub(crate) fn fill_page(
@@ -71,6 +74,10 @@ pub(super) fn fill_page_before(
 ) -> Result<PageEnd, Error> {
     let mut end = PageEnd { next: fetched.from, records: 0 };
     let start = buf.len();
+    // Compressed or tiny records grow manyfold, and must not take the memory of other readers.
+    let share =
+        buf.reservation().budget().share().max(memory_of(&fetched.batches)).max(SHARE_BYTES_MIN);
+    let page_bytes_max = bounds.page_bytes_max.min(share.saturating_mul(JSON_GROWTH_FACTOR));
     let from = i64::try_from(fetched.from).unwrap_or(i64::MAX);
     for batch in &fetched.batches {
         let unreadable = |error: protocol::batch::BatchError| {
@@ -86,7 +93,7 @@ pub(super) fn fill_page_before(
                 Err(RecordDecodeError::Batch(error)) => return Err(unreadable(error)),
             };
         for record in records.iter_from(from) {
-            let is_full = end.records > 0 && buf.len() - start >= bounds.page_bytes_max;
+            let is_full = end.records > 0 && buf.len() - start >= page_bytes_max;
             if is_full || end.records >= bounds.records_max {
                 return Ok(end);
             }
@@ -94,16 +101,16 @@ pub(super) fn fill_page_before(
             if record.offset >= end_offset {
                 return Ok(end);
             }
-            let needed =
-                buf.len().saturating_add(record_bytes(&record).saturating_mul(JSON_GROWTH_FACTOR));
-            match buf.reservation().grow_to(needed) {
+            let decoded_bytes =
+                if batch.compression() == Compression::None { 0 } else { records.len_bytes() };
+            match reserve_record(buf, &record, batch.bytes().len() + decoded_bytes) {
                 Ok(()) => {}
                 Err(_busy) if end.records > 0 => return Ok(end),
                 Err(busy) => return Err(busy),
             }
             let record_start = buf.len();
             render(buf, &record, end.records);
-            // A string of control characters grows sixfold.
+            // The estimate of a small record ignores its escapes.
             let needed = buf.len();
             if let Err(busy) = buf.reservation().grow_to(needed) {
                 buf.truncate(record_start);
@@ -116,6 +123,37 @@ pub(super) fn fill_page_before(
         end.next = u64::try_from(batch.next_offset()).map_or(end.next, |next| next.max(end.next));
     }
     Ok(end)
+}
+
+/// Reserves the memory to render a record, whose batch occupies `batch_bytes`.
+pub(crate) fn reserve_record(
+    buf: &mut ResponseBuffer,
+    record: &RecordRef<'_>,
+    batch_bytes: usize,
+) -> Result<(), Error> {
+    let bytes = record_bytes(record);
+    let rendered = if bytes <= INLINE_BYTES_MAX {
+        bytes * JSON_GROWTH_FACTOR
+    } else {
+        let value = record.value.unwrap_or_default();
+        (bytes - value.len()) * JSON_GROWTH_FACTOR + json_bytes(value)
+    };
+    if batch_bytes + rendered > buf.reservation().budget().node_limit() {
+        return Err(decompress::exceeds_node_memory(record.offset));
+    }
+    let needed = buf.len() + rendered;
+    buf.reservation().grow_to(needed)
+}
+
+/// Returns the size of a value in base64 or as a JSON string, whichever is larger.
+fn json_bytes(value: &[u8]) -> usize {
+    let escaped = |byte: u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
+        ..b' ' => 6,
+        _ => 1,
+    };
+    let text = str::from_utf8(value).map_or(0, |text| text.bytes().map(escaped).sum());
+    text.max(value.len().div_ceil(3) * 4)
 }
 
 /// Writes a comma before every array element except the first.

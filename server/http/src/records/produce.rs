@@ -70,7 +70,7 @@ fn parse_records(
             1
         }
         MediaType::Batches => {
-            let bytes_max = state.limits.inflated_bytes_max;
+            let bytes_max = state.decompressed_request_max();
             let batches = parse_batches(body.clone(), bytes_max, received.reservation().budget())?;
             counts = batches.iter().map(RecordBatch::record_count).collect();
             append.push_batches(batches)?;

@@ -82,6 +82,7 @@ pub(super) async fn fetch(
     let source = PartitionRecords { topic: &topic, partition, fetched: &fetched };
     let end = v2_page(&mut buf, format, source, bounds)?;
     state.metrics.record_fetch(end.records, buf.len());
+    state.broker.replicas().record_sent(&topic, &fetched, end.next);
     let mut response = with_content_type(response_type.name(), buf.finish());
     state.add_partition_headers(response.headers_mut(), &fetched.tail, fetched.last_stable_offset);
     Ok(response)

@@ -11,7 +11,7 @@ use server_broker::ReadSource;
 use server_core::partition::PartitionRead;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+
 use uuid::Uuid;
 
 /// Everything that determines the bytes of a chunk.
@@ -35,9 +35,6 @@ pub(crate) struct Chunk {
     /// The offset after the chunk's last record.
     pub(crate) next: u64,
     pub(crate) fetched: PartitionRead,
-    /// Whether a stream has already sent the chunk. The leader's fetch metrics count only that
-    /// first reader.
-    pub(crate) is_sent: AtomicBool,
 }
 
 /// A future that produces a chunk, or `None` on failure.

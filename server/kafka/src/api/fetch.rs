@@ -20,6 +20,7 @@ use raft::NodeId;
 use server_broker::{
     LeaderRequirement, LocalPartition, LocalRead, NotServed, ReadLimits, ReadSource,
 };
+use server_core::client_limits::MemoryReservation;
 use server_core::error::ErrorKind;
 use server_core::metadata::Placement;
 use server_core::partition::{PartitionRead, StableEnds};
@@ -49,6 +50,7 @@ struct FetchReadResults {
     validations: Vec<PartitionValidation>,
     reads: Vec<LocalRead>,
     results: Vec<Result<PartitionRead, NotServed>>,
+    memory: Option<MemoryReservation>,
 }
 
 /// Reads the requested partitions, or those that the session selects. Returns `None` if the read
@@ -62,7 +64,10 @@ async fn read_partitions(
 ) -> Option<FetchReadResults> {
     let image = client.broker().cluster().metadata();
     if let Some(session) = &mut session {
-        session.select_partitions(request, image.revision());
+        // No watcher reports a lost quorum, or a follower that the client could now use.
+        let is_settled =
+            client_rack(request).is_none() && client.broker().replicas().all_leaders_have_quorum();
+        session.select_partitions(request, image.revision(), is_settled);
     }
     let mut reads = Vec::new();
     let mut validations = Vec::new();
@@ -96,7 +101,9 @@ async fn read_partitions(
     let wait = wait.min(WAIT_MAX).saturating_sub(started.elapsed());
     let wait_max = client.session_remaining().unwrap_or(wait);
     let limits = ReadLimits {
-        bytes_max: non_negative(request.max_bytes).min(BYTES_MAX),
+        bytes_max: non_negative(request.max_bytes)
+            .min(BYTES_MAX)
+            .min(client.response_budget().free() / 2),
         bytes_min: non_negative(request.min_bytes),
         // Errors and redirects are returned without waiting.
         wait: if may_wait { wait.min(wait_max) } else { Duration::ZERO },
@@ -109,10 +116,10 @@ async fn read_partitions(
         () = client.until_unreadable(&image, &topics) => return None,
         results = replicas.read_local_until(source, &reads, limits, isolation, interrupt) => results.transpose()?,
     };
-    let results = results.unwrap_or_else(|busy| {
-        reads.iter().map(|_| Err(NotServed::Failed(busy.clone()))).collect()
+    let (results, memory) = results.unwrap_or_else(|busy| {
+        (reads.iter().map(|_| Err(NotServed::Failed(busy.clone()))).collect(), None)
     });
-    Some(FetchReadResults { validations, reads, results })
+    Some(FetchReadResults { validations, reads, results, memory })
 }
 
 /// Returns the `client.rack` of the consumer, if it has one.
@@ -172,7 +179,7 @@ async fn respond(
     request: Request,
     read: FetchReadResults,
 ) -> Response {
-    let FetchReadResults { validations, reads, results } = read;
+    let FetchReadResults { validations, reads, results, memory: _memory } = read;
     let isolation = lookup::isolation(request.isolation_level);
     let source = client.broker().replicas().read_source(client_rack(&request));
     let mut results = results.into_iter();

@@ -10,7 +10,7 @@ use protocol::TopicPartition;
 use protocol::api::Isolation;
 use protocol::kafka::{ErrorCode, delete_records, list_offsets, offset_for_leader_epoch};
 use server_broker::{LocalPartition, NotServed};
-use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
+use server_core::memory::decompression;
 use server_core::security::Operation;
 use server_core::tasks::blocking;
 use std::time::Duration;
@@ -129,7 +129,7 @@ async fn resolve_offset(
     let offset = lookup::offset(fetched.from);
     let batch = batch.clone();
     let timestamp = blocking(move || {
-        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
+        let records = decompression::decode(&batch).ok()?;
         let record = records.iter_from(offset).next()?.ok()?;
         Some(record.timestamp)
     });

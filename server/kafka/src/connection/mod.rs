@@ -27,6 +27,7 @@ use protocol::kafka::{
     Request, RequestHeader, fetch, join_group, produce, share_fetch, sync_group,
 };
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 use storage::planted;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -68,7 +69,8 @@ pub(super) async fn serve(
     let mut is_exclusive = false;
     // Resolves once the previous produce request lets the next one start.
     let mut last_append: Option<oneshot::Receiver<()>> = None;
-    let mut output = ResponseBuffers::default();
+    let mut output =
+        ResponseBuffers::new(Arc::clone(&client.broker().replicas().node_memory().reads));
     let mut drain_deadline = None;
     let mut revocation = pin!(client.until_revoked());
     let mut is_revoked = false;

@@ -6,7 +6,9 @@ use crate::codec::record::{Decodings, native_with_topic};
 use crate::decoding::Decode;
 use crate::limits::Limits;
 use crate::native::held_back::HeldBack;
-use crate::records::{DecodedPage, PageBounds, PageDecoder, record_bytes, write_separator};
+use crate::records::{
+    DecodedPage, PageBounds, PageDecoder, record_bytes, reserve_record, write_separator,
+};
 use crate::state::HttpState;
 use bytes::{BufMut, Bytes};
 use protocol::api::ReceiptStatus;
@@ -138,7 +140,7 @@ impl QueuePage {
         let start = self.buf.len();
         let bytes = record_bytes(record);
         let buf = &mut self.buf;
-        let result = buf.reservation().grow_to(start + 2 * bytes).and_then(|()| {
+        let result = reserve_record(buf, record, bytes).and_then(|()| {
             write_separator(buf, self.records);
             native_with_topic(buf, at.topic.as_str(), at.partition.0, record, decodings);
             let closing_brace = buf.len() - 1;
@@ -152,7 +154,7 @@ impl QueuePage {
             Ok(()) => self.records += 1,
             Err(busy) => {
                 buf.truncate(start);
-                let omitted = if bytes > self.oversize_bytes {
+                let omitted = if bytes > self.oversize_bytes || busy.kind != ErrorKind::Busy {
                     &mut self.failed
                 } else {
                     &mut self.postponed

@@ -1,0 +1,246 @@
+//! A fetch from many partitions of this node, as Kafka clients send it.
+//!
+//! ```text
+//!   plan ──▶ enough, an error, or the timeout? ──yes──▶ reserve once ──▶ read once
+//!     ▲──── wait for records ◀──no──╯
+//! ```
+
+use super::{FetchBatches, LocalRead, READ_TIMEOUT, ReadLimits, ReadSource, Replicas};
+use crate::routing::NotServed;
+use futures::StreamExt;
+use futures::future::{BoxFuture, Either, OptionFuture, join_all};
+use futures::stream::FuturesUnordered;
+use protocol::api::Isolation;
+use raft::{Offset, Role};
+use server_core::client_limits::MemoryReservation;
+use server_core::error::{Error, ErrorKind};
+use server_core::memory::memory_of;
+use server_core::partition::{
+    FetchFrom, Freshness, LoadedRead, Partition, PartitionRead, PlannedRead, ReadView,
+};
+use server_core::stages::{self, Stage};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// How long a fetch without records waits for a download from the tier, even if it has asked for
+/// less.
+const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
+
+/// The size beyond which a response grows only for its minimum size or its first batch. The
+/// allocator reuses the buffers of frequent responses, whereas those of rare, large ones are fresh
+/// pages.
+const RESPONSE_BYTES: usize = 16 << 20;
+
+type ReadResult = Result<PartitionRead, NotServed>;
+
+/// The partitions of a fetch.
+struct LocalFetch<'a> {
+    replicas: &'a Replicas,
+    reads: &'a [LocalRead],
+    /// Empty, or the follower that serves each read, if any.
+    followers: Vec<Option<Partition>>,
+    isolation: Isolation,
+}
+
+/// The records that a fetch would return now.
+#[derive(Default)]
+struct FetchPlan {
+    /// The offsets or the error of each partition.
+    results: Vec<ReadResult>,
+    /// The partitions that have batches to return, with their indexes.
+    reads: Vec<(usize, PlannedRead)>,
+    bytes: usize,
+    /// The downloads that other partitions need first. They do not delay the response.
+    downloads: Vec<BoxFuture<'static, ()>>,
+}
+
+impl Replicas {
+    /// Reads as [`Replicas::read_local_from`] does, and also returns the memory of the batches.
+    /// Returns `None` if `interrupt` completes while the read waits for records.
+    #[doc(hidden)]
+    pub async fn read_local_until(
+        &self,
+        source: ReadSource,
+        reads: &[LocalRead],
+        limits: ReadLimits,
+        isolation: Isolation,
+        mut interrupt: Option<BoxFuture<'_, ()>>,
+    ) -> Result<Option<(Vec<ReadResult>, Option<MemoryReservation>)>, Error> {
+        let _permit = self.admission.fetch()?;
+        let can_change = !reads.is_empty() || interrupt.is_some();
+        let started_at = Instant::now();
+        loop {
+            let followers = match source {
+                ReadSource::Leader => Vec::new(),
+                ReadSource::LocalRack => {
+                    let starts: Vec<_> =
+                        reads.iter().map(|read| (read.at.target().group, read.offset)).collect();
+                    Box::pin(self.leased_followers(&starts)).await
+                }
+            };
+            let fetch = LocalFetch { replicas: self, reads, followers, isolation };
+            let FetchPlan { mut results, reads: planned, bytes, downloads } =
+                fetch.plan(limits.bytes_max).await;
+            // A reader that does not wait would otherwise ask again and again until its first
+            // download is complete.
+            let needs_download = bytes == 0 && !downloads.is_empty();
+            let wait_min = if needs_download { DOWNLOAD_WAIT_MIN } else { Duration::ZERO };
+            let wait_deadline = started_at + limits.wait.max(wait_min);
+            let has_enough = bytes >= limits.bytes_min && !needs_download;
+            let is_done = has_enough || results.iter().any(Result::is_err);
+            if is_done || !can_change || Instant::now() >= wait_deadline {
+                let memory = fetch.execute(planned, limits.bytes_min, &mut results).await?;
+                for (read, result) in reads.iter().zip(&results) {
+                    if let Ok(found) = result {
+                        self.traffic.record_fetched(
+                            read.at.topic().id,
+                            &found.batches,
+                            0..u64::MAX,
+                        );
+                    }
+                }
+                return Ok(Some((results, memory)));
+            }
+
+            let await_growth = |(index, result): (usize, ReadResult)| {
+                Some(
+                    fetch.replica(index)?.wait_for_readable(result.ok()?.end(isolation), isolation),
+                )
+            };
+            let mut changes: FuturesUnordered<_> = results
+                .into_iter()
+                .enumerate()
+                .filter_map(await_growth)
+                .map(Either::Left)
+                .collect();
+            changes.extend(downloads.into_iter().map(Either::Right));
+            let _stage = stages::begin(Stage::Wait, None);
+            tokio::select! {
+                biased;
+                Some(()) = OptionFuture::from(interrupt.as_mut()) => return Ok(None),
+                _ = changes.next(), if !reads.is_empty() => {}
+                () = sleep_until(wait_deadline) => {}
+            }
+        }
+    }
+}
+
+impl LocalFetch<'_> {
+    /// Divides `bytes_max` among the partitions, in the order of the request.
+    async fn plan(&self, bytes_max: usize) -> FetchPlan {
+        // Run these concurrently, because each may wait for a round of heartbeats.
+        let ends = join_all(self.reads.iter().map(|read| self.leader_ends(read))).await;
+        let mut plan =
+            FetchPlan { results: Vec::with_capacity(ends.len()), ..FetchPlan::default() };
+        for (index, (read, ends)) in self.reads.iter().zip(ends).enumerate() {
+            let mut result = match ends {
+                Some(result) => result,
+                None => Box::pin(self.read(index, 0, None)).await,
+            };
+            let room = bytes_max.max(1).saturating_sub(plan.bytes).min(read.bytes_max.max(1));
+            if let Ok(found) = &result
+                && room > 0
+                && found.from < found.end(self.isolation)
+                && let Some(replica) = self.replica(index)
+            {
+                if let Some(download) = replica.pending_download(found.from) {
+                    plan.downloads.push(download);
+                } else if let Ok(planned) =
+                    replica.plan(Offset::new(found.from), room, self.isolation).await
+                {
+                    // Emptied batches have no planned size, but they advance the consumer.
+                    plan.bytes += planned.size.bytes().max(1);
+                    plan.reads.push((index, planned));
+                } else {
+                    // A read reports the failure, or has the leader serve it.
+                    result = Box::pin(self.read(index, room, None)).await;
+                }
+            }
+            let batches = result.iter().flat_map(|found| &found.batches);
+            plan.bytes += batches.map(|batch| batch.bytes().len()).sum::<usize>();
+            plan.results.push(result);
+        }
+        plan
+    }
+
+    /// Reads as many of the planned batches into `results` as there is memory for. If its turn does
+    /// not come, the client gets only the offsets, and fetches again.
+    async fn execute(
+        &self,
+        mut planned: Vec<(usize, PlannedRead)>,
+        bytes_min: usize,
+        results: &mut [ReadResult],
+    ) -> Result<Option<MemoryReservation>, Error> {
+        if planned.len() > 1 {
+            // The client's limit covers all of these, so it has no reason to rotate them itself.
+            let first = rand::random_range(0..planned.len());
+            planned.rotate_left(first);
+        }
+        let (indexes, planned): (Vec<_>, Vec<_>) = planned.into_iter().unzip();
+        let Some(least) = planned.first().map(|read| read.size.memory_min()) else {
+            return Ok(None);
+        };
+        let all: usize = planned.iter().map(|read| read.size.memory()).sum();
+        let wanted = all.min(RESPONSE_BYTES.max(bytes_min.saturating_mul(2)));
+        let Some(reservation) = self.replicas.memory.reads.reserve(least, wanted).await else {
+            return Ok(None);
+        };
+        let (loaded, mut reservation) = PlannedRead::load_all(planned, reservation)
+            .await
+            .map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
+        for (index, loaded) in indexes.into_iter().zip(loaded) {
+            if let Some((result, loaded)) = results.get_mut(index).zip(loaded) {
+                *result = Box::pin(self.read(index, loaded.bytes_max.max(1), Some(loaded))).await;
+            }
+        }
+        reservation.settle(results.iter().flatten().map(|found| memory_of(&found.batches)).sum());
+        Ok(Some(reservation))
+    }
+
+    /// Returns the offsets of a partition that this node leads, or the loss of its quorum. Returns
+    /// `None` if it takes a read to judge the requested offset.
+    async fn leader_ends(&self, read: &LocalRead) -> Option<ReadResult> {
+        let router = &self.replicas.router;
+        let group = router.node().group(read.at.target().group)?;
+        let Role::Leading { .. } = group.role() else { return None };
+        let replica = self.replicas.partition_of(group)?;
+        let deadline = Instant::now() + READ_TIMEOUT;
+        let stable =
+            match replica.ends_if_nothing_to_read(read.offset, self.isolation, deadline).await {
+                Ok(ends) => ends.unwrap_or_else(|| replica.local_ends()),
+                Err(error) => return Some(Err(router.read_error(read.at.target(), error))),
+            };
+        let is_in_range =
+            (stable.ends.log_start..=stable.ends.high_watermark).contains(&read.offset);
+        is_in_range.then(|| Ok(PartitionRead::empty(read.offset, stable)))
+    }
+
+    /// Reads one partition without waiting for records.
+    async fn read(&self, index: usize, bytes_max: usize, loaded: Option<LoadedRead>) -> ReadResult {
+        let read = self.reads.get(index).expect("the index is that of a read");
+        let call = FetchBatches {
+            from: FetchFrom::Offset(read.offset),
+            bytes_max: bytes_max.try_into().unwrap_or(u64::MAX),
+            bytes_min: 0,
+            wait: Duration::ZERO,
+            freshness: Freshness::Leader,
+        };
+        let deadline = Instant::now() + READ_TIMEOUT;
+        let target = read.at.target();
+        let view = ReadView::raw(self.isolation);
+        match self.follower(index) {
+            Some(follower) => {
+                self.replicas.read_follower(target, follower, call, view, loaded, deadline).await
+            }
+            None => Ok(self.replicas.read_leader(target, call, view, loaded, deadline).await?.0),
+        }
+    }
+
+    fn follower(&self, index: usize) -> Option<&Partition> {
+        self.followers.get(index)?.as_ref()
+    }
+
+    fn replica(&self, index: usize) -> Option<Partition> {
+        self.follower(index).cloned().or_else(|| self.replicas.replica(&self.reads.get(index)?.at))
+    }
+}

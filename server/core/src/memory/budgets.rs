@@ -1,0 +1,284 @@
+//! Divides a node's memory limit among its caches and buffers.
+//!
+//! Each budget is a number of 64ths of the limit, up to a size beyond which more does not help. The
+//! budgets that hold different bytes add up to about three quarters. The rest is for replicas,
+//! connections, replicated state and the allocator.
+
+use crate::config::{Config, ConfigError, DECOMPRESSED_BATCH_BYTES_MAX, NodeConfig};
+use crate::process::{container_memory, machine_memory};
+use raft::transport::Limits;
+use std::fmt;
+use std::sync::LazyLock;
+use storage::StoreMemory;
+
+const MIB: usize = 1 << 20;
+/// The memory use of a replica: its Raft core, its queues and tasks, and its log's metadata. See
+/// `docs/operate/sizing.md` for the measurement.
+pub const REPLICA_BYTES: usize = 64 << 10;
+/// The memory use of an idle client connection with TLS.
+const CONNECTION_BYTES: usize = 32 << 10;
+/// The limit on a system that does not report its memory.
+const ASSUMED_BYTES: usize = 2048 * MIB;
+/// The largest request that the limits of one client address admit.
+const REQUEST_BYTES_MAX: usize = 256 * MIB;
+
+/// The memory that a node may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemoryLimit {
+    pub bytes: usize,
+    /// `setting`, `cgroup`, `machine` or `assumed`.
+    pub source: &'static str,
+}
+
+impl MemoryLimit {
+    /// The smallest limit with which a node starts.
+    pub const BYTES_MIN: usize = 256 * MIB;
+
+    /// Returns the limit that the operating system imposes. It is read once, so that all parts of a
+    /// node use the same.
+    pub fn of_system() -> Self {
+        static LIMIT: LazyLock<MemoryLimit> = LazyLock::new(|| {
+            let limits = [(machine_memory(), "machine"), (container_memory(), "cgroup")];
+            let known = limits.into_iter().filter_map(|(bytes, source)| {
+                Some(MemoryLimit { bytes: usize::try_from(bytes?).ok()?, source })
+            });
+            let assumed = MemoryLimit { bytes: ASSUMED_BYTES, source: "assumed" };
+            known.min_by_key(|limit| limit.bytes).unwrap_or(assumed)
+        });
+        *LIMIT
+    }
+
+    /// Applies the setting. It cannot exceed a limit at which the kernel kills the process.
+    fn with_setting(self, setting: Option<usize>) -> Result<Self, ConfigError> {
+        match setting {
+            None => Ok(self),
+            Some(bytes) if bytes > self.bytes && self.source != "assumed" => {
+                Err(ConfigError(format!(
+                    "memory-limit-bytes is {} MiB, but this node can use only {self}: lower the \
+                 setting, or remove it",
+                    bytes.div_ceil(MIB)
+                )))
+            }
+            Some(bytes) => Ok(Self { bytes, source: "setting" }),
+        }
+    }
+}
+
+impl fmt::Display for MemoryLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let source = if self.source == "setting" { "memory-limit-bytes" } else { self.source };
+        write!(f, "{} MiB ({source})", self.bytes / MIB)
+    }
+}
+
+/// The limits that follow from a node's memory and its settings. Sizes are in bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemoryBudgets {
+    pub limit: MemoryLimit,
+    /// All requests of clients.
+    pub incoming: usize,
+    /// All reads and responses.
+    pub outgoing: usize,
+    /// The part of `outgoing` that reads may hold.
+    pub reads: usize,
+    /// One request.
+    pub request: usize,
+    /// One request or new batch after decompression.
+    pub decompressed_request: usize,
+    pub decompression: usize,
+    pub produce: usize,
+    pub proposals: usize,
+    pub tail_cache: usize,
+    pub store: StoreMemory,
+    pub transport: Limits,
+    pub fetch_sessions: usize,
+    pub compaction: usize,
+    pub queue_caches: usize,
+    pub tier_caches: usize,
+    pub tier_uploads: usize,
+    pub replicas_max: usize,
+    pub http_connections_max: usize,
+    pub kafka_connections_max: usize,
+}
+
+impl MemoryBudgets {
+    /// Returns the budgets of a node on this system, or fails if its limit is too small.
+    pub fn of(config: &NodeConfig) -> Result<Self, ConfigError> {
+        Self::within(MemoryLimit::of_system().with_setting(config.memory_limit_bytes)?, config)
+    }
+
+    fn within(limit: MemoryLimit, config: &NodeConfig) -> Result<Self, ConfigError> {
+        let defaults = Config::default();
+        let explicit = |name: &str, field: fn(&Config) -> usize| {
+            let is_set = config.explicit.0.contains(name) || field(config) != field(&defaults);
+            is_set.then(|| field(config))
+        };
+        let tail_cache = explicit("tail-cache-bytes", |it| it.tail_cache_bytes);
+        let request = explicit("http-body-bytes-max", |it| it.http_body_bytes_max);
+        // A request is held twice while it is converted.
+        let two_requests = request.map_or(0, |bytes| 2 * bytes.min(REQUEST_BYTES_MAX));
+        let part = shared_bytes(limit, tail_cache.unwrap_or(0), two_requests)? / 64;
+        let share = |parts: usize, bytes_max: usize| (parts * part).min(bytes_max);
+        let setting = |name, field: fn(&Config) -> usize, derived: usize| {
+            explicit(name, field).unwrap_or(field(config).min(derived))
+        };
+
+        let mut store = StoreMemory::MAX;
+        store.database_cache = share(1, store.database_cache);
+        store.sealed_indexes = share(2, store.sealed_indexes);
+        let proposals = setting("proposal-bytes-max", |it| it.proposal_bytes_max, 8 * part);
+        // A full queue blocks threads, so the limits of proposals and peers must apply before it.
+        store.write_queue = (proposals + 8 * part).min(store.write_queue);
+        let outgoing = share(12, 1024 * MIB).max(2 * two_requests);
+        let connections = 8 * part / CONNECTION_BYTES;
+        Ok(Self {
+            limit,
+            incoming: share(6, 1024 * MIB).max(two_requests),
+            outgoing,
+            reads: config.read_memory_bytes.unwrap_or(outgoing),
+            request: request.unwrap_or(share(3, config.http_body_bytes_max)),
+            decompressed_request: (3 * part)
+                .max(two_requests / 2)
+                .min(DECOMPRESSED_BATCH_BYTES_MAX),
+            decompression: share(4, 1024 * MIB),
+            // These hold the bytes of `incoming`. They exceed it, so that a producer is slowed down
+            // there instead of being rejected here.
+            produce: setting("produce-bytes-max", |it| it.produce_bytes_max, 8 * part),
+            proposals,
+            tail_cache: tail_cache.unwrap_or(share(4, config.tail_cache_bytes)),
+            store,
+            transport: transport_limits(part),
+            fetch_sessions: share(1, 128 * MIB),
+            compaction: share(4, 800 * MIB),
+            queue_caches: share(2, 208 * MIB),
+            tier_caches: share(4, 304 * MIB),
+            tier_uploads: share(4, 128 * MIB),
+            replicas_max: setting("replicas-max", |it| it.replicas_max, 16 * part / REPLICA_BYTES),
+            http_connections_max: setting(
+                "http-connections-max",
+                |it| it.http_connections_max,
+                connections,
+            ),
+            kafka_connections_max: setting(
+                "kafka-connections-max",
+                |it| it.kafka_connections_max,
+                connections,
+            ),
+        })
+    }
+}
+
+/// Returns the memory that is divided into shares. Explicit sizes are deducted first, as far as
+/// they exceed their shares of the smallest limit.
+fn shared_bytes(
+    limit: MemoryLimit,
+    tail_cache: usize,
+    two_requests: usize,
+) -> Result<usize, ConfigError> {
+    let part = MemoryLimit::BYTES_MIN / 64;
+    let for_cache = tail_cache.saturating_sub(4 * part);
+    // A record that is accepted must be readable, which takes twice as much as its request.
+    let for_requests = 3 * two_requests.saturating_sub(6 * part);
+    let deducted = for_cache.saturating_add(for_requests);
+    let needed = deducted.saturating_add(MemoryLimit::BYTES_MIN);
+    if limit.bytes >= needed {
+        return Ok(limit.bytes - deducted);
+    }
+    let remedy = match (for_cache, for_requests) {
+        (0, 0) => "",
+        (_, 0) => ", or lower tail-cache-bytes",
+        (0, _) => ", or lower http-body-bytes-max",
+        (_, _) => ", or lower tail-cache-bytes and http-body-bytes-max",
+    };
+    Err(ConfigError(format!(
+        "the memory limit is {limit}, but this node needs at least {} MiB: raise the limit{remedy}",
+        needed.div_ceil(MIB)
+    )))
+}
+
+/// Returns the limits of the transport, given a 64th of the memory.
+fn transport_limits(part: usize) -> Limits {
+    let mut limits = Limits::default();
+    for (bytes_max, parts) in [
+        // These two queues hold the bytes of proposals and of produce requests.
+        (&mut limits.queue_bytes_max.data, 8),
+        (&mut limits.queue_bytes_max.call, 8),
+        (&mut limits.queue_bytes_max.catch_up, 1),
+        (&mut limits.request_bytes_max.data, 2),
+        (&mut limits.request_bytes_max.call, 2),
+        (&mut limits.request_bytes_max.catch_up, 1),
+        (&mut limits.frame_bytes_max, 4),
+    ] {
+        *bytes_max = (parts * part).min(*bytes_max);
+    }
+    limits
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::{Args, Command, FromArgMatches};
+
+    fn budgets(mib: usize, flags: &str) -> Result<MemoryBudgets, ConfigError> {
+        let command = NodeConfig::augment_args(Command::new("ottla").no_binary_name(true));
+        let config =
+            NodeConfig::from_arg_matches(&command.get_matches_from(flags.split_whitespace()))
+                .unwrap();
+        let system = MemoryLimit { bytes: mib * MIB, source: "cgroup" };
+        MemoryBudgets::within(system.with_setting(config.memory_limit_bytes)?, &config)
+    }
+
+    #[test]
+    fn defaults_follow_the_limit_and_explicit_settings_do_not() {
+        for (mib, flags, expected) in [
+            (256, "", (16, 12, 32, 1024)),
+            (512, "", (32, 24, 64, 2048)),
+            (2048, "", (64, 64, 128, 4000)),
+            (65_536, "", (64, 64, 128, 4000)),
+            (65_536, "--memory-limit-bytes 512MiB", (32, 24, 64, 2048)),
+            (512, "--produce-bytes-max 128MiB --replicas-max 4000", (32, 24, 128, 4000)),
+            (512, "--tail-cache-bytes 64MiB", (64, 21, 58, 1856)),
+            (512, "--tail-cache-bytes 1MiB", (1, 24, 64, 2048)),
+            (1024, "--http-body-bytes-max 64MiB", (44, 64, 89, 2848)),
+        ] {
+            let it = budgets(mib, flags).unwrap();
+            let found = (it.tail_cache / MIB, it.request / MIB, it.produce / MIB, it.replicas_max);
+            assert_eq!(found, expected, "{mib} MiB {flags}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_smallest_limit_that_is_accepted() {
+        for (flags, needed) in
+            [("", 256), ("--tail-cache-bytes 1GiB", 1264), ("--http-body-bytes-max 64MiB", 568)]
+        {
+            let error = budgets(needed - 1, flags).unwrap_err().0;
+            assert!(error.contains(&format!("needs at least {needed} MiB")), "{error}");
+            budgets(needed, flags).unwrap();
+        }
+        let error = budgets(512, "--memory-limit-bytes 1GiB").unwrap_err().0;
+        assert!(error.contains("only 512 MiB (cgroup)"), "{error}");
+    }
+
+    #[test]
+    fn the_budgets_leave_a_fifth_of_any_limit() {
+        for mib in [256, 300, 512, 1024, 4096, 1 << 20] {
+            let it = budgets(mib, "").unwrap();
+            let peers = it.transport.request_bytes_max;
+            let buffers = it.incoming
+                + it.outgoing
+                + it.decompression
+                + peers.data
+                + peers.call
+                + peers.catch_up;
+            let caches = it.tail_cache
+                + 2 * it.store.database_cache
+                + it.store.sealed_indexes
+                + it.fetch_sessions;
+            let features = it.compaction + it.queue_caches + it.tier_caches + it.tier_uploads;
+            assert!(buffers + caches + features <= mib * MIB / 5 * 4, "{it:?}");
+        }
+    }
+}

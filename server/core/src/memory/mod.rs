@@ -1,0 +1,43 @@
+//! The memory of a node.
+//!
+//! ```text
+//!   budgets        the limit, and the size of every cache and buffer that follows from it
+//!   reads          the turns in which reads get memory
+//!   decompression  the memory of batches while their records are examined
+//! ```
+
+mod budgets;
+pub mod decompression;
+mod reads;
+
+pub use budgets::{MemoryBudgets, MemoryLimit, REPLICA_BYTES};
+pub use reads::{ReadMemory, attach, memory_of};
+
+use crate::client_limits::MemoryPool;
+use std::sync::Arc;
+use storage::MemoryPart;
+
+/// The budgets of a node, and the pools that both protocols share.
+#[derive(Debug)]
+pub struct NodeMemory {
+    pub budgets: MemoryBudgets,
+    /// The requests of clients, from their first byte until they are processed.
+    pub incoming: MemoryPool,
+    /// The records for clients, from their read until they are sent.
+    pub outgoing: MemoryPool,
+    pub reads: Arc<ReadMemory>,
+}
+
+impl NodeMemory {
+    pub fn new(budgets: MemoryBudgets) -> Self {
+        decompression::set_limit(budgets.decompression);
+        let incoming = MemoryPool::new(budgets.incoming, "all requests (see memory-limit-bytes)");
+        let outgoing = MemoryPool::new(budgets.outgoing, "all responses (see memory-limit-bytes)");
+        let reads = Arc::new(ReadMemory::new(&outgoing, budgets.reads));
+        Self { budgets, incoming, outgoing, reads }
+    }
+
+    pub fn parts(&self) -> [MemoryPart; 2] {
+        [self.reads.usage(), decompression::usage()]
+    }
+}
