@@ -165,7 +165,9 @@ impl TopicSearch {
         self.totals.matches = self.matches_max - matcher.matches_left;
         self.totals.scanned_records += matcher.scanned_records;
         self.totals.undecoded_records += matcher.undecoded_records;
-        let bytes = fetched.batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
+        // The batches after a page that ended early are read again.
+        let reached = fetched.batches.iter().filter(|it| it.base_offset().cast_unsigned() < next);
+        let bytes = reached.map(|batch| batch.bytes().len()).sum::<usize>();
         self.totals.scanned_bytes += u64::try_from(bytes).unwrap_or(0);
         self.partitions.rotate_left(index + 1);
         Ok(())

@@ -39,6 +39,8 @@ use tokio::time::Instant;
 /// The maximum number of records in a request. Each needs bookkeeping memory, in addition to its
 /// bytes, until the response is sent.
 const RECORDS_MAX: usize = 1_000_000;
+/// The part of the node's memory for requests that allows one more record in each of them.
+const INCOMING_BYTES_PER_RECORD: usize = 256;
 
 /// The acknowledgement level, precondition and deadline of an append.
 #[derive(Debug, Clone, Copy)]
@@ -184,6 +186,12 @@ impl<'a> Append<'a> {
         &self.name
     }
 
+    /// Returns the number of results that the append will have.
+    #[doc(hidden)]
+    pub fn result_count(&self) -> usize {
+        self.locations.len()
+    }
+
     /// Discards the records that were added.
     #[doc(hidden)]
     pub fn clear(&mut self) {
@@ -215,8 +223,10 @@ impl<'a> Append<'a> {
         record: NewRecord<'_>,
         headers: &(impl Iterator<Item = (&'r str, Option<&'r [u8]>)> + Clone),
     ) -> Result<(), Error> {
-        if self.locations.len() >= RECORDS_MAX {
-            let message = format!("more than {RECORDS_MAX} records in one request");
+        let records_max =
+            RECORDS_MAX.min(self.replicas.memory.budgets.incoming / INCOMING_BYTES_PER_RECORD);
+        if self.locations.len() >= records_max {
+            let message = format!("more than {records_max} records in one request");
             return Err(Error::new(ErrorKind::BodyTooLarge, message));
         }
         if self.topic.settings.cleaning().is_some() && record.key.is_none() {

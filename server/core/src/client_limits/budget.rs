@@ -19,6 +19,8 @@ const UNIT_BYTES: usize = 1024;
 const SMALL_REQUEST_BYTES: usize = 64 << 10;
 /// Large requests leave 1/N of a pool free, for heartbeats and fetches.
 const HEADROOM_DIVISOR: usize = 8;
+/// A connection that holds 1/N of the node's pool gets no further response with records.
+const CONNECTION_SHARE_DIVISOR: usize = 8;
 
 /// A limit on the number of concurrent requests or streams.
 #[derive(Debug, Clone)]
@@ -41,6 +43,8 @@ pub struct Budget {
     pools: Arc<[MemoryPool]>,
     /// The one among `pools` that both protocols share.
     node_pool: Option<MemoryPool>,
+    /// The one among `pools` that belongs to a single connection.
+    connection_pool: Option<MemoryPool>,
     /// The limits on the client's streams that follow a log.
     stream_limits: Vec<ConcurrencyLimit>,
     /// The permits for large decompressions.
@@ -96,7 +100,13 @@ impl ConcurrencyPermit {
 impl Budget {
     /// Creates a budget that charges all of `pools`.
     pub fn new(pools: Vec<MemoryPool>, decompressions: Arc<DecompressionLimiter>) -> Self {
-        Self { pools: pools.into(), node_pool: None, stream_limits: Vec::new(), decompressions }
+        Self {
+            pools: pools.into(),
+            node_pool: None,
+            connection_pool: None,
+            stream_limits: Vec::new(),
+            decompressions,
+        }
     }
 
     /// Creates a budget of one pool, for bytes that are never decompressed as a whole.
@@ -143,10 +153,23 @@ impl Budget {
         self.pools.first().map_or(MemoryPart::without_limit(name, 0), |pool| pool.usage(name))
     }
 
-    /// Returns a copy of this budget that also charges the pools in `extra`.
-    pub(crate) fn with_pools(&self, extra: [&MemoryPool; 2]) -> Self {
-        let pools = self.pools.iter().chain(extra).cloned().collect();
-        Self { pools, ..self.clone() }
+    /// Returns a copy of this budget that also charges the pools of an address and a connection.
+    pub(crate) fn with_pools(&self, [address, connection]: [&MemoryPool; 2]) -> Self {
+        let pools = self.pools.iter().chain([address, connection]).cloned().collect();
+        Self { pools, connection_pool: Some(connection.clone()), ..self.clone() }
+    }
+
+    /// Fails if the connection must not begin another response. A multiplexed connection can leave
+    /// some responses unread while it reads others, so it never counts as stalled.
+    pub fn check_connection_share(&self) -> Result<(), Error> {
+        let unread = self.connection_pool.as_ref().map_or(0, MemoryPool::used);
+        if unread <= self.node_limit() / CONNECTION_SHARE_DIVISOR {
+            return Ok(());
+        }
+        Err(Error::new(
+            ErrorKind::Busy,
+            format!("this connection has {unread} bytes of unread responses"),
+        ))
     }
 
     /// Adds another limit on the streams that follow a log.
@@ -317,6 +340,18 @@ mod tests {
             assert!(budget.free() >= TOTAL / 2);
             requests.retain(|request| request.bytes() < TOTAL);
         }
+    }
+
+    #[test]
+    fn unread_responses_stop_only_their_own_connection() {
+        let pool = || MemoryPool::new(80 * UNIT_BYTES, "bytes");
+        let node = budget(&[]).within(&pool());
+        let [stalled, other] = [(); 2].map(|()| node.with_pools([&pool(), &pool()]));
+        let unread = stalled.charge(11 * UNIT_BYTES);
+        assert_eq!(stalled.check_connection_share().unwrap_err().kind, ErrorKind::Busy);
+        other.check_connection_share().unwrap();
+        drop(unread);
+        stalled.check_connection_share().unwrap();
     }
 
     #[test]

@@ -381,7 +381,10 @@ fn render(
         MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
             v2_page(&mut buf, media, source, bounds)?
         }
-        MediaType::Batches => return render_batches(fetched, &budget.without_node_pool()),
+        MediaType::Batches => {
+            budget.check_connection_share()?;
+            return render_batches(fetched, &budget.without_node_pool());
+        }
         MediaType::Octets => return render_value(fetched, bounds.decompressed_bytes_max, budget),
     };
     Ok((end, with_content_type(media.name(), buf.finish())))

@@ -19,11 +19,14 @@ use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::Response;
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::Stream;
+use futures::{Stream, StreamExt, stream};
 use server_core::error::Error;
 use std::convert::Infallible;
 use std::fmt;
 use std::io::Write;
+
+/// The size of a chunk after which a stream lets other tasks run.
+const YIELD_BYTES: usize = 16 << 10;
 
 /// The delay before a disconnected client reconnects, in milliseconds.
 const RETRY_MS: u32 = 1000;
@@ -80,6 +83,17 @@ impl Framing {
             Self::Lines => MediaType::Ndjson,
             Self::Events => MediaType::EventStream,
         };
+        // A stream with a backlog is always ready, and would keep its thread from other requests.
+        // It
+        // yields before it makes a chunk, because a chunk counts as handed over once it is made.
+        let chunks = stream::unfold((Box::pin(chunks), 0), |(mut chunks, last_bytes)| async move {
+            if last_bytes >= YIELD_BYTES {
+                tokio::task::yield_now().await;
+            }
+            let chunk = chunks.next().await?;
+            let bytes = chunk.as_ref().map_or(0, Bytes::len);
+            Some((chunk, (chunks, bytes)))
+        });
         let mut response = with_content_type(media.name(), Body::from_stream(chunks));
         let headers = response.headers_mut();
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));

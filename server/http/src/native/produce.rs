@@ -20,7 +20,7 @@ use crate::codec::media::MediaType;
 use crate::codec::record::shape::{Binary, Offsets, Records, V2Records};
 use crate::extract::body;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
-use crate::records::{Encoder, read_records};
+use crate::records::{Encoder, hold_results, read_records, reserve_results};
 use crate::response::{RecordError, json};
 use crate::state::HttpState;
 use axum::extract::{Request, State};
@@ -33,6 +33,7 @@ use protocol::{PartitionId, TopicName};
 use raft::{Acks, Offset};
 use serde::Deserialize;
 use server_broker::{AppendOptions, AppendResult, RecordResult};
+use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
 use std::io::Write;
 use utoipa::IntoParams;
@@ -228,10 +229,10 @@ async fn produce(
     let (append, counts) =
         read_records(state, &mut encoder, append, media, headers, &received).await?;
     drop(encoder);
-    drop(received);
+    let memory = reserve_results(received, &append)?;
     let result = append.send(terms).await?;
     state.metrics.record_produce(result.record_count(), result.bytes);
-    build_response(state, &result, acks, &counts)
+    build_response(state, &result, acks, &counts, memory)
 }
 
 /// Builds the produce response. For pre-built batches, `counts` holds the number of records in each
@@ -241,11 +242,12 @@ fn build_response(
     result: &AppendResult,
     acks: Acks,
     counts: &[u32],
+    memory: MemoryReservation,
 ) -> Result<Response, Error> {
     if let Some(error) = result.common_error() {
         return Err(error.clone());
     }
-    let mut response = json(render_offsets(result, acks, counts).freeze());
+    let mut response = json(hold_results(render_offsets(result, acks, counts).freeze(), memory));
     *response.status_mut() = if result.has_failures() {
         StatusCode::MULTI_STATUS
     } else if acks == Acks::None {

@@ -303,7 +303,7 @@ impl<'a> DecodedPage<'a> {
         bounds: PageBounds,
         mut render: impl FnMut(&mut BytesMut, &RecordRef<'_>, Decodings<'a>, u64),
     ) -> Result<PageEnd, Error> {
-        let end = self.page.map_or(i64::MAX, |page| page.end);
+        let end = self.page.map(|page| page.end);
         fill_page_before(buf, fetched, bounds, end, |buf, record, index| {
             render(buf, record, self.decodings(record.offset).unwrap_or_default(), index);
         })

@@ -25,7 +25,7 @@ pub(super) use page::{
     PageBounds, PageEnd, fill_page, record_bytes, reserve_record, write_separator,
 };
 pub(super) use poll::{GroupPage, PageLimits, PartitionPosition, poll_page};
-pub(super) use produce::read_records;
+pub(super) use produce::{hold_results, read_records, reserve_results};
 pub(super) use selection::{
     apply_exclusion, check_selection_size, parse_partition_list, subscription, topic_partition,
     topic_partitions,

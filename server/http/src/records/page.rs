@@ -61,7 +61,7 @@ pub(crate) fn fill_page(
     bounds: PageBounds,
     render: impl FnMut(&mut BytesMut, &RecordRef<'_>, u64),
 ) -> Result<PageEnd, Error> {
-    fill_page_before(buf, fetched, bounds, i64::MAX, render)
+    fill_page_before(buf, fetched, bounds, None, render)
 }
 
 /// Renders the fetched records whose offsets are below `end_offset`, as [`fill_page`] does.
@@ -69,9 +69,13 @@ pub(super) fn fill_page_before(
     buf: &mut ResponseBuffer,
     fetched: &Fetched,
     bounds: PageBounds,
-    end_offset: i64,
+    end_offset: Option<i64>,
     mut render: impl FnMut(&mut BytesMut, &RecordRef<'_>, u64),
 ) -> Result<PageEnd, Error> {
+    // A page that was decoded with schemas, and so has an end, already holds memory of its own.
+    if buf.reservation().bytes() == 0 && !fetched.batches.is_empty() && end_offset.is_none() {
+        buf.reservation().budget().check_connection_share()?;
+    }
     let mut end = PageEnd { next: fetched.from, records: 0 };
     let start = buf.len();
     // Compressed or tiny records grow manyfold, and must not take the memory of other readers.
@@ -98,7 +102,7 @@ pub(super) fn fill_page_before(
                 return Ok(end);
             }
             let record = record.map_err(unreadable)?;
-            if record.offset >= end_offset {
+            if end_offset.is_some_and(|end| record.offset >= end) {
                 return Ok(end);
             }
             let decoded_bytes =

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use protocol::batch::{BatchError, Compression, RecordBatch};
 use protocol::timestamp;
 use server_broker::Append;
-use server_core::client_limits::Budget;
+use server_core::client_limits::{Budget, MemoryReservation, with_reservation};
 use server_core::error::{Error, ErrorKind};
 use std::borrow::Cow;
 
@@ -39,6 +39,25 @@ pub(crate) async fn read_records<'a>(
     };
     let counts = encoder.run(received.bytes.len(), parse).await?;
     Ok((append, counts))
+}
+
+/// Releases a parsed body, and reserves the memory of its response before anything is appended. The
+/// results of tiny records are many times as large as their request.
+pub(crate) fn reserve_results(
+    received: ReceivedBody,
+    append: &Append<'_>,
+) -> Result<MemoryReservation, Error> {
+    const BYTES_PER_RESULT: usize = 128;
+    let mut reservation = received.reservation().budget().reservation();
+    drop(received);
+    reservation.grow_to(append.result_count() * BYTES_PER_RESULT)?;
+    Ok(reservation)
+}
+
+/// Makes a response hold the reservation for its results until it is sent.
+pub(crate) fn hold_results(body: Bytes, mut reservation: MemoryReservation) -> Bytes {
+    reservation.settle(body.len());
+    with_reservation(body, reservation)
 }
 
 fn parse_records(

@@ -11,7 +11,7 @@ use crate::codec::media::MediaType;
 use crate::codec::record::shape::{V2Offsets, V2Records};
 use crate::extract::body;
 use crate::extract::{PartitionPath, TopicPath};
-use crate::records::{Encoder, read_records};
+use crate::records::{Encoder, hold_results, read_records, reserve_results};
 use crate::response::with_content_type;
 use crate::state::HttpState;
 use axum::extract::{Request, State};
@@ -130,7 +130,7 @@ async fn produce(
             read_records(state, &mut encoder, append, format, &parts.headers, &received).await?;
     }
     drop(encoder);
-    drop(received);
+    let memory = reserve_results(received, &append)?;
     let acks = Acks::Quorum;
     let terms = AppendOptions { acks, expected_end: None, deadline };
     let result = append.send(terms).await?;
@@ -151,8 +151,6 @@ async fn produce(
         key_schema_id: schemas.key,
         value_schema_id: schemas.value,
     };
-    Ok(with_content_type(
-        response_type.name(),
-        serde_json::to_vec(&response).expect("a response body serializes to JSON"),
-    ))
+    let body = serde_json::to_vec(&response).expect("a response body serializes to JSON");
+    Ok(with_content_type(response_type.name(), hold_results(body.into(), memory)))
 }

@@ -100,11 +100,11 @@ async fn read_partitions(
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let wait = wait.min(WAIT_MAX).saturating_sub(started.elapsed());
     let wait_max = client.session_remaining().unwrap_or(wait);
+    let affordable = (client.response_budget().free() / 2).max(2);
     let limits = ReadLimits {
-        bytes_max: non_negative(request.max_bytes)
-            .min(BYTES_MAX)
-            .min(client.response_budget().free() / 2),
-        bytes_min: non_negative(request.min_bytes),
+        bytes_max: non_negative(request.max_bytes).min(BYTES_MAX).min(affordable),
+        // The fetch must not wait for more than it may return.
+        bytes_min: non_negative(request.min_bytes).min(affordable / 2),
         // Errors and redirects are returned without waiting.
         wait: if may_wait { wait.min(wait_max) } else { Duration::ZERO },
     };
