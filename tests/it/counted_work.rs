@@ -104,7 +104,7 @@ async fn reported_counts(cluster: &Cluster) -> [(&'static str, u64); 3] {
 }
 
 /// Compares `cases` with their table of the budget.
-fn check(table: &str, cases: &[Value]) {
+pub fn check(table: &str, cases: &[Value]) {
     let budget: toml::Table = std::fs::read_to_string(BUDGET).unwrap().parse().unwrap();
     let budget = budget[table].as_table().unwrap();
     assert_eq!(budget.len(), cases.len(), "each case needs a budget: {cases:?}");

@@ -4,5 +4,6 @@ pub mod compaction;
 pub mod comparison;
 pub mod disk_damage;
 pub mod disk_full;
+mod reads;
 pub mod retention;
 pub mod topics;

@@ -1,0 +1,240 @@
+//! Reads take from the disk only the records that they send, count only those as traffic, and
+//! advance however little memory they get.
+
+use crate::counted_work::check;
+use crate::harness::http::{metric_value, offsets, send};
+use crate::harness::{Cluster, Options, eventually};
+use crate::kafka::{Connection, FETCH, PRODUCE, fetch_request, produce_request};
+use futures::future::join_all;
+use protocol::batch::RecordBatch;
+use protocol::kafka::fetch::{Partition, Request};
+use serde_json::{Value, json};
+use server::process;
+
+const PARTITIONS: i32 = 12;
+const MIB: i32 = 1 << 20;
+
+/// Returns the options of nodes that read every record from the disk, and only for clients.
+fn uncached(nodes: usize) -> Options {
+    Options::with_nodes(nodes).with_flag("--tail-cache-bytes", 1).with_flag("--scrub-every-ms", 0)
+}
+
+async fn append(connection: &mut Connection, topic: &str, partition: i32, values: &[&str]) {
+    let mut request = produce_request(topic, values);
+    request.topic_data[0].partition_data[0].index = partition;
+    let response = connection.call(PRODUCE, &request).await;
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+}
+
+/// Creates a topic on one node, with `count` batches of one record in each partition.
+async fn fill(cluster: &Cluster, topic: &str, count: i64, bytes: usize) {
+    let config = json!({ "segment.bytes": "1100000", "flush.policy": "os" });
+    cluster
+        .http(0)
+        .create_topic(topic, json!({ "partitions": PARTITIONS, "config": config }))
+        .await;
+    cluster.wait_until_healthy().await;
+    let mut connection = Connection::connect(&cluster.nodes[0].kafka).await;
+    for partition in 0..PARTITIONS {
+        for _ in 0..count {
+            append(&mut connection, topic, partition, &[&"x".repeat(bytes)]).await;
+        }
+    }
+}
+
+/// Fetches until `is_done` accepts the positions, and returns the size of the batches. The
+/// partitions are always in the same order.
+async fn consume(
+    cluster: &Cluster,
+    topic: &str,
+    max_bytes: i32,
+    is_done: impl Fn(&[i64]) -> bool,
+) -> u64 {
+    let mut connection = Connection::connect(&cluster.nodes[0].kafka).await;
+    let mut positions = [0; PARTITIONS as usize];
+    let mut received = 0;
+    while !is_done(&positions) {
+        let mut request = Request { max_bytes, ..fetch_request(0, 0) };
+        let entry = |(partition, fetch_offset)| Partition {
+            partition,
+            fetch_offset,
+            partition_max_bytes: MIB,
+            ..Default::default()
+        };
+        topic.clone_into(&mut request.topics[0].topic);
+        request.topics[0].partitions = (0..).zip(positions).map(entry).collect();
+        let response = connection.call(FETCH, &request).await;
+        for (data, position) in response.responses[0].partitions.iter().zip(&mut positions) {
+            assert_eq!(data.error_code, 0);
+            for batch in
+                data.records.0.iter().flat_map(|it| RecordBatch::split_stored(it.clone()).unwrap())
+            {
+                assert_eq!(batch.base_offset(), *position);
+                *position = batch.next_offset();
+                received += batch.bytes().len() as u64;
+            }
+        }
+    }
+    received
+}
+
+fn all_at(end: i64) -> impl Fn(&[i64]) -> bool {
+    move |positions| positions.iter().all(|position| *position == end)
+}
+
+/// Returns the bytes that the node has read from files.
+fn bytes_read(cluster: &Cluster) -> u64 {
+    let io = std::fs::read_to_string(format!("/proc/{}/io", cluster.process_id(0))).unwrap();
+    metric_value(&io, "rchar")
+}
+
+async fn traffic(cluster: &Cluster, topic: &str, unit: &str) -> u64 {
+    let name = format!("ottla_topic_fetched_{unit}_total{{topic=\"{topic}\"");
+    metric_value(&cluster.http(0).metrics().await, &name)
+}
+
+/// Returns the counts of a reader, which returns the bytes that it has received.
+async fn count(cluster: &Cluster, name: &str, reader: impl Future<Output = u64>) -> Value {
+    let calls = || process::reads(cluster.process_id(0));
+    let before = (bytes_read(cluster), calls());
+    let sent = f64::from(reader.await as u32);
+    let bytes = f64::from((bytes_read(cluster) - before.0) as u32) / sent;
+    let calls = f64::from((calls() - before.1) as u32) / sent * f64::from(MIB);
+    let case = json!({ "name": name, "bytes": bytes, "calls": calls });
+    eprintln!("{case}");
+    case
+}
+
+/// Restarts the node, and returns the counts of each kind of reader.
+async fn count_readers(cluster: &mut Cluster, group: &str) -> [Value; 6] {
+    cluster.terminate(0).await;
+    cluster.start_node(0);
+    cluster.wait_until_healthy().await;
+    let http = cluster.http(0);
+    let member = json!({ "topics": ["large"], "member_id": "m", "auto_offset_reset": "earliest" });
+    // No partition reaches its end. After one that has, a poll reads several at once on a guess.
+    let pages = async |path: &str| {
+        let mut records = 0;
+        while records < 24 {
+            records += offsets(&http.json(path).await).len() as u64;
+        }
+        records * 500_000
+    };
+    let small = || consume(cluster, "small", 50 * MIB, all_at(130));
+    let large = |max_bytes| consume(cluster, "large", max_bytes, all_at(4));
+    [
+        count(cluster, "segments that are not open", small()).await,
+        count(cluster, "batches of 16 KiB", small()).await,
+        count(cluster, "batches of 500 KB", large(50 * MIB)).await,
+        count(cluster, "a response limit of 1 MiB", large(MIB)).await,
+        count(cluster, "HTTP, all partitions", pages("/v1/topics/large/records")).await,
+        {
+            http.call(&format!("POST /v1/groups/{group}/members"), &member).await;
+            let poll = format!("/v1/groups/{group}/members/m/records?wait_ms=1000");
+            count(cluster, "HTTP, a group", pages(&poll)).await
+        },
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+async fn catching_up_stays_within_its_budget() {
+    let mut cluster = Cluster::start(uncached(1)).await;
+    fill(&cluster, "small", 130, 16 << 10).await;
+    fill(&cluster, "large", 4, 500_000).await;
+    // The node reads each segment once in the background, so the lowest of three counts is judged.
+    let mut cases = count_readers(&mut cluster, "a").await;
+    for group in ["b", "c"] {
+        for (case, again) in cases.iter_mut().zip(count_readers(&mut cluster, group).await) {
+            if again["bytes"].as_f64() < case["bytes"].as_f64() {
+                *case = again;
+            }
+        }
+    }
+    check("read", &cases);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+async fn a_fetch_reads_nothing_while_it_waits_for_its_minimum_size() {
+    let cluster = Cluster::start(uncached(1)).await;
+    fill(&cluster, "t", 0, 0).await;
+    let mut consumer = Connection::connect(&cluster.nodes[0].kafka).await;
+    let mut producer = Connection::connect(&cluster.nodes[0].kafka).await;
+    let http = cluster.http(0);
+    let before = bytes_read(&cluster);
+    let request = Request { min_bytes: 1_000_000, ..fetch_request(0, 300_000) };
+    let (response, page, ()) = tokio::join!(
+        consumer.call(FETCH, &request),
+        http.json("/v1/topics/t/partitions/0/records?offset=0&min_bytes=1000000&wait_ms=30000"),
+        async {
+            for _ in 0..10 {
+                let held =
+                    metric_value(&http.metrics().await, r#"ottla_memory_bytes{part="reads"}"#);
+                assert_eq!(held, 0);
+                append(&mut producer, "t", 0, &[&"x".repeat(100_000)]).await;
+            }
+        }
+    );
+    let sent = response.responses[0].partitions[0].records.0.concat().len() as u64;
+    assert_eq!((sent / 100_000, offsets(&page).len()), (10, 10));
+    assert_eq!(traffic(&cluster, "t", "bytes").await, 2 * sent);
+    // Reading after each append would take five times as much. The writes and scrapes read too.
+    assert!(bytes_read(&cluster) - before < 4 * sent);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn traffic_is_the_records_that_were_sent() {
+    let cluster = Cluster::start(uncached(1)).await;
+    fill(&cluster, "t", 2, 1000).await;
+    let received = consume(&cluster, "t", 1, all_at(2)).await;
+    assert_eq!(traffic(&cluster, "t", "bytes").await, received);
+
+    append(&mut Connection::connect(&cluster.nodes[0].kafka).await, "t", 0, &["a"; 10]).await;
+    let mut sent = 2 * PARTITIONS as u64;
+    for path in ["partitions/0/records?offset=4&max_records=3", "records?max_records=3"] {
+        sent += offsets(&cluster.http(0).json(&format!("/v1/topics/t/{path}")).await).len() as u64;
+        assert_eq!(traffic(&cluster, "t", "records").await, sent, "{path}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_reader_and_partition_advances_with_memory_for_one_batch() {
+    let cluster = Cluster::start(uncached(1).with_flag("--read-memory-bytes", 1)).await;
+    fill(&cluster, "t", 20, 40_000).await;
+    let is_done = |positions: &[i64]| {
+        // In the order of the request, each partition would wait for the end of the previous one.
+        assert!(positions[2] < 20 || positions[3..].iter().any(|it| *it > 0), "{positions:?}");
+        all_at(20)(positions)
+    };
+    join_all((0..8).map(|_| consume(&cluster, "t", 50 * MIB, is_done))).await;
+    eventually("all memory is released", async || {
+        let metrics = cluster.http(0).metrics().await;
+        assert!(metric_value(&metrics, "ottla_read_memory_waits_total") > 0);
+        (metric_value(&metrics, r#"ottla_memory_bytes{part="reads"}"#) == 0).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_a_small_node_cannot_decode_is_refused_but_can_be_copied() {
+    let mut cluster = Cluster::start(Options::with_nodes(1)).await;
+    let config = json!({ "max.message.bytes": (32 * MIB).to_string() });
+    cluster.http(0).create_topic("t", json!({ "config": config })).await;
+    cluster.wait_until_healthy().await;
+    let value = "x".repeat(26 << 20);
+    append(&mut Connection::connect(&cluster.nodes[0].kafka).await, "t", 0, &[&value]).await;
+    cluster.terminate(0).await;
+
+    let refused = cluster.command(0).arg("--memory-limit-bytes=255MiB").output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("needs at least 256 MiB"));
+    cluster.options.flags.push("--memory-limit-bytes=256MiB".into());
+    cluster.start_node(0);
+    cluster.wait_until_healthy().await;
+    let get = || cluster.http(0).get("/v1/topics/t/partitions/0/records");
+    let (status, error) = send(get()).await;
+    assert!(status == 413 && error.to_string().contains("memory-limit-bytes"), "{error}");
+    let batch =
+        get().header("accept", "application/vnd.kafka.recordbatch.v2").send().await.unwrap();
+    assert!(batch.bytes().await.unwrap().len() > value.len());
+}
