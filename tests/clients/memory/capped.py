@@ -103,7 +103,7 @@ class CappedCluster(launcher.Cluster):
                 with _opener.open(request, timeout=DEADLINE_SECONDS) as response:
                     return response.read()
             except urllib.error.HTTPError as error:
-                assert error.code in (429, 503, 504), f"{method} {path}: {error.code} {error.read()}"
+                assert error.code in (408, 429, 503, 504), f"{method} {path}: {error.code} {error.read()}"
                 self.refusals += 1
             except (OSError, http.client.IncompleteRead):
                 pass

@@ -12,20 +12,21 @@ import socket
 import struct
 import sys
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 
-from capped import MIB, NODES, CappedCluster
+from capped import DEADLINE_SECONDS, MIB, NODES, CappedCluster
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 VALUE = random.Random(1).randbytes(50_000).hex().encode()
 
 
 def together(*tasks):
-    # On Linux, this lowers the priority of the clients' threads, of which there are too many to leave the nodes any CPU time.
+    """Runs clients at once. Their threads get a low priority (on Linux), or they would leave the nodes no CPU time."""
     with ThreadPoolExecutor(len(tasks), initializer=partial(os.nice, 19)) as pool:
         return list(pool.map(lambda task: task(), tasks))
 
@@ -43,9 +44,12 @@ def produce(cluster, topic, partitions, count, value=VALUE, key=lambda _number: 
     assert not errors, errors[0]
 
 
-def consume(cluster, topic, partitions, count, value=VALUE):
+def consume(cluster, topic, partitions, count, value=VALUE, start=None):
     """Reads `count` records of each partition with librdkafka's default sizes."""
     consumer = Consumer({"bootstrap.servers": cluster.servers, "group.id": "unused", "enable.auto.commit": False, "log_level": 0})
+    if start:
+        consumer.list_topics(topic, DEADLINE_SECONDS)
+        start.wait(DEADLINE_SECONDS)
     consumer.assign([TopicPartition(topic, partition, 0) for partition in partitions])
     positions = dict.fromkeys(partitions, 0)
     try:
@@ -84,13 +88,30 @@ def connect(address):
     return socket.create_connection((host, int(port)))
 
 
+def fetch_request(partitions, partition_bytes):
+    """Returns a Fetch of version 4, for offset 0 of all partitions of `t`."""
+    fetch = struct.pack(">hhihiiiibih1si", 1, 4, 0, -1, -1, 0, 1, 50 * MIB, 0, 1, 1, b"t", partitions)
+    fetch += b"".join(struct.pack(">iqi", partition, 0, partition_bytes) for partition in range(partitions))
+    return struct.pack(">i", len(fetch)) + fetch
+
+
 def readers(cluster):
     """200 Kafka consumers and 50 HTTP readers catch up while producers of both protocols write."""
     cluster.create_topic("t", 48)
     cluster.create_topic("live", 6)
     produce(cluster, "t", range(48), 20)
+    # Real clients on this machine cannot send their fetches as simultaneously as those on many machines do.
+    burst = [connect(cluster.kafka[1]) for _ in range(200)]
+    for connection in burst:
+        connection.sendall(fetch_request(48, MIB))
+    for connection in burst:
+        with connection, suppress(ConnectionError):
+            connection.recv(1)
+    cluster.check()
+    # Consumers that start one by one never need much memory at the same time.
+    start = threading.Barrier(200)
     together(
-        *(partial(consume, cluster, "t", range(number % 2, 48, 2), 20) for number in range(200)),
+        *(partial(consume, cluster, "t", range(number % 2, 48, 2), 20, start=start) for number in range(200)),
         *(partial(read_pages, cluster, number, "t", range(number % 8, 48, 8), 20) for number in range(50)),
         *(partial(produce, cluster, "live", [number], 100) for number in range(3)),
         *(partial(post, cluster, number, "live", number, 100, VALUE) for number in range(3, 6)),
@@ -103,13 +124,10 @@ def stalled_readers(cluster):
     cluster.create_topic("t", 3, config={"max.message.bytes": str(8 * MIB)})
     value = VALUE * 60
     produce(cluster, "t", range(3), 8, value, settings={"message.max.bytes": 8 * MIB})
-    # Fetch version 4, for offset 0 of all partitions.
-    fetch = struct.pack(">hhihiiiibih1si", 1, 4, 0, -1, -1, 0, 1, 50 * MIB, 0, 1, 1, b"t", 3)
-    fetch += b"".join(struct.pack(">iqi", partition, 0, 50 * MIB) for partition in range(3))
     get = b"GET /v1/topics/t/records?max_bytes=50000000 HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
     with ExitStack() as sockets:
         for node in NODES * 40:
-            sockets.enter_context(connect(cluster.kafka[node])).sendall(struct.pack(">i", len(fetch)) + fetch)
+            sockets.enter_context(connect(cluster.kafka[node])).sendall(fetch_request(3, 50 * MIB))
             sockets.enter_context(connect(cluster.http[node])).sendall(get)
         together(partial(consume, cluster, "t", range(3), 8, value), partial(read_pages, cluster, 0, "t", range(3), 8, value))
 
