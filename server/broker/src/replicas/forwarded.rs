@@ -12,7 +12,7 @@ use server_core::memory::{ReadMemory, attach, memory_of};
 use server_core::partition::{FetchFrom, PartitionRead};
 use tokio::time::Instant;
 
-/// The memory with which a forwarded read may count.
+/// The memory that the reply to a forwarded read may use.
 #[derive(Clone, Copy)]
 pub(super) enum Share {
     InTurn(usize),
