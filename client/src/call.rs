@@ -315,6 +315,11 @@ impl CallResponse {
         number.ok_or_else(|| Error::Unreadable(format!("header {name} is missing or not a number")))
     }
 
+    /// Returns the id of the topic that was read, if the response names it.
+    pub(super) fn topic_id(&self) -> Option<uuid::Uuid> {
+        self.headers.get("topic-id")?.to_str().ok()?.parse().ok()
+    }
+
     /// Returns the `host:port` of the replica in the client's rack, if the response names one.
     pub(super) fn preferred_replica(&self) -> Option<String> {
         self.headers.get("preferred-replica")?.to_str().ok().map(str::to_owned)

@@ -7,6 +7,7 @@ use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use uuid::Uuid;
 
 /// The maximum number of partitions per request, which is limited because they are listed in the
 /// URL.
@@ -93,6 +94,21 @@ pub struct Commit {
     pub offset: u64,
     /// Application-defined metadata to store with the offset.
     pub metadata: String,
+}
+
+/// A commit, with the id of the topic that was read if that is known.
+#[derive(Debug, Serialize)]
+pub(crate) struct BoundCommit {
+    #[serde(flatten)]
+    pub(crate) commit: Commit,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) topic_id: Option<Uuid>,
+}
+
+impl From<Commit> for BoundCommit {
+    fn from(commit: Commit) -> Self {
+        Self { commit, topic_id: None }
+    }
 }
 
 /// A group's committed offset for one partition.
@@ -183,9 +199,19 @@ impl Client {
         committer: Option<&Committer>,
         offsets: &[Commit],
     ) -> Result<(), Error> {
+        let offsets: Vec<_> = offsets.iter().cloned().map(BoundCommit::from).collect();
+        self.commit_bound(group, committer, &offsets).await
+    }
+
+    pub(crate) async fn commit_bound(
+        &self,
+        group: &str,
+        committer: Option<&Committer>,
+        offsets: &[BoundCommit],
+    ) -> Result<(), Error> {
         #[derive(Serialize)]
         struct CommitRequest<'a> {
-            offsets: &'a [Commit],
+            offsets: &'a [BoundCommit],
             #[serde(skip_serializing_if = "Option::is_none")]
             member_id: Option<&'a str>,
             #[serde(skip_serializing_if = "Option::is_none")]

@@ -447,22 +447,25 @@ impl Client {
         request: FetchRequest<'_>,
         deadline: Instant,
     ) -> Result<Fetched, Error> {
-        Ok(self.fetch_nearest(request, deadline).await?.0)
+        Ok(self.fetch_nearest(request, None, deadline).await?.0)
     }
 
-    /// Fetches as [`Client::fetch`] does, and also returns the `host:port` of the replica in the
-    /// client's rack, if any.
+    /// Fetches as [`Client::fetch`] does, from the topic with this id if it is known. Also returns
+    /// the response, for its headers.
     pub(crate) async fn fetch_nearest(
         &self,
         request: FetchRequest<'_>,
+        topic_id: Option<uuid::Uuid>,
         deadline: Instant,
-    ) -> Result<(Fetched, Option<String>), Error> {
+    ) -> Result<(Fetched, crate::CallResponse), Error> {
+        let topic_id = topic_id.map(|id| format!("&topic_id={id}")).unwrap_or_default();
         let offset = request.offset;
         let bytes_max = request.bytes_max;
         let wait = request.wait.as_millis();
         let isolation = self.isolation_parameter();
-        let query =
-            format!("/records?offset={offset}&max_bytes={bytes_max}&wait_ms={wait}{isolation}");
+        let query = format!(
+            "/records?offset={offset}&max_bytes={bytes_max}&wait_ms={wait}{isolation}{topic_id}"
+        );
         let kind = if request.wait.is_zero() { CallKind::Request } else { CallKind::LongPoll };
         let call = |query: &str| {
             Call::get(partition_path(request.topic, request.partition, query))
@@ -488,6 +491,6 @@ impl Client {
             leader: response.leader(),
             batches: response.body().clone(),
         };
-        Ok((fetched, response.preferred_replica()))
+        Ok((fetched, response))
     }
 }

@@ -4,15 +4,17 @@
 //! of them commits.
 
 use crate::call::random_key;
+use crate::groups::BoundCommit;
 use crate::producer::NewRecord;
 use crate::{Backoff, Call, Client, Commit, Committer, Consumer, Error};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use protocol::api::TransactionReceipt;
-use protocol::{TopicPartition, WriteOutcome};
+use protocol::{ErrorKind, TopicPartition, WriteOutcome};
 use reqwest::Method;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 /// Collects the records and offsets of a [`Transaction`]. Nothing is sent until the transaction is
 /// committed.
@@ -53,6 +55,8 @@ pub struct Transaction {
     call: Option<Call>,
     /// Whether an earlier attempt may have committed the transaction.
     is_in_doubt: bool,
+    /// Whether the key is random, so that this value has made all attempts.
+    owns_key: bool,
 }
 
 #[derive(Serialize)]
@@ -105,6 +109,8 @@ struct JsonOffset {
     offset: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
     metadata: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic_id: Option<Uuid>,
 }
 
 /// Returns bytes as a JSON string, with the name of its encoding unless it is plain text.
@@ -159,7 +165,7 @@ impl TransactionBuilder {
     /// Fails if the consumer has no group, or if it commits automatically.
     pub fn offsets_of(&mut self, consumer: &Consumer) -> Result<&mut Self, Error> {
         let (group, committer, offsets) = consumer.transaction_offsets()?;
-        Ok(self.offsets(group, committer.as_ref(), offsets))
+        Ok(self.bound_offsets(group, committer.as_ref(), offsets))
     }
 
     /// Commits offsets of a group with the transaction, replacing any that were set before. The
@@ -170,7 +176,18 @@ impl TransactionBuilder {
         committer: Option<&Committer>,
         offsets: impl IntoIterator<Item = Commit>,
     ) -> &mut Self {
-        let to_json = |Commit { at, offset, metadata }| JsonOffset { at, offset, metadata };
+        self.bound_offsets(group, committer, offsets.into_iter().map(BoundCommit::from).collect())
+    }
+
+    fn bound_offsets(
+        &mut self,
+        group: &str,
+        committer: Option<&Committer>,
+        offsets: Vec<BoundCommit>,
+    ) -> &mut Self {
+        let to_json = |BoundCommit { commit: Commit { at, offset, metadata }, topic_id }| {
+            JsonOffset { at, offset, metadata, topic_id }
+        };
         let offsets = GroupOffsets {
             group: group.to_owned(),
             member_id: committer.map(|committer| committer.member.clone()),
@@ -194,6 +211,7 @@ impl TransactionBuilder {
     /// # Errors
     /// Fails if the idempotency key is empty or has characters other than visible ASCII.
     pub fn build(self) -> Result<Transaction, Error> {
+        let owns_key = self.key.is_none();
         let key = self.key.unwrap_or_else(random_key);
         if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
             let reason =
@@ -204,7 +222,7 @@ impl TransactionBuilder {
         let call = (!request.records.is_empty() || request.offsets.is_some()).then(|| {
             Call::new(Method::POST, "/v1/transactions").json(&request).keyed(key).forward_timeout()
         });
-        Ok(Transaction { client: self.client, call, is_in_doubt: false })
+        Ok(Transaction { client: self.client, call, is_in_doubt: false, owns_key })
     }
 }
 
@@ -233,6 +251,7 @@ impl Transaction {
                 Instant::now() + timeout.saturating_sub(start.elapsed()).min(timeout / 2);
             let error = match self.client.send(call, deadline).await {
                 Ok(response) => return response.json(),
+                Err(error) if self.owns_key => with_outcome_of_attempt(error),
                 Err(error) => error,
             };
             self.is_in_doubt = was_in_doubt || error.outcome() == WriteOutcome::Unknown;
@@ -243,6 +262,17 @@ impl Transaction {
             sleep(delay).await;
         }
     }
+}
+
+/// Narrows the outcome to this attempt. The broker also allows for attempts that it cannot see.
+fn with_outcome_of_attempt(mut refusal: Error) -> Error {
+    if let Error::Refused { error, .. } = &mut refusal
+        && error.outcome.is_some()
+        && let Some(kind) = ErrorKind::ALL.iter().find(|kind| kind.row().code == error.error_code)
+    {
+        error.outcome = Some(kind.row().outcome);
+    }
+    refusal
 }
 
 /// Converts the error of a retry, which does not show what became of the earlier attempts.

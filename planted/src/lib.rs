@@ -149,6 +149,8 @@ bugs! {
     PacksPurged         = "packs-purged"          "a replica that starts from a snapshot purges the packs that it is receiving";
     PacksLostUnseen     = "packs-lost-unseen"     "a replica purges the packs that it is receiving, and counts as complete";
     ExpiredUncompacted  = "expired-uncompacted"   "a tombstone expires although a replica has not compacted the values before it";
+    LateCallApplied     = "late-call-applied"     "a call between brokers takes effect although its retry was answered";
+    RetryRepartitioned  = "retry-repartitioned"   "a retry with an idempotency key is partitioned by the current partition count";
 }
 
 impl Bug {

@@ -4,7 +4,7 @@
 //! apply an entry differently. A released level never changes, so a new feature takes the next one.
 
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL: u32 = 6;
+pub const FEATURE_LEVEL: u32 = 7;
 
 /// Transactions, pending group offsets, and reads that stop at the last stable offset.
 pub const TRANSACTIONS_LEVEL: u32 = 2;
@@ -66,3 +66,10 @@ pub const TIER_MANIFESTS_LEVEL: u32 = 6;
 pub const COMPUTED_GUIDS_LEVEL: u32 = 6;
 /// Cancelled and hastened jobs, the order of a key's scheduled jobs, and the calls that list them.
 pub const JOB_CONTROL_LEVEL: u32 = 6;
+
+/// The permits that keep a call between brokers from taking effect late.
+pub const PERMITS_LEVEL: u32 = 7;
+/// Idempotency keys that are bound to a user, a content and a partition count.
+pub const REQUEST_KEYS_LEVEL: u32 = 7;
+/// Topic ids in event ids, entity tags and responses, which clients send back to any node.
+pub const TOPIC_IDS_LEVEL: u32 = 7;

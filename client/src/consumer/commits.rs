@@ -1,7 +1,8 @@
 //! Sends offset commits to the group coordinator one at a time, so that a reordered request never
 //! moves an offset backwards.
 
-use crate::groups::{Commit, Committer};
+use super::topic_ids::TopicIds;
+use crate::groups::{BoundCommit, Commit, Committer};
 use crate::{Client, Error};
 use parking_lot::Mutex;
 use std::future::Future;
@@ -17,11 +18,12 @@ pub(super) const QUEUED_COMMITS_MAX: usize = 16;
 #[derive(Debug, Clone)]
 pub struct Commits {
     queue: mpsc::Sender<CommitJob>,
+    topic_ids: TopicIds,
 }
 
 #[derive(Debug)]
 pub(super) struct CommitJob {
-    offsets: Vec<Commit>,
+    offsets: Vec<BoundCommit>,
     reply: oneshot::Sender<Result<(), Error>>,
 }
 
@@ -40,9 +42,9 @@ impl Future for Committing {
 }
 
 impl Commits {
-    pub(super) fn new() -> (Self, mpsc::Receiver<CommitJob>) {
+    pub(super) fn new(topic_ids: TopicIds) -> (Self, mpsc::Receiver<CommitJob>) {
         let (queue, jobs) = mpsc::channel(QUEUED_COMMITS_MAX);
-        (Self { queue }, jobs)
+        (Self { queue, topic_ids }, jobs)
     }
 
     /// Commits offsets atomically and waits for the response.
@@ -60,14 +62,15 @@ impl Commits {
     /// Returns [`Error::Closed`] if the consumer was closed or dropped.
     pub async fn begin(&self, offsets: Vec<Commit>) -> Result<Committing, Error> {
         let (reply, receiver) = oneshot::channel();
-        let sent = self.queue.send(CommitJob { offsets, reply }).await;
+        let sent =
+            self.queue.send(CommitJob { offsets: self.topic_ids.bind(offsets), reply }).await;
         sent.map(|()| Committing(receiver)).map_err(|_closed| Error::Closed)
     }
 
     /// Queues a commit unless the queue is full. Returns whether it was queued.
     pub(super) fn try_enqueue(&self, offsets: Vec<Commit>) -> bool {
         let (reply, _receiver) = oneshot::channel();
-        self.queue.try_send(CommitJob { offsets, reply }).is_ok()
+        self.queue.try_send(CommitJob { offsets: self.topic_ids.bind(offsets), reply }).is_ok()
     }
 }
 
@@ -104,7 +107,7 @@ impl CommitTask {
             let result = if offsets.is_empty() {
                 Ok(())
             } else {
-                self.client.commit(&self.group, self.member.get().as_ref(), &offsets).await
+                self.client.commit_bound(&self.group, self.member.get().as_ref(), &offsets).await
             };
             if let Err(Err(error)) = reply.send(result) {
                 tracing::warn!(group = self.group, %error, "failed to commit offsets");

@@ -5,6 +5,7 @@
 use super::delay::TaskDelay;
 use super::position::{AutoOffsetReset, StartPosition};
 use super::request_slots::RequestSlots;
+use super::topic_ids::TopicId;
 use crate::leaders::MetadataCache;
 use crate::{Backoff, Client, Error, FetchRequest};
 use protocol::TopicPartition;
@@ -68,6 +69,7 @@ pub(super) struct Fetcher {
     pub(super) client: Client,
     pub(super) metadata: MetadataCache,
     pub(super) partition: Arc<TopicPartition>,
+    pub(super) topic_id: TopicId,
     pub(super) id: u64,
     pub(super) start: StartPosition,
     /// The offset at which fetching stops, if any.
@@ -100,8 +102,10 @@ impl Fetcher {
             return Ok(());
         }
         let permits = Arc::new(Semaphore::new(1));
+        // The first fetch does not wait, because commits need the topic's id from it.
+        let mut may_wait = false;
         while self.end.is_none_or(|end| offset < end) {
-            let (batches, next_offset) = match self.fetch(offset).await {
+            let (batches, next_offset) = match self.fetch(offset, may_wait).await {
                 Ok(fetched) => fetched,
                 Err(error)
                     if error.is_out_of_range() && self.offset_reset != AutoOffsetReset::Nowhere =>
@@ -118,6 +122,7 @@ impl Fetcher {
                 }
                 Err(error) => return Err(error),
             };
+            may_wait = true;
             if batches.is_empty() && next_offset == offset {
                 continue;
             }
@@ -178,13 +183,17 @@ impl Fetcher {
 
     /// Fetches from offset `offset`, retrying transient errors until the retry timeout. Returns the
     /// batches and the next offset to fetch.
-    async fn fetch(&self, offset: u64) -> Result<(VecDeque<RecordBatch>, u64), Error> {
+    async fn fetch(
+        &self,
+        offset: u64,
+        may_wait: bool,
+    ) -> Result<(VecDeque<RecordBatch>, u64), Error> {
         let mut backoff = Backoff::default();
         let mut deadline = None;
         loop {
             let TopicPartition { topic, partition } = &*self.partition;
             let slot = self.slots.acquire().await;
-            let wait = if slot.may_wait { FETCH_WAIT } else { Duration::ZERO };
+            let wait = if may_wait && slot.may_wait { FETCH_WAIT } else { Duration::ZERO };
             let leader = self.metadata.leader(topic, *partition);
             let request = FetchRequest {
                 topic,
@@ -195,17 +204,24 @@ impl Fetcher {
                 leader,
             };
             let started_at = Instant::now();
-            let result =
-                self.client.fetch_nearest(request, started_at + FETCH_WAIT + FETCH_GRACE).await;
+            let topic_id = self.topic_id.get().copied();
+            let result = self
+                .client
+                .fetch_nearest(request, topic_id, started_at + FETCH_WAIT + FETCH_GRACE)
+                .await;
             drop(slot);
             let error = match result {
-                Ok((fetched, nearest)) => {
+                Ok((fetched, response)) => {
+                    if let Some(id) = response.topic_id() {
+                        self.topic_id.get_or_init(|| id);
+                    }
+                    let nearest = response.preferred_replica();
                     self.delay.clear();
                     self.metadata.set_leader(topic, *partition, nearest.or(fetched.leader));
                     let batches = RecordBatch::split_stored(fetched.batches).map_err(|error| {
                         Error::Unreadable(format!("{} from {offset}: {error}", self.partition))
                     })?;
-                    if wait.is_zero() && fetched.next <= offset {
+                    if may_wait && wait.is_zero() && fetched.next <= offset {
                         sleep(SHORT_POLL_INTERVAL).await;
                     }
                     return Ok((batches.into(), fetched.next.max(offset)));

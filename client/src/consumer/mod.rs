@@ -28,6 +28,7 @@ mod position;
 mod rebalance;
 mod record;
 mod request_slots;
+mod topic_ids;
 
 pub use batch::PartitionEvent;
 pub use builder::ConsumerBuilder;
@@ -40,7 +41,7 @@ pub use record::Record;
 #[doc(hidden)]
 pub use crate::compat::consumer::*;
 
-use super::groups::{Commit, Committed, Committer, NewMember};
+use super::groups::{BoundCommit, Commit, Committed, Committer, NewMember};
 use super::leaders::MetadataCache;
 use super::{Client, Error};
 use crate::bootstrap::Bootstrap;
@@ -61,6 +62,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep_until};
+use topic_ids::TopicIds;
 
 /// The minimum and maximum size of a page, in bytes.
 const FETCH_BYTES_MIN: u64 = 16 * 1024;
@@ -121,6 +123,7 @@ pub struct Consumer {
     metadata: MetadataCache,
     group: Option<String>,
     options: Options,
+    topic_ids: TopicIds,
     fetch_buffer: FetchBuffer,
     fetcher_events: (UnboundedSender<FetcherEvent>, UnboundedReceiver<FetcherEvent>),
     /// The number of fetchers started so far, which is also the ID of the latest one.
@@ -160,9 +163,10 @@ impl Consumer {
         options: Options,
     ) -> Self {
         let tasks = Tasks::default();
+        let topic_ids = TopicIds::default();
         let member = SharedCommitter::default();
         let commits = group.clone().map(|group| {
-            let (commits, jobs) = Commits::new();
+            let (commits, jobs) = Commits::new(topic_ids.clone());
             let commit_task =
                 CommitTask { client: client.clone(), group, member: member.clone(), jobs };
             tasks.spawn(commit_task.run());
@@ -186,6 +190,7 @@ impl Consumer {
             client,
             group,
             options,
+            topic_ids,
             fetch_buffer: FetchBuffer::default(),
             fetcher_events: mpsc::unbounded_channel(),
             last_fetcher_id: 0,
@@ -217,7 +222,7 @@ impl Consumer {
         partitions: impl IntoIterator<Item = (TopicPartition, StartPosition)>,
     ) -> Result<(), Error> {
         self.check_unsubscribed()?;
-        self.fetch_buffer = FetchBuffer::default();
+        self.stop_fetchers(&self.partitions());
         for (partition, position) in partitions {
             self.start_fetcher(Arc::new(partition), position, None);
         }
@@ -271,6 +276,7 @@ impl Consumer {
     pub fn unassign(&mut self, partition: &TopicPartition) -> Result<(), Error> {
         self.check_unsubscribed()?;
         self.fetch_buffer.stop(partition);
+        self.topic_ids.forget(partition);
         self.update_page_bytes();
         Ok(())
     }
@@ -289,7 +295,8 @@ impl Consumer {
     /// # Errors
     /// Fails if a partition cannot be read because it was deleted, its data is corrupt, or its
     /// position is out of range and resets are disabled. Call [`seek`](Self::seek) to resume
-    /// reading that partition. Also fails if the consumer cannot join or stay in its group.
+    /// reading that partition; in a recreated topic, seek to another position than an old offset.
+    /// Also fails if the consumer cannot join or stay in its group.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<Record>, Error> {
         let deadline = Instant::now().checked_add(timeout);
         self.poll_until(self.options.records_max, deadline).await
@@ -484,7 +491,7 @@ impl Consumer {
     /// returned so far.
     pub(crate) fn transaction_offsets(
         &self,
-    ) -> Result<(&str, Option<Committer>, Vec<Commit>), Error> {
+    ) -> Result<(&str, Option<Committer>, Vec<BoundCommit>), Error> {
         let group = self.group.as_deref().ok_or_else(no_group)?;
         if self.options.auto_commit.is_some() {
             let reason =
@@ -494,7 +501,7 @@ impl Consumer {
         // A member keeps a partition until it releases it in a poll or is expelled, so its ID
         // fences stale positions.
         let committer = self.owner.clone().map(|member| Committer { member, generation: None });
-        Ok((group, committer, self.positions()))
+        Ok((group, committer, self.topic_ids.bind(self.positions())))
     }
 
     async fn commit_and_close(mut self, offsets: Vec<Commit>) -> Result<(), Error> {
@@ -615,6 +622,7 @@ impl Consumer {
     fn stop_fetchers(&mut self, partitions: &[Arc<TopicPartition>]) {
         for partition in partitions {
             self.fetch_buffer.stop(partition);
+            self.topic_ids.forget(partition);
         }
         self.update_page_bytes();
     }
@@ -641,8 +649,13 @@ impl Consumer {
         start: StartPosition,
         end: Option<u64>,
     ) {
+        // Only a seek to an offset within the log refers to the topic that was read so far.
+        if !matches!(start, StartPosition::Offset(1..)) {
+            self.topic_ids.forget(&partition);
+        }
         self.last_fetcher_id += 1;
         let fetcher = Fetcher {
+            topic_id: self.topic_ids.of(&partition),
             client: self.client.clone(),
             metadata: self.metadata.clone(),
             partition: Arc::clone(&partition),

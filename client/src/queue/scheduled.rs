@@ -11,6 +11,7 @@ use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use uuid::Uuid;
 
 /// The scheduled jobs that [`Queue::cancel`] and [`Queue::run_now`] apply to, at most 1,000.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +21,9 @@ pub enum Jobs {
     At(Vec<(TopicPartition, u64)>),
     /// All jobs with this key that still wait.
     Key(Vec<u8>),
+    /// The jobs at these offsets of the topic with this id. The request fails if the topic was
+    /// recreated.
+    InTopic(Uuid, Vec<(TopicPartition, u64)>),
 }
 
 impl Queue {
@@ -79,6 +83,14 @@ impl Queue {
                     .repeatable()
             }
             // A second attempt would not report the jobs that the first one has changed.
+            Jobs::InTopic(id, places) => {
+                let place = |(at, offset): &(TopicPartition, u64)| {
+                    let TopicPartition { topic, partition } = at;
+                    json!({ "topic": topic, "topic_id": id, "partition": partition, "offset": offset })
+                };
+                call.json(&json!({ "jobs": places.iter().map(place).collect::<Vec<_>>() }))
+                    .repeatable()
+            }
             Jobs::Key(key) => call.json(&json!({ "key_base64": STANDARD.encode(key) })),
         };
         let ResultsResponse { results } = self.client.call(&call).await?.json()?;

@@ -1,6 +1,8 @@
 //! The scheduled jobs of a queue.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use uuid::Uuid;
 
 /// The length in bytes at which the key of a listed job is cut off.
 pub const JOB_KEY_BYTES_MAX: usize = 256;
@@ -33,6 +35,10 @@ pub struct ScheduledJobs {
     pub jobs: Vec<ScheduledJob>,
     /// The value of `from` for the next page, or null after the last one.
     pub next: Option<String>,
+    /// The id of each topic of these jobs, for the requests that name a job by its offset.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, String>))]
+    pub topic_ids: BTreeMap<String, Uuid>,
 }
 
 /// The status of a job after a request to cancel it or to run it now.

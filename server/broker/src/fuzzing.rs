@@ -20,12 +20,12 @@ use super::queues::{
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
 use super::replicas::{
-    AppendBatch, AppendLetter, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords,
-    EndCopied, FetchBatches, GetHeldBack, GetHistory, GetStableEnds, GetTail,
-    GetTransactionHistory, ReadBatches, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords,
-    TrimLog,
+    AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
+    CopyTransactions, CountRecords, EndCopied, FetchBatches, FindKey, GetHeldBack, GetHistory,
+    GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica, ReadWithMarkers,
+    ReportDiskUsage, SkipRecords, TrimLog,
 };
-use super::routing::{Call, GetLeaders, reencode_reply, reencode_request};
+use super::routing::{Call, GetLeaders, GetPermit, reencode_reply, reencode_request};
 use super::transactions::{
     AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
     DescribeTransaction, EndParticipant, Enlist, GetOrphanDecision, ListTransactions,
@@ -72,6 +72,10 @@ pub const CALLS: &[Row] = &[
     codec::<GetInSync>(),
     codec::<GetLagHistory>(),
     codec::<GetLeaders>(),
+    codec::<GetPermit>(),
+    codec::<AppendKeyed>(),
+    codec::<ClaimKey>(),
+    codec::<FindKey>(),
     codec::<GetLimits>(),
     codec::<GetPositions>(),
     codec::<GetStatus>(),

@@ -85,6 +85,8 @@ pub use read::{
     TopicFetch, TopicSearch, long_poll,
 };
 pub use replicas::EndCopied;
+#[doc(hidden)]
+pub use replicas::KeyedRequest;
 pub use replicas::ReadSource;
 pub use replicas::{
     Append, AppendOptions, AppendResult, Durability, Fetch, Fetched, Idempotence,

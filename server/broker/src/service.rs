@@ -22,14 +22,14 @@ use super::queues::{
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
 use super::replicas::{
-    AppendBatch, AppendLetter, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords,
-    EndCopied, FetchBatches, GetHeldBack, GetHistory, GetRevision, GetStableEnds, GetTail,
-    GetTransactionHistory, ReadBatches, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords,
-    TrimLog,
+    AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
+    CopyTransactions, CountRecords, EndCopied, FetchBatches, FindKey, GetHeldBack, GetHistory,
+    GetRevision, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica,
+    ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
 use super::routing::{
-    Call, GetLeaders, NotServed, Peers, RELAY_KIND, Serve, Target, decode_request,
-    encode_not_served, encode_reply, undecodable, with_stages,
+    Call, GetLeaders, GetPermit, NotServed, Peers, Permit, RELAY_KIND, Router, Serve, Target,
+    decode_request, encode_not_served, encode_reply, undecodable, with_stages,
 };
 use super::schemas::ChangeSchemas;
 use super::tiering::{
@@ -94,29 +94,37 @@ impl PeerService {
         }
         let name = components.router.name_of(group);
         let target = Target { group, name, candidates: Vec::new() };
-        let raw = RawPeerCall { from, target, body, monitor: &components.monitor };
+        let router = &*components.router;
+        let raw = RawPeerCall { from, target, body, router, monitor: &components.monitor };
         match kind {
             AppendBatch::KIND => {
-                let (call, deadline) = raw.decode::<AppendBatch>()?;
+                let (call, terms) = raw.decode::<AppendBatch>()?;
                 let _permit = replicas.admission().produce(call.batch.bytes().len())?;
-                let call = replicas.validate_append(&raw.target, call).await?;
-                Ok(encode_reply(replicas.serve(&raw.target, call, deadline).await?))
+                raw.run(replicas, replicas.validate_append(&raw.target, call).await?, terms).await
             }
+            AppendKeyed::KIND => {
+                let (mut call, terms) = raw.decode::<AppendKeyed>()?;
+                let _permit = replicas.admission().produce(call.append.batch.bytes().len())?;
+                call.append = replicas.validate_append(&raw.target, call.append).await?;
+                raw.run(replicas, call, terms).await
+            }
+            ClaimKey::KIND => raw.serve::<ClaimKey>(replicas).await,
+            FindKey::KIND => raw.serve::<FindKey>(replicas).await,
             AppendLetter::KIND => {
-                let (AppendLetter(call), deadline) = raw.decode::<AppendLetter>()?;
+                let (AppendLetter(call), terms) = raw.decode::<AppendLetter>()?;
                 let _permit = replicas.admission().produce(call.batch.bytes().len())?;
                 let call = AppendLetter(replicas.validate_append(&raw.target, call).await?);
-                Ok(encode_reply(replicas.serve(&raw.target, call, deadline).await?))
+                raw.run(replicas, call, terms).await
             }
             CopyBatches::KIND => {
-                let (call, deadline) = raw.decode::<CopyBatches>()?;
+                let (call, terms) = raw.decode::<CopyBatches>()?;
                 let _permit = replicas.admission().produce(call.bytes())?;
-                Ok(encode_reply(Box::pin(replicas.serve(&raw.target, call, deadline)).await?))
+                raw.run(replicas, call, terms).await
             }
             CopyTransactions::KIND => {
-                let (call, deadline) = raw.decode::<CopyTransactions>()?;
+                let (call, terms) = raw.decode::<CopyTransactions>()?;
                 let _permit = replicas.admission().produce(call.0.bytes())?;
-                Ok(encode_reply(Box::pin(replicas.serve(&raw.target, call, deadline)).await?))
+                raw.run(replicas, call, terms).await
             }
             EndCopied::KIND => raw.serve::<EndCopied>(replicas).await,
             GetTransactionHistory::KIND => raw.serve::<GetTransactionHistory>(replicas).await,
@@ -149,11 +157,12 @@ impl PeerService {
                 Ok(encode_reply(()))
             }
             Register::KIND => {
-                let (call, deadline) = raw.decode::<Register>()?;
+                let (call, terms) = raw.decode::<Register>()?;
                 check_self_registration(&call, from, disk)?;
-                Ok(encode_reply(cluster.serve(&raw.target, call, deadline).await?))
+                raw.run(cluster, call, terms).await
             }
-            GetLeaders::KIND => raw.serve::<GetLeaders>(&*components.router).await,
+            GetLeaders::KIND => raw.serve::<GetLeaders>(router).await,
+            GetPermit::KIND => raw.serve::<GetPermit>(router).await,
             Change::KIND => raw.serve::<Change>(cluster).await,
             GetStatus::KIND => raw.serve::<GetStatus>(cluster).await,
             GetBlockers::KIND => raw.serve::<GetBlockers>(cluster).await,
@@ -249,25 +258,41 @@ struct RawPeerCall<'a> {
     from: NodeId,
     target: Target,
     body: Bytes,
+    router: &'a Router,
     monitor: &'a Monitor,
 }
 
+/// The conditions under which a decoded call runs.
+#[derive(Clone, Copy)]
+struct Terms {
+    permit: Option<Permit>,
+    deadline: Instant,
+}
+
 impl RawPeerCall<'_> {
-    fn decode<C: Call>(&self) -> Result<(C, Instant), NotServed> {
+    fn decode<C: Call>(&self) -> Result<(C, Terms), NotServed> {
         let decoded = decode_request(self.body.clone());
-        let (call, context) = decoded.map_err(|error| undecodable(self.from, &error))?;
+        let (call, context, permit) = decoded.map_err(|error| undecodable(self.from, &error))?;
         if let Some(trace) = context.trace {
             self.monitor.join_trace(trace);
         }
-        Ok((call, Instant::now() + context.budget))
+        Ok((call, Terms { permit, deadline: Instant::now() + context.budget }))
     }
 
     /// Decodes the call, serves it with `component`, and encodes the reply.
     async fn serve<C: Call>(&self, component: &impl Serve<C>) -> Result<Vec<Bytes>, NotServed> {
-        let (call, deadline) = self.decode::<C>()?;
-        // Boxed, because every request's future would otherwise be as large as that of the largest
-        // call.
-        let reply = Box::pin(component.serve(&self.target, call, deadline)).await?;
+        let (call, terms) = self.decode::<C>()?;
+        self.run(component, call, terms).await
+    }
+
+    async fn run<C: Call>(
+        &self,
+        component: &impl Serve<C>,
+        call: C,
+        Terms { permit, deadline }: Terms,
+    ) -> Result<Vec<Bytes>, NotServed> {
+        let reply =
+            self.router.serve_permitted(component, &self.target, call, permit, deadline).await?;
         Ok(encode_reply(reply))
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   id        ── producer ids: allocated, named, or one-shot for an Idempotency-Key
+//!   stamp     ── the content and the partition count of a request with such a key
 //!   table     ── the bounded, replicated state derived from committed batches
 //!   sequencer ── the table plus this leader's uncommitted proposals; decides which batch is
 //!                proposed next
@@ -14,6 +15,7 @@
 mod apply_limits;
 mod id;
 mod sequencer;
+mod stamp;
 mod table;
 
 pub use apply_limits::RETAINED_BATCHES;
@@ -21,6 +23,8 @@ pub use id::{KEY_BYTES_MAX, NAME_BYTES_MAX, ProducerId};
 pub use sequencer::{
     Claim, ClaimResult, EarlierAttempt, GapWait, ProducerChange, ProducerStateManager,
 };
+#[doc(hidden)]
+pub use stamp::{KeyClaim, Stamp};
 pub use table::{
     ProducerCheckpoint, ProducerMemoryUsage, ProducerSummary, SequenceRejection, Table,
 };

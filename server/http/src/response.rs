@@ -2,7 +2,7 @@
 //! request, renders it. The body is the REST Proxy v2 error format with additional fields, or
 //! `application/problem+json` if the client asks for that.
 
-use super::codec::media;
+use super::codec::{idempotence, media};
 use axum::body::Body;
 use axum::http::{
     HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header,
@@ -89,10 +89,26 @@ pub(super) struct RecordError<'a> {
 
 impl<'a> RecordError<'a> {
     /// Creates the error entry for a record sent to `partition`.
-    pub(super) fn new(partition: u32, error: &'a Error) -> Self {
-        let ErrorProperties { code: error_code, retriable, outcome, .. } = error.row();
+    pub(super) fn new(partition: u32, error: &'a Error, has_key: bool) -> Self {
+        let ErrorProperties { code: error_code, retriable, .. } = error.row();
+        // If only some partitions know the key, an earlier attempt was partitioned differently.
+        let outcome = if error.kind == ErrorKind::KeyReused {
+            WriteOutcome::Unknown
+        } else {
+            outcome_of(error.kind, has_key)
+        };
         Self { partition, offset: None, error_code, message: &error.message, retriable, outcome }
     }
+}
+
+/// Returns the outcome of a failed write. With an idempotency key it covers all attempts, so it is
+/// unknown if the failure kept this one from looking for the others.
+const fn outcome_of(kind: ErrorKind, has_key: bool) -> WriteOutcome {
+    use ErrorKind::{NotAllowed, PartitionBroken, Unauthenticated};
+    let row = kind.row();
+    let may_hide_attempt =
+        row.retriable || matches!(kind, NotAllowed | PartitionBroken | Unauthenticated);
+    if has_key && may_hide_attempt { WriteOutcome::Unknown } else { row.outcome }
 }
 
 /// An error response in the problem details format of RFC 9457.
@@ -114,6 +130,7 @@ pub(super) struct Problem<'a> {
 pub(super) struct ErrorRenderContext {
     method: Method,
     version: Version,
+    has_key: bool,
     content_type: &'static str,
     /// The request id that the client sent, or a generated one.
     pub(super) id: HeaderValue,
@@ -130,6 +147,7 @@ impl ErrorRenderContext {
             } else {
                 JSON
             },
+            has_key: idempotence::has_key(headers),
             id: request_id(headers),
         }
     }
@@ -149,7 +167,7 @@ impl ErrorRenderContext {
             Some(ExpectedProducerState::Epoch(epoch)) => (None, Some(epoch)),
             None => (None, None),
         };
-        let mut outcome = row.outcome;
+        let mut outcome = outcome_of(error.kind, self.has_key);
         if planted!(UnknownAsFailed) {
             outcome = WriteOutcome::NotAppended;
         }

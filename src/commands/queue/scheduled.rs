@@ -11,6 +11,7 @@ use crate::commands::topic;
 use client::queue::Jobs;
 use client::{Client, PartitionId, TopicName, TopicPartition};
 use protocol::api::{JobResult, JobStatus, QUEUE_RECORDS_MAX, ScheduledJob};
+use uuid::Uuid;
 
 /// The most jobs that the command lists. It keeps them in memory.
 const JOBS_MAX: u32 = 1_000_000;
@@ -49,6 +50,9 @@ pub(crate) struct JobArgs {
     /// The topic of --offset
     #[arg(long, short, value_parser = topic::parse_name)]
     topic: Option<TopicName>,
+    /// Fail unless the topic still has this id, which `ottla topic describe` shows
+    #[arg(long, value_name = "ID", requires = "offset", conflicts_with = "key")]
+    topic_id: Option<Uuid>,
     /// The partition of --offset
     #[arg(long, short, value_parser = parse_partition)]
     partition: Option<u32>,
@@ -63,7 +67,11 @@ impl JobArgs {
             return Jobs::Key(self.key.clone().unwrap_or_default().into_bytes());
         };
         let at = TopicPartition::new(topic, PartitionId(partition));
-        Jobs::At(self.offset.iter().map(|offset| (at.clone(), *offset)).collect())
+        let places = self.offset.iter().map(|offset| (at.clone(), *offset)).collect();
+        match self.topic_id {
+            Some(id) => Jobs::InTopic(id, places),
+            None => Jobs::At(places),
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use super::calls::Commit;
 use super::coordinator::CoordinatorContext;
 use super::describe::is_current_offset;
 use crate::replicas::READ_TIMEOUT;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{Call, Lateness, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::api::{GroupOffset, ImportMode, OffsetsPage};
 use protocol::{PartitionId, TopicPartition};
 use raft::Offset;
@@ -45,6 +45,10 @@ impl Call for ExportOffsets {
 impl Call for CommitForward {
     type Reply = ();
     const KIND: u8 = 68;
+
+    fn lateness(&self) -> Lateness<Self::Reply> {
+        Lateness::Once(())
+    }
 
     fn retry_safety(&self) -> RetrySafety {
         RetrySafety::Idempotent

@@ -2,11 +2,12 @@
 //!
 //! Every call can be retried after a lost response: a join carries its attempt ID, a poll its
 //! ticket, and a commit absolute offsets, and the other calls are idempotent. A change that never
-//! gets a response still has an unknown outcome.
+//! gets a response still has an unknown outcome. No change may arrive after its retry, where it
+//! could undo a later one.
 
 use super::describe::{GroupListingRow, GroupSnapshot};
 use super::request::OffsetReset;
-use crate::routing::{Call, RetrySafety, plain_messages};
+use crate::routing::{Call, Lateness, RetrySafety, plain_messages};
 use protocol::TopicPartition;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
@@ -17,16 +18,20 @@ use server_core::coordinator::{
 use server_core::error::{Error, ErrorKind};
 use std::time::Duration;
 
-/// Defines calls by kind, request type, reply type, retry safety, and optionally the error that
-/// shows that an earlier attempt succeeded.
+/// Defines calls by kind, request type, reply type, retry safety, lateness, and optionally the
+/// error that shows that an earlier attempt succeeded.
 macro_rules! calls {
-    ($($kind:literal $call:ty => $reply:ty, $retry_safety:ident $(, $gone:ident => $done:expr)?;)*) => { $(
+    ($($kind:literal $call:ty => $reply:ty, $retry_safety:ident, $lateness:expr $(, $gone:ident => $done:expr)?;)*) => { $(
         impl Call for $call {
             type Reply = $reply;
             const KIND: u8 = $kind;
 
             fn retry_safety(&self) -> RetrySafety {
                 RetrySafety::$retry_safety
+            }
+
+            fn lateness(&self) -> Lateness<Self::Reply> {
+                $lateness(self)
             }
 
             /// A refusal depends on the members, which an earlier attempt may find different.
@@ -45,23 +50,45 @@ macro_rules! calls {
 
 // A `Safe` call may have side effects, but only ones that a later call of the same kind also has.
 calls! {
-    32 Join => MemberAssignment, Idempotent;
-    34 Subscribe => (), Idempotent;
-    35 Leave => Result<(), Unsettled>, Idempotent, UnknownMember => Ok(());
-    36 Commit => (), Idempotent;
-    37 CommitReceived => Result<(), Unsettled>, Idempotent;
-    38 DeleteOffsets => (), Idempotent;
-    39 DeleteGroup => (), Idempotent, UnknownGroup => ();
-    42 GetCommitted => Vec<(TopicPartition, Option<Committed>)>, Safe;
-    43 BeginPoll => Result<BeginPollReply, Unsettled>, Safe;
-    44 EndPoll => Result<u64, Denied>, Safe;
-    45 Seek => (), Safe;
-    46 GetPositions => Vec<(TopicPartition, Option<u64>)>, Safe;
-    47 CheckPollDelivery => bool, Safe;
+    32 Join => MemberAssignment, Idempotent, ordered;
+    34 Subscribe => (), Idempotent, ordered;
+    35 Leave => Result<(), Unsettled>, Idempotent, ordered, UnknownMember => Ok(());
+    36 Commit => (), Idempotent, of_commit;
+    37 CommitReceived => Result<(), Unsettled>, Idempotent, ordered;
+    38 DeleteOffsets => (), Idempotent, once;
+    39 DeleteGroup => (), Idempotent, once;
+    42 GetCommitted => Vec<(TopicPartition, Option<Committed>)>, Safe, harmless;
+    43 BeginPoll => Result<BeginPollReply, Unsettled>, Safe, ordered;
+    44 EndPoll => Result<u64, Denied>, Safe, of_end_poll;
+    45 Seek => (), Idempotent, ordered;
+    46 GetPositions => Vec<(TopicPartition, Option<u64>)>, Safe, harmless;
+    47 CheckPollDelivery => bool, Safe, harmless;
     // Kinds 40 and 41 are retired: they were these two calls without support for classic groups.
-    48 ListGroups => GroupList, Safe;
-    49 DescribeGroup => DescribeGroupReply, Safe;
-    56 GetOffsetsWithStability => Vec<(TopicPartition, Option<Committed>, bool)>, Safe;
+    48 ListGroups => GroupList, Safe, harmless;
+    49 DescribeGroup => DescribeGroupReply, Safe, harmless;
+    56 GetOffsetsWithStability => Vec<(TopicPartition, Option<Committed>, bool)>, Safe, harmless;
+}
+
+fn harmless<C: Call>(_: &C) -> Lateness<C::Reply> {
+    Lateness::Harmless
+}
+
+fn ordered<C: Call>(_: &C) -> Lateness<C::Reply> {
+    Lateness::Ordered
+}
+
+fn once<C: Call>(_: &C) -> Lateness<()> {
+    Lateness::Once(())
+}
+
+/// Nobody else commits in a member's partitions, so its commit can be repeated after a failover.
+fn of_commit(commit: &Commit) -> Lateness<()> {
+    if matches!(commit.by, Committer::Member { .. }) { ordered(commit) } else { once(commit) }
+}
+
+/// The ticket fences the delivery, but not the commit of the offsets at which the member starts.
+fn of_end_poll(end: &EndPoll) -> Lateness<Result<u64, Denied>> {
+    if end.advances.iter().any(|it| it.before.is_none()) { ordered(end) } else { harmless(end) }
 }
 
 plain_messages!(

@@ -305,6 +305,33 @@ impl CoordinatorContext<'_> {
         self.groups.router.image().has_level(FENCING_LEVEL)
     }
 
+    /// Rejects the offsets of a polling member that has not polled since their topic was recreated.
+    pub(super) fn check_same_topics(
+        &self,
+        name: &GroupName,
+        by: &Committer,
+        offsets: &[OffsetCommit],
+    ) -> Result<(), NotServed> {
+        let Committer::Member { id, .. } = by else { return Ok(()) };
+        let term = self.leader_term()?;
+        // The commit itself reports an unknown group or member.
+        let Ok(group) = self.coordinator.members(name) else { return Ok(()) };
+        let spec = group.member(id).map(Member::spec);
+        let Some(spec) = spec.ok().filter(|spec| spec.delivery == Delivery::Server) else {
+            return Ok(());
+        };
+        let mut leadership = self.coordinator.leadership(term);
+        let deliveries = &leadership.reader(name, spec).deliveries;
+        for OffsetCommit { partition: TopicPartition { topic, .. }, topic_id, .. } in offsets {
+            if deliveries.has_read_other_topic(topic, *topic_id) {
+                let message =
+                    format!("topic {topic} was deleted and recreated since the last poll of {id}");
+                return Err(Error::new(ErrorKind::UnknownTopic, message).into());
+            }
+        }
+        Ok(())
+    }
+
     /// Records that a member has the records below the offsets that it has just committed. They are
     /// not delivered again, even if the node that sent them can no longer confirm that.
     pub(super) fn confirm_deliveries(

@@ -231,8 +231,24 @@ impl ConsumerGroups {
         member: &MemberId,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let commit =
-            |received| CommitReceived { group: group.clone(), member: member.clone(), received };
+        self.commit_delivery(group, member, None, deadline).await
+    }
+
+    /// Commits as [`Self::commit_received`] does. If the member names the last delivery that it has
+    /// received, a later one is not committed.
+    #[doc(hidden)]
+    pub async fn commit_delivery(
+        &self,
+        group: &GroupName,
+        member: &MemberId,
+        delivery: Option<u64>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let commit = |reported| CommitReceived {
+            group: group.clone(),
+            member: member.clone(),
+            received: delivery.map_or(reported, Received::Named),
+        };
         self.call_with_receipt(group, member, commit, deadline).await
     }
 

@@ -95,6 +95,9 @@ impl ConsumerGroups {
         let coordinator = self.coordinator(target.group)?;
         let context =
             CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
+        if let Some(by) = &by {
+            context.check_same_topics(&group, by, &offsets)?;
+        }
         let ticket = context.ticket(producer_id)?;
         let key = TransactionKey { producer_id, serial: serial.await? };
         let turn = ticket.turn(deadline).await.filter(|_| ticket.admits(key.serial));

@@ -33,6 +33,7 @@ use protocol::TopicPartition;
 use protocol::api::Isolation;
 use server_core::coordinator::{Advance, Denied, Received};
 use server_core::error::{Error, ErrorKind};
+use server_core::metadata::Image;
 use server_core::partition::{FetchFrom, Freshness, PartitionFetchResult};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -112,6 +113,7 @@ impl ConsumerGroups {
         let mut previous_ticket = None;
         loop {
             let deadline = wait_deadline.max(Instant::now()) + READ_TIMEOUT;
+            let image = self.router.image();
             let started = self.begin_poll(&poll, deadline).await?;
             // Tickets are consecutive unless another poll has begun or another process has the
             // member's id. This request may then belong to the earlier process, which must not take
@@ -160,6 +162,9 @@ impl ConsumerGroups {
             let prepared = prepare(&polled).await?;
             let deadline = deadline + preparing.elapsed();
             let (response, next_offsets) = render(&polled, prepared)?;
+            if self.has_other_topics(&image, &polled) {
+                continue;
+            }
             let steps = read.reads.iter().zip(next_offsets.iter().copied());
             let advances: Vec<Advance> =
                 steps.filter_map(|(read, next)| read.advance_to(next)).collect();
@@ -183,6 +188,15 @@ impl ConsumerGroups {
                 }
             }
         }
+    }
+
+    /// Returns whether a polled topic is not the one of `earlier`, to which the positions belong.
+    fn has_other_topics(&self, earlier: &Image, polled: &Polled) -> bool {
+        let current = self.router.image();
+        polled.partitions.iter().any(|PolledPartition { at, .. }| {
+            let id_in = |image: &Image| image.topic(&at.topic).ok().map(|topic| topic.id);
+            id_in(earlier) != id_in(&current)
+        })
     }
 
     async fn begin_poll(&self, poll: &Poll, deadline: Instant) -> Result<BeginPollReply, Error> {

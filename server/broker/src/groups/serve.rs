@@ -341,6 +341,7 @@ impl GroupCallContext<'_> {
 
     async fn commit(&self, call: &Commit) -> Result<(), NotServed> {
         let Commit { by: committer, offsets, metadata_revision, .. } = call.clone();
+        self.context.check_same_topics(self.name, &committer, &offsets)?;
         self.store_offsets(committer, offsets, CommitRule::Explicit, metadata_revision).await
     }
 

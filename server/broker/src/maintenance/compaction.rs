@@ -66,7 +66,7 @@ struct CompactedReplica {
 #[derive(Default)]
 struct Job {
     compacted: Vec<CompactedReplica>,
-    /// The replicas in which only repacking removes the updates of queues.
+    /// The replicas in which only repacking removes commands.
     with_queues: Vec<Group>,
 }
 
@@ -187,7 +187,7 @@ impl Compactor {
             for replica in replicas {
                 jobs.entry(replica.topic).or_default().compacted.push(replica);
             }
-            for (topic, group) in self.uncompacted_queue_partitions(&image) {
+            for (topic, group) in self.uncompacted_with_commands(&image) {
                 jobs.entry(topic).or_default().with_queues.push(group);
             }
             for (topic, job) in jobs {
@@ -411,15 +411,20 @@ impl Compactor {
         Ok(())
     }
 
-    /// Returns the local replicas in which only repacking removes the updates of queues, each with
-    /// the id of its topic.
-    fn uncompacted_queue_partitions(&self, image: &Image) -> Vec<(Uuid, Group)> {
-        let topics: BTreeSet<_> = image.queues().flat_map(|queue| queue.topics.keys()).collect();
-        let topics = topics.into_iter().filter_map(|id| image.topic_of(*id));
+    /// Returns the local replicas in which only repacking removes the updates of queues and the
+    /// claims of keys, each with the id of its topic.
+    fn uncompacted_with_commands(&self, image: &Image) -> Vec<(Uuid, Group)> {
+        let queued: BTreeSet<_> = image.queues().flat_map(|queue| queue.topics.keys()).collect();
+        let has_claims = |group| {
+            self.replicas.replicated(group).is_some_and(|it| it.producers.has_recent_claims())
+        };
         let mut replicas = Vec::new();
-        for (_, topic) in topics.filter(|(_, topic)| topic.settings.cleaning().is_none()) {
-            let local = topic.partitions.iter().filter_map(|it| self.router.node().group(it.group));
-            replicas.extend(local.map(|group| (topic.id, group)));
+        for (topic, placement) in image.hosted_by(self.router.id()) {
+            if topic.settings.cleaning().is_none()
+                && (queued.contains(&topic.id) || has_claims(placement.group))
+            {
+                replicas.extend(self.router.node().group(placement.group).map(|it| (topic.id, it)));
+            }
         }
         replicas
     }

@@ -1,7 +1,7 @@
 //! Inter-broker calls for queues. They need feature level 3, unless they name a later one.
 
 use super::acquire::{AcquireLimits, Acquired};
-use crate::routing::{Call, Message, RetrySafety, plain_messages};
+use crate::routing::{Call, Lateness, Message, RetrySafety, plain_messages};
 use bytes::Bytes;
 use protocol::api::{
     DeadRecord, JobStatus, JobsAtRisk, ProgressStatus, QueuePartitionView, QueueTiming,
@@ -116,6 +116,15 @@ pub(crate) struct Settle {
 impl Call for Settle {
     type Reply = Vec<ReceiptStatus>;
     const KIND: u8 = 98;
+
+    /// A receipt is used up by any decision but an extension, which could shorten a later one.
+    fn lateness(&self) -> Lateness<Self::Reply> {
+        if matches!(self.disposition, Disposition::Extend { .. }) {
+            Lateness::Ordered
+        } else {
+            Lateness::Harmless
+        }
+    }
 
     fn retry_safety(&self) -> RetrySafety {
         match self.disposition {
@@ -253,6 +262,10 @@ pub(crate) struct ImportProgress {
 impl Call for ImportProgress {
     type Reply = ();
     const KIND: u8 = 104;
+
+    fn lateness(&self) -> Lateness<Self::Reply> {
+        Lateness::Once(())
+    }
 
     fn retry_safety(&self) -> RetrySafety {
         RetrySafety::Idempotent

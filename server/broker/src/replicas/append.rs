@@ -21,7 +21,7 @@
 
 use super::normalize::missing_key;
 use super::sticky_partitioner::RoundRobinSlot;
-use super::{AppendBatch, Durability, Idempotence, Produced, Replicas};
+use super::{AppendBatch, Durability, Idempotence, KeyedRequest, Produced, Replicas};
 use crate::routing::Target;
 use futures::future::{FutureExt, join_all};
 use protocol::batch::{BatchBuilder, Compression, RecordBatch};
@@ -30,11 +30,13 @@ use protocol::{PartitionId, TopicName};
 use raft::{Acks, Offset};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Topic;
+use server_core::metadata::settings::BATCH_BYTES_MAX;
 use server_core::stages::{self, TRACE_PARENT};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::planted;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 /// The maximum number of records in a request. Each needs bookkeeping memory, in addition to its
 /// bytes, until the response is sent.
@@ -77,6 +79,7 @@ pub struct Append<'a> {
     compression: Compression,
     now_ms: i64,
     idempotence: Idempotence,
+    keyed: Option<KeyedRequest>,
     keyless: KeylessPartition,
     slot: Option<RoundRobinSlot>,
     /// The request's trace context, which is added to its records as a header for consumers.
@@ -171,6 +174,7 @@ impl<'a> Append<'a> {
             topic,
             fixed_partition,
             idempotence,
+            keyed: None,
             keyless,
             slot: None,
             trace: stages::client_traceparent(),
@@ -184,6 +188,52 @@ impl<'a> Append<'a> {
     #[doc(hidden)]
     pub fn topic_name(&self) -> &TopicName {
         &self.name
+    }
+
+    /// Returns the id of that topic.
+    #[doc(hidden)]
+    pub fn topic_id(&self) -> Uuid {
+        self.topic.id
+    }
+
+    /// Returns the identity of a request with an idempotency key, if the feature level allows one.
+    #[doc(hidden)]
+    pub fn identify(&self, user: &str, fingerprint: impl FnOnce() -> i32) -> Option<KeyedRequest> {
+        let Idempotence::Key(key) = &self.idempotence else { return None };
+        let image = self.replicas.router.image();
+        let topic = (&self.name, &*self.topic);
+        KeyedRequest::new(&image, topic, self.fixed_partition, (user, key), fingerprint())
+    }
+
+    /// Returns an empty append to the same topic, which is one attempt of `request`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn attempt_of(&self, request: KeyedRequest) -> Self {
+        Self {
+            name: self.name.clone(),
+            topic: Arc::clone(&self.topic),
+            idempotence: request.idempotence(),
+            keyless: KeylessPartition(request.layout.map(|it| Murmur2.partition(&request.key, it))),
+            keyed: Some(request),
+            slot: None,
+            trace: self.trace.clone(),
+            partitions: Vec::new(),
+            locations: Vec::new(),
+            ..*self
+        }
+    }
+
+    /// Returns whether an earlier attempt may have stored the records under other settings. Only
+    /// the leaders, who know that, then check them.
+    fn is_retry(&self) -> bool {
+        self.keyed.as_ref().is_some_and(|request| request.is_retry)
+    }
+
+    fn batch_bytes_max(&self) -> usize {
+        if self.is_retry() && self.trace.is_none() {
+            return usize::try_from(BATCH_BYTES_MAX).unwrap_or(usize::MAX);
+        }
+        self.topic.settings.batch_bytes_max()
     }
 
     /// Returns the number of results that the append will have.
@@ -229,7 +279,7 @@ impl<'a> Append<'a> {
             let message = format!("more than {records_max} records in one request");
             return Err(Error::new(ErrorKind::BodyTooLarge, message));
         }
-        if self.topic.settings.cleaning().is_some() && record.key.is_none() {
+        if self.topic.settings.cleaning().is_some() && record.key.is_none() && !self.is_retry() {
             return Err(missing_key(self.name.as_str(), self.locations.len()));
         }
         let partition = self.choose_partition(record)?;
@@ -243,12 +293,12 @@ impl<'a> Append<'a> {
             reason = "it shortens the headers' lifetime to that of the trace"
         )]
         let headers = headers.clone().map(|(name, value)| (name, value)).chain(trace);
+        let bytes_max = self.batch_bytes_max();
         let queue = partition_entry(&mut self.partitions, partition);
         let timestamp = record.timestamp.unwrap_or(self.now_ms);
         let size_with_record = |batch: &BatchBuilder| {
             batch.len_bytes_with(timestamp, record.key, record.value, headers.clone())
         };
-        let bytes_max = self.topic.settings.batch_bytes_max();
         let mut bytes = size_with_record(&queue.open);
         let is_plain = self.compression == Compression::None;
         // Leave headroom, because a codec slightly enlarges incompressible data.
@@ -298,12 +348,12 @@ impl<'a> Append<'a> {
         let partition = self.fixed_partition.expect("prebuilt batches require a fixed partition").0;
         let batches = self.idempotence.stamp_all(batches)?;
         for (batch, number) in batches.iter().zip(0..) {
-            if batch.bytes().len() > self.topic.settings.batch_bytes_max() {
+            if batch.bytes().len() > self.batch_bytes_max() {
                 let message = format!(
                     "batch {number} has {} bytes; topic {} accepts at most {}",
                     batch.bytes().len(),
                     self.name,
-                    self.topic.settings.batch_bytes_max()
+                    self.batch_bytes_max()
                 );
                 return Err(Error::new(ErrorKind::RecordTooLarge, message));
             }
@@ -332,9 +382,20 @@ impl<'a> Append<'a> {
             topic's max.message.bytes";
             return Err(Error::new(ErrorKind::RecordTooLarge, message));
         }
+        let keyed = self.keyed.as_ref();
+        if let Some(request) = keyed
+            && let Some(elsewhere) = partitions.iter().find(|it| !request.is_home(&it.target))
+        {
+            elsewhere
+                .batches
+                .iter()
+                .try_for_each(|batch| super::check_acks(batch, options.acks))?;
+            request.claim(replicas, options.deadline).await?;
+        }
         let appends = partitions.into_iter().map(
             |PartitionBatches { partition, target, batches, .. }| {
-                let results = replicas.append_in_order(&topic, target, batches, options).boxed();
+                let results =
+                    replicas.append_in_order(&topic, target, batches, keyed, options).boxed();
                 results.map(move |results| (partition, results))
             },
         );
@@ -349,7 +410,7 @@ impl<'a> Append<'a> {
     /// Finishes the batches of all partitions, in ascending order, and checks their sizes.
     fn seal(&mut self) -> Result<Vec<PartitionBatches>, Error> {
         let name = &self.name;
-        let batch_bytes_max = self.topic.settings.batch_bytes_max();
+        let batch_bytes_max = self.batch_bytes_max();
         let sealed = std::mem::take(&mut self.partitions).into_iter().map(|(partition, queue)| {
             let placement =
                 self.topic.partition(PartitionId(partition)).expect("the partition was checked");
@@ -393,8 +454,9 @@ impl<'a> Append<'a> {
                 check_partition(&self.name, requested, partitions).map(|()| requested)
             }
             (None, None) => {
+                let layout = self.keyed.as_ref().and_then(|request| request.layout);
                 let partition = match record.key {
-                    Some(key) => Murmur2.partition(key, partitions),
+                    Some(key) => Murmur2.partition(key, layout.unwrap_or(partitions)),
                     None => self.keyless.partition(|| {
                         let (slot, partition) = self.replicas.next_partition(&self.topic);
                         self.slot = Some(slot);
@@ -467,6 +529,7 @@ impl Replicas {
         topic: &Topic,
         target: Target,
         batches: Vec<RecordBatch>,
+        keyed: Option<&KeyedRequest>,
         options: AppendOptions,
     ) -> Vec<Result<Produced, Error>> {
         let AppendOptions { acks, expected_end, deadline } = options;
@@ -477,7 +540,7 @@ impl Replicas {
                 Err(Error::new(ErrorKind::NoLeader, message))
             } else {
                 let append = AppendBatch { batch, acks, expected_end };
-                self.append_batch(topic, &target, append, deadline).await
+                self.append_batch(topic, &target, append, keyed, deadline).await
             };
             results.push(outcome);
         }

@@ -1,7 +1,7 @@
 //! Inter-broker calls that a partition leader serves, and disk space notifications.
 
 use super::{Fetched, Produced};
-use crate::routing::{Call, Message, RetrySafety, plain_messages, reject_trailing_bytes};
+use crate::routing::{Call, Lateness, Message, RetrySafety, plain_messages, reject_trailing_bytes};
 use bytes::Bytes;
 use protocol::api::Isolation;
 use protocol::batch::RecordBatch;
@@ -9,6 +9,7 @@ use raft::{Acks, Offset};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ExpectedProducerState};
 use server_core::partition::{FetchFrom, Freshness, LogEnds, PartitionRead, StableEnds};
+use server_core::producers::ProducerId;
 use std::io;
 use std::time::Duration;
 use storage::{DiskSpace, DiskState};
@@ -22,9 +23,21 @@ pub(crate) struct AppendBatch {
     pub(crate) expected_end: Option<Offset>,
 }
 
+impl AppendBatch {
+    /// Returns whether the batch has an idempotency key.
+    pub(super) fn is_one_shot(&self) -> bool {
+        ProducerId::new(self.batch.producer_id()).is_some_and(ProducerId::is_one_shot)
+    }
+}
+
 impl Call for AppendBatch {
     type Reply = Produced;
     const KIND: u8 = 2;
+
+    /// The producer table recognizes a late batch.
+    fn lateness(&self) -> Lateness<Self::Reply> {
+        Lateness::Harmless
+    }
 
     fn retry_safety(&self) -> RetrySafety {
         match self.batch.sequenced() {

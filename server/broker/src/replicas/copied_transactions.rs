@@ -6,7 +6,9 @@
 
 use super::copy::CopyBatches;
 use super::{Fetch, FetchBatches, READ_TIMEOUT, Replicas};
-use crate::routing::{Call, Message, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{
+    Call, Lateness, Message, NotServed, RetrySafety, Serve, Target, plain_messages,
+};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use protocol::batch::RecordBatch;
@@ -61,6 +63,11 @@ impl Call for ReadWithMarkers {
 impl Call for CopyTransactions {
     type Reply = LogEnds;
     const KIND: u8 = 121;
+
+    /// The batches name their offsets.
+    fn lateness(&self) -> Lateness<Self::Reply> {
+        Lateness::Harmless
+    }
 
     fn retry_safety(&self) -> RetrySafety {
         RetrySafety::Idempotent

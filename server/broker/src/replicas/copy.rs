@@ -16,7 +16,7 @@ use super::Replicas;
 use super::copied_batches::{check_with_transaction, match_markers};
 use super::leader_append::await_in_sync;
 use super::normalize::validate_copies;
-use crate::routing::{Call, Message, NotServed, RetrySafety, Serve, Target};
+use crate::routing::{Call, Lateness, Message, NotServed, RetrySafety, Serve, Target};
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
 use protocol::{PartitionId, TopicName};
@@ -48,6 +48,11 @@ pub(crate) struct CopyBatches {
 impl Call for CopyBatches {
     type Reply = LogEnds;
     const KIND: u8 = 7;
+
+    /// The batches name their offsets.
+    fn lateness(&self) -> Lateness<Self::Reply> {
+        Lateness::Harmless
+    }
 
     fn retry_safety(&self) -> RetrySafety {
         RetrySafety::Idempotent

@@ -61,7 +61,7 @@ impl Idempotence {
             }
         }
         let Some((id, epoch, mut seq)) = self.producer_fields() else { return Ok(batches) };
-        if matches!(self, Self::Key(_)) && batches.len() > 1 {
+        if ProducerId::new(id).is_some_and(ProducerId::is_one_shot) && batches.len() > 1 {
             return Err(invalid_request(
                 "a request with an Idempotency-Key must contain only one batch",
             ));

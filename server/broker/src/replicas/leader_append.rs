@@ -8,8 +8,9 @@ use super::normalize::normalize_batch;
 use super::request::Writer;
 use super::{AppendBatch, Durability, GetTail, Produced, Replicas};
 use crate::routing::{NotServed, Serve, Target, outcome_unknown};
-use protocol::batch::{RecordBatch, Sequenced};
-use raft::{Acks, FlushPolicy, Term};
+use protocol::batch::Sequenced;
+use protocol::levels::REQUEST_KEYS_LEVEL;
+use raft::{Acks, FlushPolicy, Offset, Term};
 use server_core::error::{Error, ErrorKind, ExpectedProducerState};
 use server_core::metadata::settings::{BATCH_BYTES_MAX, SchemaValidation, TimestampType};
 use server_core::partition::{
@@ -70,6 +71,11 @@ impl Serve<AppendBatch> for Replicas {
         call: AppendBatch,
         deadline: Instant,
     ) -> Result<Produced, NotServed> {
+        // The sender does not know the level yet, and a stamped attempt may have come first.
+        if call.is_one_shot() && self.router.image().has_level(REQUEST_KEYS_LEVEL) {
+            let message = "the feature level was raised during the request";
+            return Err(Error::new(ErrorKind::NotReady, message).into());
+        }
         Ok(self.append_local(target, call, Writer::Client, deadline).await?.produced)
     }
 }
@@ -133,9 +139,10 @@ impl Replicas {
                 && let Err(rejection) =
                     Box::pin(self.check_schema_ids(target, &batch, deadline)).await
             {
-                let duplicate =
-                    Box::pin(self.reject_unless_appended(target, &batch, rejection, deadline))
-                        .await?;
+                let earlier =
+                    self.reject_unless_appended(target, batch.sequenced(), rejection, deadline);
+                let (base_offset, term) = Box::pin(earlier).await?;
+                let duplicate = Receipt::Duplicate { base_offset, term };
                 return Ok(started_append(Started::Finished(duplicate), None));
             }
         } else {
@@ -221,15 +228,15 @@ impl Replicas {
 
     /// Fails with `rejection`, unless the batch is a retry. Its first attempt may have been
     /// appended before the topic's setting or its schemas changed, and the producer must not be
-    /// told otherwise.
-    async fn reject_unless_appended(
+    /// told otherwise. Returns the offset of that attempt, and the current term.
+    pub(super) async fn reject_unless_appended(
         &self,
         target: &Target,
-        batch: &RecordBatch,
+        batch: Option<Sequenced>,
         rejection: Error,
         deadline: Instant,
-    ) -> Result<Receipt, NotServed> {
-        let Some(sequenced) = batch.sequenced() else { return Err(rejection.into()) };
+    ) -> Result<(Offset, Term), NotServed> {
+        let Some(sequenced) = batch else { return Err(rejection.into()) };
         // Only the current leader knows all earlier attempts.
         let ends =
             self.serve(target, GetTail { freshness: Freshness::Linearizable }, deadline).await?;
@@ -240,7 +247,7 @@ impl Replicas {
                 Err(outcome_unknown(target, "an earlier attempt is not committed yet").into())
             }
             Some(EarlierAttempt::Committed(base_offset)) => {
-                Ok(Receipt::Duplicate { base_offset, term: Term::new(ends.leader_epoch) })
+                Ok((base_offset, Term::new(ends.leader_epoch)))
             }
         }
     }
@@ -333,7 +340,7 @@ pub(super) async fn await_in_sync(
 }
 
 /// Returns the durability that an acknowledgement guarantees under the topic's flush policy.
-fn durability(acks: Acks, policy: FlushPolicy) -> Durability {
+pub(super) fn durability(acks: Acks, policy: FlushPolicy) -> Durability {
     match acks {
         Acks::None => Durability::None,
         Acks::Leader => Durability::Leader,
@@ -342,7 +349,7 @@ fn durability(acks: Acks, policy: FlushPolicy) -> Durability {
     }
 }
 
-fn out_of_sequence(target: &Target, rejection: SequenceRejection) -> Error {
+pub(super) fn out_of_sequence(target: &Target, rejection: SequenceRejection) -> Error {
     let message = format!("{}: {rejection}", target.name);
     match rejection {
         SequenceRejection::Fenced { epoch } => Error::new(ErrorKind::ProducerFenced, message)

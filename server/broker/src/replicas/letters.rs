@@ -2,7 +2,7 @@
 //! from the topic's size limit.
 
 use super::request::Writer;
-use super::{AppendBatch, Produced, Replicas};
+use super::{AppendBatch, KeyedRequest, Produced, Replicas};
 use crate::routing::{Call, Message, NotServed, RetrySafety, Serve, Target};
 use bytes::Bytes;
 use protocol::TopicName;
@@ -10,7 +10,7 @@ use protocol::batch::RecordBatch;
 use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use protocol::partitioner::{Murmur2, Partitioner};
 use raft::Acks;
-use server_core::error::Error;
+use server_core::error::{Error, ErrorKind};
 use server_core::metadata::settings::BATCH_BYTES_MAX;
 use std::io;
 use tokio::time::Instant;
@@ -41,6 +41,21 @@ impl Message for AppendLetter {
 }
 
 impl Replicas {
+    /// Returns the partition count of a letter's first attempt, so that a retry reaches the
+    /// partition that can recognize it.
+    async fn first_layout(
+        &self,
+        request: KeyedRequest,
+        deadline: Instant,
+    ) -> Result<Option<u32>, Error> {
+        match request.claim(self, deadline).await {
+            Err(error) if error.kind == ErrorKind::KeyReused => {
+                Ok(request.resume(self, deadline).await?.and_then(|first| first.layout))
+            }
+            claimed => claimed.map(|()| request.layout),
+        }
+    }
+
     /// Appends a dead letter to the partition of `topic` that `key` hashes to.
     pub(crate) async fn append_letter(
         &self,
@@ -51,12 +66,17 @@ impl Replicas {
     ) -> Result<(), Error> {
         let image = self.router.image();
         let metadata = image.topic(topic)?;
-        let target =
-            self.router.partition(topic, Murmur2.partition(key, metadata.partition_count()))?;
+        let identity = batch.producer_id().to_le_bytes();
+        let layout = match KeyedRequest::new(&image, (topic, metadata), None, ("", &identity), 0) {
+            Some(request) => self.first_layout(request, deadline).await?,
+            None => None,
+        };
+        let partition = Murmur2.partition(key, layout.unwrap_or(metadata.partition_count()));
+        let target = self.router.partition(topic, partition)?;
         let bytes = batch.bytes().len();
         let append = AppendBatch { batch, acks: Acks::Quorum, expected_end: None };
         if !image.has_level(QUEUE_EXTENSIONS_LEVEL) {
-            return self.append_batch(metadata, &target, append, deadline).await.map(drop);
+            return self.append_batch(metadata, &target, append, None, deadline).await.map(drop);
         }
         super::check_batch_size(
             &target.name,

@@ -4,7 +4,7 @@
 //! ```text
 //!   Replicas ── produce, fetch, tail, trim ── for any partition, routed to its leader
 //!     ├── append ── partitions and batches the records of a request
-//!     │     └── idempotence ── deduplication of retries
+//!     │     └── idempotence, keys ── deduplication of retries
 //!     ├── copy ── appends batches of another log at their original offsets
 //!     ├── counts ── the number of records in a range of offsets
 //!     ├── copied_transactions ── copies transactions with their markers, and ends unfinished ones
@@ -41,6 +41,7 @@ mod held_back;
 mod history;
 mod hosted;
 mod idempotence;
+mod keys;
 mod leader_append;
 mod leader_local;
 mod letters;
@@ -71,6 +72,8 @@ pub(super) use follower_leases::ConfirmFollower;
 pub(super) use held_back::GetHeldBack;
 pub(super) use history::{GetHistory, GetTransactionHistory};
 pub use idempotence::Idempotence;
+pub use keys::KeyedRequest;
+pub(super) use keys::{AppendKeyed, ClaimKey, FindKey};
 pub use leader_append::{LocalAppendResult, StartedAppend};
 pub use leader_local::{LocalPartition, LocalProduce, LocalRead, ReadLimits};
 pub(super) use letters::AppendLetter;
@@ -184,7 +187,7 @@ impl Replicas {
         let (metadata, placement) = image.partition(&topic, partition)?;
         let target = Target::from_placement(format!("{topic}-{partition}"), placement);
         let append = AppendBatch { batch, acks, expected_end };
-        self.append_batch(metadata, &target, append, deadline).await
+        self.append_batch(metadata, &target, append, None, deadline).await
     }
 
     /// Appends one batch to an already resolved partition through its leader.
@@ -193,12 +196,19 @@ impl Replicas {
         topic: &Topic,
         target: &Target,
         append: AppendBatch,
+        keyed: Option<&KeyedRequest>,
         deadline: Instant,
     ) -> Result<Produced, Error> {
         check_acks(&append.batch, append.acks)?;
         let bytes = append.batch.bytes().len();
-        check_batch_size(&target.name, bytes, topic.settings.batch_bytes_max())?;
+        if keyed.is_none_or(|request| !request.is_retry) {
+            check_batch_size(&target.name, bytes, topic.settings.batch_bytes_max())?;
+        }
         let _permit = self.admission.produce(bytes)?;
+        if append.is_one_shot() {
+            let bare_id = keyed.map_or(append.batch.producer_id(), KeyedRequest::bare_id);
+            return Box::pin(self.append_keyed(target, append, bare_id, deadline)).await;
+        }
         self.router.route(self, target, append, deadline).await
     }
 

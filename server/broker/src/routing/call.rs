@@ -7,13 +7,15 @@
 //!
 //! The control part is encoded with `storage::codec`, and `len` is its length. The context has the
 //! caller's timeout, and the stages are the serving broker's timing breakdown. Record batches
-//! follow exactly as they are stored in the log.
+//! follow exactly as they are stored in the log. Version 2 of a request's control part ends with a
+//! [permit](super::permits).
 //!
 //! Kinds below 16 belong to partitions, those from 16 to the cluster, from 32 to consumer groups,
 //! from 64 to backups and mirrors, from 80 to transactions, from 96 to queues, and from 140 to the
 //! schema registry. A call whose messages change gets a new kind, so that two versions of Ottla
 //! never misinterpret each other.
 
+use super::permits::Permit;
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
 use raft::NodeId;
@@ -25,6 +27,8 @@ use std::time::Duration;
 
 /// The size of a length prefix.
 const LENGTH_BYTES: usize = 4;
+/// The version of a control part that has a permit. It needs feature level 7.
+const PERMITTED_VERSION: u8 = 2;
 
 /// A request that one broker serves for another.
 pub(crate) trait Call: Message + Clone + Sync + 'static {
@@ -35,6 +39,15 @@ pub(crate) trait Call: Message + Clone + Sync + 'static {
 
     /// Returns whether the call is safe to retry after a lost response.
     fn retry_safety(&self) -> RetrySafety;
+
+    /// Returns how an attempt is kept from taking effect after its retry. A call that is safe to
+    /// repeat need not be safe to reorder, so it gets a permit unless it states why it needs none.
+    fn lateness(&self) -> Lateness<Self::Reply> {
+        match self.retry_safety() {
+            RetrySafety::Idempotent => Lateness::Ordered,
+            RetrySafety::NonIdempotent | RetrySafety::Safe => Lateness::Harmless,
+        }
+    }
 
     /// Returns how long the serving broker may hold the call while it waits for an event.
     fn wait(&self) -> Duration {
@@ -85,6 +98,17 @@ pub(crate) enum RetrySafety {
     Idempotent,
     /// The call has no lasting effect, so it is retried freely.
     Safe,
+}
+
+/// The protection of a call against an attempt that arrives after its retry.
+pub(crate) enum Lateness<R> {
+    /// The call is never retried, changes nothing, or names the state that it applies to.
+    Harmless,
+    /// Each attempt ends before the next begins. Several may take effect.
+    Ordered,
+    /// At most one attempt takes effect, because a second could undo the change of another client.
+    /// This is the reply if the response to the successful attempt was lost.
+    Once(R),
 }
 
 /// Why a broker did not serve a call.
@@ -163,15 +187,32 @@ pub(crate) struct CallContext {
 }
 
 /// Encodes a request as a list of buffers.
-pub(super) fn encode_request<C: Call>(call: C, context: CallContext) -> Vec<Bytes> {
+pub(super) fn encode_request<C: Call>(
+    call: C,
+    context: CallContext,
+    permit: Option<Permit>,
+) -> Vec<Bytes> {
     let (control, batches) = call.into_parts();
-    encode_parts(&(control, context), batches)
+    let control = match permit {
+        None => storage::codec::encode(&(control, context)),
+        Some(permit) => {
+            storage::codec::encode_versioned(PERMITTED_VERSION, &((control, context), permit))
+        }
+    };
+    with_batches(&control, batches)
 }
 
-/// Decodes a request and its context.
-pub(crate) fn decode_request<C: Call>(body: Bytes) -> io::Result<(C, CallContext)> {
-    let ((control, context), batches) = decode_control(body)?;
-    Ok((C::from_parts(control, batches)?, context))
+/// Decodes a request, its context and its permit.
+pub(crate) fn decode_request<C: Call>(body: Bytes) -> io::Result<(C, CallContext, Option<Permit>)> {
+    let (control, batches) = split_field(body)?;
+    let ((control, context), permit) = if storage::codec::version_of(&control) == PERMITTED_VERSION
+    {
+        let (request, permit) = storage::codec::decode(&control)?;
+        (request, Some(permit))
+    } else {
+        (storage::codec::decode(&control)?, None)
+    };
+    Ok((C::from_parts(control, batches)?, context, permit))
 }
 
 /// Prepends the timing breakdown to an encoded reply.
@@ -213,7 +254,11 @@ pub(super) fn decode_reply<R: Message>(
 }
 
 pub(super) fn encode_parts(control: &impl Serialize, batches: Vec<RecordBatch>) -> Vec<Bytes> {
-    let control = length_prefixed(&storage::codec::encode(control));
+    with_batches(&storage::codec::encode(control), batches)
+}
+
+fn with_batches(control: &[u8], batches: Vec<RecordBatch>) -> Vec<Bytes> {
+    let control = length_prefixed(control);
     std::iter::once(control).chain(batches.into_iter().map(RecordBatch::into_bytes)).collect()
 }
 
@@ -250,8 +295,8 @@ fn invalid(message: String) -> io::Error {
 /// Decodes a request and encodes it again, for the fuzzer.
 #[cfg(fuzzing)]
 pub(crate) fn reencode_request<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
-    let (call, context) = decode_request::<C>(body)?;
-    Ok(encode_request(call, context).concat())
+    let (call, context, permit) = decode_request::<C>(body)?;
+    Ok(encode_request(call, context, permit).concat())
 }
 
 /// Decodes a reply and encodes it again, for the fuzzer.
@@ -296,8 +341,8 @@ mod tests {
     #[test]
     fn requests_round_trip_with_their_timeout_and_replies_are_typed() {
         let context = CallContext { budget: Duration::from_millis(50), trace: Some(u128::MAX) };
-        let body = joined(&encode_request(Ping(7), context));
-        assert_eq!(decode_request::<Ping>(body.clone()).unwrap(), (Ping(7), context));
+        let body = joined(&encode_request(Ping(7), context, None));
+        assert_eq!(decode_request::<Ping>(body.clone()).unwrap(), (Ping(7), context, None));
         let longer = joined(&[body, Bytes::from_static(b"x")]);
         assert!(decode_request::<Ping>(longer).is_err());
         let stages = Stages::since(Instant::now());

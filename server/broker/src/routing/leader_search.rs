@@ -119,6 +119,11 @@ impl LeaderSearch {
         backoff
     }
 
+    /// Records that the leader has accounted for all unanswered attempts.
+    pub(super) fn clear_doubt(&mut self) {
+        self.unknown_outcome = None;
+    }
+
     /// Returns whether an earlier attempt may have succeeded although its response was lost.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.unknown_outcome.is_some()

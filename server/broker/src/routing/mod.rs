@@ -13,6 +13,9 @@
 //! could not exist if it had been appended. Any other error concerns only the latest attempt. If it
 //! is retriable the call is retried, and otherwise the outcome stays unknown.
 //!
+//! An unanswered attempt may still be on its way. [Permits](permits) keep it from taking effect
+//! after its retry. Below their feature level, a write that needs one is not retried.
+//!
 //! A hung broker delays a call only until failover. Once another broker leads, the old leader's
 //! response is awaited only briefly, and a broker that sends no heartbeats is not called at all.
 //!
@@ -28,12 +31,14 @@ mod leader_search;
 mod leaders;
 mod outcomes;
 mod peers;
+mod permits;
+mod permitted;
 mod relay;
 
 pub use call::NotServed;
 pub(crate) use call::{
-    Call, Message, RetrySafety, decode_request, encode_not_served, encode_reply, plain_messages,
-    reject_trailing_bytes, undecodable, with_stages,
+    Call, Lateness, Message, RetrySafety, decode_request, encode_not_served, encode_reply,
+    plain_messages, reject_trailing_bytes, undecodable, with_stages,
 };
 #[cfg(fuzzing)]
 pub(crate) use call::{reencode_reply, reencode_request};
@@ -41,13 +46,16 @@ pub(crate) use leaders::GetLeaders;
 pub use leaders::{LeaderRequirement, Leaders};
 pub(crate) use outcomes::{outcome_unknown, stopped_error};
 pub(crate) use peers::Peers;
+pub(crate) use permits::Permit;
+pub(crate) use permitted::GetPermit;
 pub(crate) use relay::RELAY_KIND;
 
 use call::CallContext;
 use hints::LeaderHints;
 use leader_search::{AttemptFailure, LeaderSearch};
 use leaders::FailedLeaderLookups;
-use protocol::levels::RELAY_LEVEL;
+use permits::Permits;
+use protocol::levels::{PERMITS_LEVEL, RELAY_LEVEL};
 use protocol::{PartitionId, TopicName};
 use raft::{CallError, Group, GroupId, Node, NodeId, Role};
 use relay::Envelope;
@@ -100,6 +108,20 @@ pub(crate) struct Target {
     pub(crate) candidates: Vec<NodeId>,
 }
 
+/// The way of one attempt.
+#[derive(Clone, Copy)]
+struct Path {
+    broker: NodeId,
+    /// The broker that relays the call, if any.
+    via: Option<NodeId>,
+    /// Whether the call is retried. It stays the same if the feature level changes meanwhile.
+    safety: RetrySafety,
+}
+
+/// The result of one attempt. An outer error means that the call may be retried, and includes the
+/// leader if the broker named one.
+type AttemptResult<R> = Result<Result<R, Error>, (AttemptFailure, Option<NodeId>)>;
+
 /// Finds the leaders of Raft groups and sends calls to them.
 pub(crate) struct Router {
     node: Node,
@@ -108,6 +130,7 @@ pub(crate) struct Router {
     hints: LeaderHints,
     failed_lookups: FailedLeaderLookups,
     long_polls: Semaphore,
+    permits: Permits,
 }
 
 impl Target {
@@ -127,7 +150,7 @@ impl Router {
         let long_polls = Semaphore::new(LONG_POLLS_MAX);
         let hints = LeaderHints::default();
         let failed_lookups = FailedLeaderLookups::default();
-        Self { node, images, peers, hints, failed_lookups, long_polls }
+        Self { node, images, peers, hints, failed_lookups, long_polls, permits: Permits::new() }
     }
 
     /// Returns this node's Raft groups and connections.
@@ -180,7 +203,16 @@ impl Router {
         call: C,
         deadline: Instant,
     ) -> Result<C::Reply, Error> {
-        let safety = retry_safety(&call);
+        let needs_permit = !matches!(call.lateness(), Lateness::Harmless);
+        let has_permit = needs_permit && self.image().has_level(PERMITS_LEVEL);
+        let is_once = has_permit && matches!(call.lateness(), Lateness::Once(_));
+        let safety = match retry_safety(&call) {
+            RetrySafety::Idempotent if needs_permit && !has_permit => RetrySafety::NonIdempotent,
+            safety @ (RetrySafety::Idempotent | RetrySafety::NonIdempotent | RetrySafety::Safe) => {
+                safety
+            }
+        };
+        let mut unanswered = None;
         let mut search = LeaderSearch::default();
         loop {
             let likely = [self.local_leader(target.group), self.hints.get(target.group)];
@@ -188,7 +220,18 @@ impl Router {
             let next = relay.map(|(leader, via)| (leader, Some(via)));
             let next = next.or_else(|| Some((search.next(&likely, &target.candidates)?, None)));
             if let Some((broker, via)) = next {
-                match self.attempt(local, target, &call, broker, via, deadline).await {
+                let path = Path { broker, via, safety };
+                let result = if has_permit {
+                    let permit = &mut unanswered;
+                    Box::pin(self.attempt_with_permit(local, target, &call, path, permit, deadline))
+                        .await
+                } else {
+                    self.attempt(local, target, &call, path, None, deadline).await
+                };
+                if is_once && unanswered.is_none() {
+                    search.clear_doubt();
+                }
+                match result {
                     Ok(Ok(mut reply)) => {
                         self.hints.insert(target.group, broker);
                         if search.is_in_doubt() {
@@ -247,32 +290,33 @@ impl Router {
         brokers.find(|id| ![replica, self.id()].contains(id) && !self.node.is_silent(*id))
     }
 
-    /// Sends the call to one broker, through `via` if that is set. An outer error means that the
-    /// call may be retried, and includes the leader if the broker named one.
+    /// Sends the call to one broker.
     async fn attempt<C: Call>(
         &self,
         local: &impl Serve<C>,
         target: &Target,
         call: &C,
-        broker: NodeId,
-        via: Option<NodeId>,
+        path: Path,
+        permit: Option<Permit>,
         deadline: Instant,
-    ) -> Result<Result<C::Reply, Error>, (AttemptFailure, Option<NodeId>)> {
-        let safety = retry_safety(call);
+    ) -> AttemptResult<C::Reply> {
+        let Path { broker, via, safety } = path;
         let response = if broker == self.id() {
             // An isolated leader must not use up the whole deadline.
-            let deadline = match safety {
-                RetrySafety::Idempotent => deadline.min(Instant::now() + ATTEMPT_TIMEOUT),
-                RetrySafety::NonIdempotent | RetrySafety::Safe => deadline,
+            let is_repeatable =
+                safety == RetrySafety::Idempotent && !matches!(call.lateness(), Lateness::Once(_));
+            let deadline = if is_repeatable {
+                deadline.min(Instant::now() + ATTEMPT_TIMEOUT)
+            } else {
+                deadline
             };
-            // Boxed, because every caller's future would otherwise embed the handler's future.
-            Ok(Box::pin(local.serve(target, call.clone(), deadline)).await)
+            Ok(self.serve_permitted(local, target, call.clone(), permit, deadline).await)
         } else if via.is_none() && target.group != METADATA_GROUP && self.node.is_silent(broker) {
             // The metadata group is exempt: a new or removed node receives no heartbeats, but must
             // still call it.
             Err(CallError::NotSent { to: broker, why: "it sends no heartbeats".to_owned() })
         } else {
-            self.call_via(broker, via, target.group, call.clone(), deadline).await
+            self.call_via(path, target.group, call.clone(), permit, deadline).await
         };
         match response {
             Ok(Ok(reply)) => Ok(Ok(reply)),
@@ -311,23 +355,24 @@ impl Router {
         call: C,
         deadline: Instant,
     ) -> Result<Result<C::Reply, NotServed>, CallError> {
-        self.call_via(to, None, group, call, deadline).await
+        let path = Path { broker: to, via: None, safety: retry_safety(&call) };
+        self.call_via(path, group, call, None, deadline).await
     }
 
     async fn call_via<C: Call>(
         &self,
-        to: NodeId,
-        via: Option<NodeId>,
+        Path { broker: to, via, safety }: Path,
         group: GroupId,
         mut call: C,
+        permit: Option<Permit>,
         deadline: Instant,
     ) -> Result<Result<C::Reply, NotServed>, CallError> {
-        let mut permit = None;
+        let mut slot = None;
         if !call.wait().is_zero()
             && let Some(immediate) = call.without_wait()
         {
-            permit = self.long_polls.try_acquire().ok();
-            if permit.is_none() {
+            slot = self.long_polls.try_acquire().ok();
+            if slot.is_none() {
                 // Wait locally, which does not occupy an inter-broker call slot.
                 let wake_at = Instant::now() + LOCAL_WAIT_MAX.min(call.wait());
                 let _stage = stages::begin(Stage::Wait, Some(group));
@@ -336,22 +381,27 @@ impl Router {
             }
         }
         let now = Instant::now();
-        let (deadline, grace) = match retry_safety(&call) {
+        let total_budget = deadline.saturating_duration_since(now);
+        let is_once = matches!(call.lateness(), Lateness::Once(_));
+        let (deadline, grace) = match safety {
             RetrySafety::NonIdempotent => (deadline, FAILOVER_GRACE_NO_RETRY),
             RetrySafety::Idempotent | RetrySafety::Safe => {
                 let image = self.image();
                 let transfer_time =
                     image.group(group).map(|(_, _, topic, _)| topic.settings.transfer_time());
                 let timeout = call.wait() + ATTEMPT_TIMEOUT + transfer_time.unwrap_or_default();
-                (deadline.min(now + timeout), FAILOVER_GRACE)
+                let grace = if is_once { FAILOVER_GRACE_NO_RETRY } else { FAILOVER_GRACE };
+                (deadline.min(now + timeout), grace)
             }
         };
         let budget = deadline.saturating_duration_since(now);
         let is_long_poll = !call.wait().is_zero();
         let envelope =
             Envelope { to, kind: C::KIND, is_cancellable: call.is_cancellable(), budget };
+        // A call that cannot be repeated runs on after its attempt, and the retry waits for it.
+        let budget = if is_once { total_budget } else { budget };
         let context = CallContext { budget, trace: stages::sampled_trace_id() };
-        let body = call::encode_request(call, context);
+        let body = call::encode_request(call, context, permit);
         // If the caller cancels a long poll, its time counts as waiting for records rather than as
         // forwarding.
         let stage = if is_long_poll { Stage::Wait } else { Stage::Forward };
@@ -364,7 +414,7 @@ impl Router {
             }
         };
         timer.finish_as(Stage::Forward);
-        drop(permit);
+        drop(slot);
         let (remote_stages, reply) = call::decode_reply(reply).map_err(|error| {
             CallError::Unanswered { to, why: format!("cannot decode its response: {error}") }
         })?;

@@ -2,7 +2,7 @@
 
 use crate::groups::TransactionOffsets;
 use crate::replicas::Produced;
-use crate::routing::{Call, Message, RetrySafety, plain_messages};
+use crate::routing::{Call, Lateness, Message, RetrySafety, plain_messages};
 use bytes::Bytes;
 use protocol::api::{TransactionPartition, TransactionState, TransactionSummary};
 use protocol::batch::{Decision, RecordBatch};
@@ -13,9 +13,9 @@ use server_core::error::{Error, ErrorKind};
 use server_core::transaction::{ProducerEpoch, Protocol, TransactionKey, TransactionalId};
 use std::io;
 
-/// Defines calls by kind, request type, reply type and retry safety.
+/// Defines calls by kind, request type, reply type, retry safety and lateness.
 macro_rules! calls {
-    ($($kind:literal $call:ty => $reply:ty, $retry_safety:ident;)*) => { $(
+    ($($kind:literal $call:ty => $reply:ty, $retry_safety:ident, $lateness:ident;)*) => { $(
         impl Call for $call {
             type Reply = $reply;
             const KIND: u8 = $kind;
@@ -23,27 +23,37 @@ macro_rules! calls {
             fn retry_safety(&self) -> RetrySafety {
                 RetrySafety::$retry_safety
             }
+
+            fn lateness(&self) -> Lateness<Self::Reply> {
+                Lateness::$lateness
+            }
         }
     )* };
 }
 
 // A lost write of an open transaction is `Safe`: it has no effect unless the transaction commits,
-// and the transaction commits only after an attempt has succeeded.
+// and the transaction commits only after an attempt has succeeded. A late call names the serial or
+// the epoch of a transaction that has ended. Only a late beginning would open one.
 calls! {
-    80 Enlist => Reply, Safe;
-    81 EndParticipant => (), Safe;
-    82 GetOrphanDecision => Option<Decision>, Safe;
-    83 DescribeTransaction => Description, Safe;
-    84 ListTransactions => Vec<TransactionSummary>, Safe;
-    85 AbortTransaction => (), Idempotent;
-    86 BeginRequest => Reply, Safe;
-    87 AppendInTransaction => Produced, Safe;
-    88 CommitInTransaction => (), Safe;
+    80 Enlist => Reply, Safe, Harmless;
+    81 EndParticipant => (), Safe, Harmless;
+    82 GetOrphanDecision => Option<Decision>, Safe, Harmless;
+    83 DescribeTransaction => Description, Safe, Harmless;
+    84 ListTransactions => Vec<TransactionSummary>, Safe, Harmless;
+    85 AbortTransaction => (), Idempotent, Harmless;
+    86 BeginRequest => Reply, Safe, Ordered;
+    87 AppendInTransaction => Produced, Safe, Harmless;
+    88 CommitInTransaction => (), Safe, Harmless;
 }
 
 impl Call for CommitRequest {
     type Reply = Reply;
     const KIND: u8 = 89;
+
+    /// The lease names the serial of its transaction.
+    fn lateness(&self) -> Lateness<Self::Reply> {
+        Lateness::Harmless
+    }
 
     fn retry_safety(&self) -> RetrySafety {
         RetrySafety::Idempotent

@@ -16,6 +16,7 @@ use crate::replicas::{Append, PartitionBatches};
 use crate::routing::{Call, NotServed, Serve, Target};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use protocol::api::{AppendedBatch, TransactionReceipt};
+use raft::GroupId;
 use server_core::coordinator::transactions::{
     AbortCause, Action, BeginRequest, CommitRequest, Lease, Reply, RequestKey,
 };
@@ -89,19 +90,8 @@ impl Transactions {
         let targets =
             partitions.iter().map(|it| &it.target).chain(offsets.iter().map(|(target, _)| target));
         let participants = targets.map(|target| target.group).collect();
-        let attempt: u64 = rand::random();
-        let name = key.map_or(attempt.into(), |key| key.key).to_string();
-        let target = self.groups.coordinator_for(&name, deadline).await?;
-        let number =
-            self.router.image().coordinators().position(|(_, it)| it.group == target.group);
-        let begin = BeginRequest {
-            coordinator: number.unwrap_or(0),
-            attempt,
-            key,
-            timeout_ms: TRANSACTION_TIMEOUT_MS,
-            participants,
-        };
-        let lease = match self.call(&target, begin, deadline).await.map_err(not_committed)? {
+        let (target, reply) = self.begin(key, participants, deadline).await?;
+        let lease = match reply {
             Reply::Leased(lease) => lease,
             reply @ (Reply::Done
             | Reply::Producer(_)
@@ -125,6 +115,51 @@ impl Transactions {
             Ok(TransactionReceipt::new(false, Some(batches)))
         } else {
             duplicate_receipt(reply)
+        }
+    }
+
+    /// Returns the receipt of an earlier attempt of a request that is no longer valid. If there is
+    /// none, no attempt that has begun will commit.
+    #[doc(hidden)]
+    pub async fn find_receipt(
+        self: &Arc<Self>,
+        key: RequestKey,
+        deadline: Instant,
+    ) -> Result<Option<TransactionReceipt>, Error> {
+        self.check_enabled()?;
+        let (target, reply) = self.begin(Some(key), Vec::new(), deadline).await?;
+        let Reply::Leased(Lease { id, serial, .. }) = reply else {
+            return duplicate_receipt(reply).map(Some);
+        };
+        // The key must be free for the corrected request.
+        let abort = AbortTransaction { id, serial, cause: AbortCause::Producer };
+        self.call(&target, abort, deadline).await.map(|()| None)
+    }
+
+    /// Begins a request's transaction, and returns its coordinator with the reply.
+    async fn begin(
+        &self,
+        key: Option<RequestKey>,
+        participants: Vec<GroupId>,
+        deadline: Instant,
+    ) -> Result<(Target, Reply), Error> {
+        let attempt: u64 = rand::random();
+        let name = key.map_or(attempt.into(), |key| key.key).to_string();
+        let target = self.groups.coordinator_for(&name, deadline).await?;
+        let number =
+            self.router.image().coordinators().position(|(_, it)| it.group == target.group);
+        let begin = BeginRequest {
+            coordinator: number.unwrap_or(0),
+            attempt,
+            key,
+            timeout_ms: TRANSACTION_TIMEOUT_MS,
+            participants,
+        };
+        match self.call(&target, begin, deadline).await {
+            Ok(reply) => Ok((target, reply)),
+            // An earlier attempt with the key may have committed.
+            Err(error) if key.is_some() => Err(error),
+            Err(error) => Err(not_committed(error)),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Repacking: the leader copies the remaining batches of a compacted prefix into
 //! [packs](storage::pack), so that every replica can purge the prefix with its emptied batches,
 //! markers and commands. A log that is not compacted is repacked in the same way if a queue reads
-//! it, because the updates of a queue are commands.
+//! it or idempotency keys are claimed in it, because both write commands.
 //!
 //! A prefix is repacked when that frees at least twice what it writes. The size of a log therefore
 //! stays within about twice its live records, and the copies never add more traffic than the

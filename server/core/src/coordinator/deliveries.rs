@@ -272,6 +272,12 @@ impl Deliveries {
         }
     }
 
+    /// Returns whether the member's last poll has read another topic of this name.
+    #[doc(hidden)]
+    pub fn has_read_other_topic(&self, name: &TopicName, id: Uuid) -> bool {
+        self.topics.get(name).is_some_and(|known| *known != id)
+    }
+
     /// Starts a poll of the `owned` partitions and invalidates all earlier polls.
     pub fn begin_poll(
         &mut self,

@@ -19,6 +19,7 @@
 //!   they may grow the encoded image beyond [`IMAGE_BYTES_MAX`](super::IMAGE_BYTES_MAX).
 //! - From feature level 6 on, the move state has a removed broker only while it has a replica
 //!   there.
+//! - From feature level 7 on, the number of a topic's key homes never changes.
 //! - The running totals equal those that are computed from the rest of the image.
 //! - The coordinators are created by a single command, and their number never changes afterwards.
 //!
@@ -49,7 +50,7 @@ use crate::config::ClusterSettings;
 use crate::error::{Error, ErrorKind};
 use crate::invariants::enforce;
 use moves::Relocation;
-use protocol::levels::TIER_MANIFESTS_LEVEL;
+use protocol::levels::{REQUEST_KEYS_LEVEL, TIER_MANIFESTS_LEVEL};
 use protocol::partitioner::murmur2;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
@@ -59,7 +60,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use storage::{GroupId, planted};
-use totals::Totals;
+use totals::{KEY_HOMES_BYTES, Totals};
 use uuid::Uuid;
 
 /// The replica assignment of a partition or a group coordinator.
@@ -145,6 +146,10 @@ pub struct Image {
     /// What is recorded about the tier location. [`Image::encode`] writes it separately.
     #[serde(skip)]
     tier_location: Arc<TierLocation>,
+    /// The [key homes](Self::key_homes) of the topics that have more partitions than homes.
+    /// [`Image::encode`] writes them separately.
+    #[serde(skip)]
+    key_homes: PersistentMap<Uuid, u32>,
     /// The owner of each Raft group, derived from `topics` and `coordinators`.
     #[serde(skip)]
     pub(super) groups: PersistentMap<GroupId, RaftGroupOwner>,
@@ -183,6 +188,7 @@ impl Default for Image {
             origins: Arc::default(),
             queues: Arc::default(),
             tier_location: Arc::default(),
+            key_homes: PersistentMap::default(),
             groups: PersistentMap::default(),
             names: PersistentMap::default(),
             totals: Totals::default(),
@@ -263,6 +269,13 @@ impl Image {
     #[doc(hidden)]
     pub fn tier_location(&self) -> &TierLocation {
         &self.tier_location
+    }
+
+    /// Returns how many of a topic's first partitions keep its idempotency keys: those that it had
+    /// when it was created, or when feature level 7 was finalized.
+    #[doc(hidden)]
+    pub fn key_homes(&self, topic: &Topic) -> u32 {
+        self.key_homes.get(&topic.id).copied().unwrap_or_else(|| topic.partition_count())
     }
 
     /// Returns the cluster-wide broker settings.
@@ -460,6 +473,7 @@ impl Image {
             Command::AddPartitions { name, placed_at, placement } => {
                 let existing = self.topic(&name).map_err(Refusal::Rejected)?.partitions.len();
                 self.check_placement(placed_at, &placement, existing, self.partitions_max())?;
+                self.record_key_homes(&name);
                 self.add_partitions(&name, placement)
             }
             Command::AlterTopic { name, changes } => self.alter_topic(&name, &changes)?,
@@ -690,6 +704,14 @@ impl Image {
         Ok(self.add_partitions(name, placement))
     }
 
+    fn record_key_homes(&mut self, name: &TopicName) {
+        let Some(topic) = self.topics.get(name) else { return };
+        if self.has_level(REQUEST_KEYS_LEVEL) && !self.key_homes.contains_key(&topic.id) {
+            self.key_homes.insert_mut(topic.id, topic.partition_count());
+            self.totals.placed_bytes += KEY_HOMES_BYTES;
+        }
+    }
+
     fn add_partitions(&mut self, name: &TopicName, placement: Vec<Vec<NodeId>>) -> bool {
         let Some(topic) = self.topics.get_mut(name) else { return false };
         let topic = Arc::make_mut(topic);
@@ -747,6 +769,9 @@ impl Image {
         }
         if self.origins.get(id).is_some() {
             Arc::make_mut(&mut self.origins).remove(id);
+        }
+        if self.key_homes.remove_mut(&id) {
+            self.totals.placed_bytes -= KEY_HOMES_BYTES;
         }
         self.unsubscribe_queues(id);
         if self.has_level(TIER_MANIFESTS_LEVEL) {

@@ -18,8 +18,9 @@
 //! A leader that was deposed without knowing it may lack entries that the new leader has.
 
 use super::Partition;
+use super::machine::Entry;
 use crate::producers::{
-    Claim, ClaimResult, GapWait, ProducerChange, ProducerStateManager, SequenceRejection,
+    Claim, ClaimResult, GapWait, KeyClaim, ProducerChange, ProducerStateManager, SequenceRejection,
 };
 use crate::stages::{self, Stage, TimedProposal, enqueue};
 use protocol::batch::{RecordBatch, Sequenced};
@@ -226,6 +227,24 @@ impl Partition {
         enqueue(&self.group, proposal(append), Some(Ordered { term, observer }), deadline)
             .await
             .into()
+    }
+
+    /// Reserves an idempotency key, unless a request has it already. The receipt has no offset.
+    #[doc(hidden)]
+    pub async fn claim_key(
+        &self,
+        key: KeyClaim,
+        producers: &Arc<ProducerStateManager>,
+        deadline: Instant,
+    ) -> Receipt {
+        match self.await_claim(&key.as_batch(), producers, GapWait::Over, None, deadline).await {
+            Ok((term, observer)) => {
+                let proposal = Proposal::command(storage::codec::encode(&Entry::ClaimKey(key)));
+                let ordered = Some(Ordered { term, observer });
+                Receipt::Outcome(stages::propose(&self.group, proposal, ordered, deadline).await)
+            }
+            Err(receipt) => receipt,
+        }
     }
 
     /// Waits as the module documentation describes. Returns the receipt if the batch must not be

@@ -30,7 +30,7 @@ use super::state::PartitionState;
 use super::transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};
 use crate::compaction::Compact;
 use crate::invariants::enforce;
-use crate::producers::Table;
+use crate::producers::{KeyClaim, Table};
 use crate::queue::QueueCommand;
 use crate::tier::TierCommand;
 use checkpoint::Checkpoint;
@@ -64,6 +64,8 @@ pub(super) enum Entry {
     CommitCopied { below: u64 },
     /// Changes the list of objects in the tier. Requires feature level 5.
     Tier(TierCommand),
+    /// Reserves an idempotency key. Requires feature level 7.
+    ClaimKey(KeyClaim),
 }
 
 /// Encodes a command of the partition's queues as a log entry.
@@ -113,6 +115,9 @@ impl Machine for PartitionMachine {
             Entry::CommitCopied { below } => self.state.transactions.commit_copied(below),
             Entry::Tier(command) => {
                 return Ok(vec![self.state.tier.apply(command).into()]);
+            }
+            Entry::ClaimKey(claim) => {
+                self.state.producers.applied(position, &claim.as_batch(), Offset::new(0));
             }
             Entry::Open(open) => {
                 touched = Some(open.producer.id);

@@ -30,7 +30,7 @@
 use super::table::{
     ProducerCheckpoint, ProducerMemoryUsage, ProducerSummary, SequenceVerdict, Table,
 };
-use super::{ProducerId, SequenceRejection};
+use super::{ProducerId, SequenceRejection, Stamp};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::Sequenced;
 use raft::{Offset, Position, ProposalObserver, Term};
@@ -133,7 +133,11 @@ impl ProducerStateManager {
             inner.begin_term(term);
         }
         let in_flight = inner.pending.get(&id).map(|pending| &pending.in_flight);
-        if in_flight.is_some_and(|batches| batches.iter().any(|entry| entry.batch == *batch)) {
+        // Whatever is in flight with a stamped key decides which request the key belongs to.
+        let is_stamped = Stamp::of(batch).is_some();
+        if in_flight
+            .is_some_and(|batches| batches.iter().any(|entry| is_stamped || entry.batch == *batch))
+        {
             return ClaimResult::Twin(inner.add_waiter(self, id));
         }
         let previous = in_flight.and_then(VecDeque::back);
@@ -150,7 +154,7 @@ impl ProducerStateManager {
                 ClaimResult::Early(inner.add_waiter(self, id))
             }
             (SequenceVerdict::Rejected(reason), _) => ClaimResult::Refused(reason),
-            (SequenceVerdict::Next, GapWait::Left) if is_new && batch.first != 0 => {
+            (SequenceVerdict::Next, GapWait::Left) if is_new && batch.first != 0 && !is_stamped => {
                 ClaimResult::Early(inner.add_waiter(self, id))
             }
             (SequenceVerdict::Next, _) if !is_placed => {
@@ -221,12 +225,28 @@ impl ProducerStateManager {
     }
 
     /// Returns whether a batch of the producer is in the table or in flight.
-    pub(crate) fn knows(&self, producer_id: i64) -> bool {
+    #[doc(hidden)]
+    pub fn knows(&self, producer_id: i64) -> bool {
         let inner = self.lock();
         ProducerId::new(producer_id).is_some_and(|id| {
             inner.table.contains(id)
                 || inner.pending.get(&id).is_some_and(|it| !it.in_flight.is_empty())
         })
+    }
+
+    /// Returns the stamp of a key that is in the table or in flight.
+    #[doc(hidden)]
+    pub fn stamp_of(&self, producer_id: i64) -> Option<Stamp> {
+        let id = ProducerId::new(producer_id)?;
+        let inner = self.lock();
+        let in_flight = || Stamp::of(&inner.pending.get(&id)?.in_flight.front()?.batch);
+        inner.table.stamp_of(id).or_else(in_flight)
+    }
+
+    /// Returns whether the log is growing by claims of keys, which retention does not count.
+    #[doc(hidden)]
+    pub fn has_recent_claims(&self) -> bool {
+        self.lock().table.has_recent_claims()
     }
 
     /// Returns whether a transactional producer may have written to the partition.

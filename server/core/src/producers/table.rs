@@ -10,6 +10,9 @@
 //! | same epoch | starts at the expected sequence | append |
 //! | same epoch | starts after the expected sequence | gap |
 //! | same epoch | starts before the expected sequence | stale: appended long ago, or batched differently |
+//! | one-shot, known | another [stamp](super::stamp) | a different request with the same key |
+//! | one-shot, known | a claim | duplicate |
+//! | one-shot, claimed | records | append |
 //! | one-shot, already appended | same record count | duplicate |
 //! | one-shot, already appended | different record count | a different request with the same key |
 //!
@@ -23,6 +26,7 @@
 //! - A producer has 1 to [`RETAINED_BATCHES`] batches, all of its latest epoch.
 //! - Producers and keys have separate eviction orders, in which each appears once, at the place of
 //!   its last batch.
+//! - A key without records has a stamp.
 //! - A producer with an open transaction is never evicted.
 //! - An evicted producer counts as new, so a retry that arrives after the eviction is appended
 //!   again.
@@ -33,6 +37,7 @@ use super::ProducerId;
 use super::apply_limits::{
     KEYS_MAX, PRODUCER_EXPIRATION, PRODUCERS_MAX, PRODUCERS_RETAINED, RETAINED_BATCHES,
 };
+use super::stamp::{Stamp, records_of};
 use crate::invariants::enforce;
 use protocol::batch::Sequenced;
 use serde::{Deserialize, Serialize};
@@ -46,7 +51,9 @@ use tokio::time::Instant;
 /// The estimated memory per producer with five batches, in bytes.
 const PRODUCER_BYTES: usize = 304;
 /// The estimated memory per `Idempotency-Key`, in bytes.
-const KEY_BYTES: usize = 88;
+const KEY_BYTES: usize = 104;
+/// The number of recent keys that are examined for claims.
+const RECENT_KEYS: usize = 64;
 
 /// The estimated memory usage of a producer table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -81,7 +88,7 @@ pub enum SequenceRejection {
         /// The expected sequence number.
         due: i32,
     },
-    /// The `Idempotency-Key` was already used for a request with a different number of records.
+    /// The `Idempotency-Key` was already used for a different request.
     OtherRequest {
         /// The number of records in the original request.
         records: u32,
@@ -101,11 +108,8 @@ impl fmt::Display for SequenceRejection {
                 f,
                 "the batch matches none of this producer's last {RETAINED_BATCHES} batches; expected sequence {expected}"
             ),
-            Self::OtherRequest { records } => {
-                write!(
-                    f,
-                    "the Idempotency-Key was already used for {records} records in this partition"
-                )
+            Self::OtherRequest { .. } => {
+                f.write_str("the Idempotency-Key was already used for a different request")
             }
         }
     }
@@ -153,9 +157,25 @@ pub struct ProducerSummary {
 /// The batch of a one-shot producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct OneShotBatch {
+    stamp: Option<Stamp>,
+    /// 0 while the key is only claimed.
     records: u32,
     base_offset: Offset,
     last_write: u64,
+}
+
+impl OneShotBatch {
+    fn classify(&self, batch: &Sequenced) -> SequenceVerdict {
+        let is_same_request = self.stamp == Stamp::of(batch);
+        let records = records_of(batch);
+        if is_same_request && (records == 0 || records == self.records) {
+            SequenceVerdict::Duplicate(self.base_offset)
+        } else if is_same_request && self.records == 0 {
+            SequenceVerdict::Next
+        } else {
+            SequenceVerdict::Rejected(SequenceRejection::OtherRequest { records: self.records })
+        }
+    }
 }
 
 /// The capacity of the table for producers and for keys. The least recently written entries are
@@ -186,6 +206,10 @@ pub struct Table {
 pub struct ProducerCheckpoint {
     producers: Vec<(i64, i16, Vec<CommittedBatch>)>,
     keys: Vec<(i64, u32, Offset)>,
+    /// The stamp of each of `keys`, or empty if none has one. The partition's checkpoint stores it
+    /// separately.
+    #[serde(skip)]
+    pub(crate) stamps: Vec<Option<Stamp>>,
 }
 
 impl ProducerCheckpoint {
@@ -231,12 +255,7 @@ impl Table {
         let Some(id) = ProducerId::new(batch.producer_id) else { return SequenceVerdict::Next };
         if id.is_one_shot() {
             return match (self.one_shots.get(&id), in_flight) {
-                (Some(one_shot), _) if one_shot.records == batch.records() => {
-                    SequenceVerdict::Duplicate(one_shot.base_offset)
-                }
-                (Some(one_shot), _) => SequenceVerdict::Rejected(SequenceRejection::OtherRequest {
-                    records: one_shot.records,
-                }),
+                (Some(one_shot), _) => one_shot.classify(batch),
                 (None, Some(in_flight)) => {
                     SequenceVerdict::Rejected(SequenceRejection::OtherRequest {
                         records: in_flight.records(),
@@ -311,6 +330,17 @@ impl Table {
         self.producers.iter().filter_map(summary).collect()
     }
 
+    /// Returns the stamp of a key.
+    pub(super) fn stamp_of(&self, id: ProducerId) -> Option<Stamp> {
+        self.one_shots.get(&id)?.stamp
+    }
+
+    /// Returns whether a recent key was claimed for records in other partitions.
+    pub(super) fn has_recent_claims(&self) -> bool {
+        let mut recent = self.one_shots_by_age.values().rev().take(RECENT_KEYS);
+        recent.any(|id| self.one_shots.get(id).is_some_and(|it| it.records == 0))
+    }
+
     /// Returns whether the table has state for the producer.
     pub(super) fn contains(&self, id: ProducerId) -> bool {
         self.producers.contains_key(&id) || self.one_shots.contains_key(&id)
@@ -327,8 +357,12 @@ impl Table {
     fn record(&mut self, id: ProducerId, batch: &Sequenced, base_offset: Offset) {
         self.clock += 1;
         if id.is_one_shot() {
-            let records = batch.records();
-            self.insert_one_shot(id, OneShotBatch { records, base_offset, last_write: self.clock });
+            let stamp = Stamp::of(batch);
+            let records = records_of(batch);
+            self.insert_one_shot(
+                id,
+                OneShotBatch { stamp, records, base_offset, last_write: self.clock },
+            );
             return;
         }
         let committed = CommittedBatch { first: batch.first, last: batch.last, base_offset };
@@ -361,7 +395,12 @@ impl Table {
             .filter_map(|(id, _)| Some((id, self.producers.get(id)?)));
         let one_shots =
             self.one_shots_by_age.values().filter_map(|id| Some((id, self.one_shots.get(id)?)));
+        let mut stamps: Vec<_> = one_shots.clone().map(|(_, one_shot)| one_shot.stamp).collect();
+        if stamps.iter().all(Option::is_none) {
+            stamps.clear();
+        }
         ProducerCheckpoint {
+            stamps,
             producers: producers
                 .map(|(id, entry)| (id.get(), entry.epoch, entry.recent.iter().copied().collect()))
                 .collect(),
@@ -389,9 +428,11 @@ impl Table {
                 ProducerStateEntry { epoch, recent: recent.into(), last_write: table.clock };
             table.insert_producer(checked_id(id, false)?, entry);
         }
+        let mut stamps = checkpoint.stamps.into_iter();
         for (id, records, base_offset) in checkpoint.keys {
+            let stamp = stamps.next().flatten();
             table.clock += 1;
-            let entry = OneShotBatch { records, base_offset, last_write: table.clock };
+            let entry = OneShotBatch { stamp, records, base_offset, last_write: table.clock };
             table.insert_one_shot(checked_id(id, true)?, entry);
         }
         enforce(|| table.check_invariants());

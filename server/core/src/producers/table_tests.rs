@@ -407,3 +407,31 @@ fn a_producer_with_an_open_transaction_is_not_evicted() {
     table.apply(&Sequenced { producer_id: 4, epoch: 0, first: 0, last: 0 }, Offset::ZERO);
     assert!(!table.contains(id(1)));
 }
+
+#[test]
+fn a_stamped_key_belongs_to_one_request_also_after_a_checkpoint() {
+    use crate::producers::KeyClaim;
+    let producer_id = ProducerId::one_shot(b"k").get();
+    let claim = |layout, fingerprint| {
+        KeyClaim { producer_id, stamp: Stamp { layout, fingerprint } }.as_batch()
+    };
+    let record =
+        |layout, fingerprint| Sequenced { last: fingerprint, ..claim(layout, fingerprint) };
+    let duplicate = SequenceVerdict::Duplicate(Offset::new(9));
+    let other = |records| SequenceVerdict::Rejected(SequenceRejection::OtherRequest { records });
+    for (first, second, expected) in [
+        (claim(2, 0), claim(2, 0), duplicate),
+        (claim(2, 0), record(2, 0), SequenceVerdict::Next),
+        (claim(2, 7), claim(3, 7), other(0)),
+        (claim(2, 7), record(2, 8), other(0)),
+        (record(2, 7), claim(2, 7), duplicate),
+        (record(2, i32::MAX), record(2, i32::MAX), duplicate),
+        (record(2, 7), record(3, 7), other(1)),
+        (record(2, 7), record(2, 8), other(1)),
+    ] {
+        let mut table = Table::default();
+        table.apply(&first, Offset::new(9));
+        let table = Table::from_checkpoint(table.checkpoint()).unwrap();
+        assert_eq!(table.classify(&second, None), expected, "{first:?}, {second:?}");
+    }
+}

@@ -16,6 +16,11 @@ const PRODUCER_EPOCH: HeaderName = HeaderName::from_static("producer-epoch");
 const PRODUCER_SEQ: HeaderName = HeaderName::from_static("producer-seq");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
+/// Returns whether a request has an `Idempotency-Key`.
+pub(crate) fn has_key(headers: &HeaderMap) -> bool {
+    headers.contains_key(IDEMPOTENCY_KEY)
+}
+
 /// Parses the idempotence headers of a request. `has_partition` is true if the URL specifies the
 /// partition.
 pub(crate) fn parse(headers: &HeaderMap, has_partition: bool) -> Result<Idempotence, Error> {

@@ -25,6 +25,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use server_broker::{Append, AtomicWrite, CommitOffsets, Idempotence, RequestKey};
+use server_core::client_limits::block_if_large;
 use server_core::coordinator::{Committer, GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Operation;
@@ -119,15 +120,26 @@ pub(super) async fn write(
     // The ACLs may have changed while the body arrived.
     let principal = principal.refreshed(&state);
     let bytes = received.bytes.len();
-    let (write, records) =
-        Encoder::new(&state, &principal, received.reservation().budget(), deadline)
-            .run(bytes, |encoder| {
-                parse(&state, &principal, encoder, compression, key.as_deref(), &received.bytes)
-            })
-            .await?;
+    let user = principal.identity.user.as_str();
+    let key = key.map(|key| block_if_large(bytes, || request_key(user, &key, &received.bytes)));
+    let parsed = Encoder::new(&state, &principal, received.reservation().budget(), deadline)
+        .run(bytes, |encoder| parse(&state, &principal, encoder, compression, key, &received.bytes))
+        .await;
     drop(received);
-    let receipt = state.broker.transactions().write(write, deadline).await?;
-    state.metrics.record_produce(records, bytes);
+    let transactions = state.broker.transactions();
+    let result = match parsed {
+        Ok((write, records)) => {
+            let result = transactions.write(write, deadline).await;
+            result.inspect(|_| state.metrics.record_produce(records, bytes))
+        }
+        Err(error) => Err(error),
+    };
+    let receipt = match (result, key) {
+        (Err(error), Some(key)) if may_have_been_valid(error.kind) => {
+            Box::pin(transactions.find_receipt(key, deadline)).await?.ok_or(error)?
+        }
+        (result, _) => result?,
+    };
     let is_duplicate = receipt.duplicate;
     let mut response = Json(receipt).into_response();
     if is_duplicate {
@@ -136,13 +148,30 @@ pub(super) async fn write(
     Ok(response)
 }
 
+/// Returns whether a refusal depends on topics or schemas, which may have changed since an earlier
+/// attempt.
+const fn may_have_been_valid(kind: ErrorKind) -> bool {
+    use ErrorKind::{
+        BodyTooLarge, InvalidRecord, NotConvertible, RecordTooLarge, UnknownPartition, UnknownTopic,
+    };
+    matches!(
+        kind,
+        BodyTooLarge
+            | InvalidRecord
+            | NotConvertible
+            | RecordTooLarge
+            | UnknownPartition
+            | UnknownTopic
+    )
+}
+
 /// Parses and authorizes a body. Returns the write and the number of its records.
 fn parse<'a>(
     state: &'a HttpState,
     principal: &RequestPrincipal,
     encoder: &mut Encoder<'_>,
     compression: Compression,
-    key: Option<&[u8]>,
+    key: Option<RequestKey>,
     body: &[u8],
 ) -> Result<(AtomicWrite<'a>, usize), Error> {
     let text = check_utf8(body)?;
@@ -160,7 +189,7 @@ fn parse<'a>(
     if topics.records == 0 && offsets.is_none() {
         return Err(invalid("the transaction is empty: at least one record or offset is needed"));
     }
-    let key = key.map(|key| request_key(principal.identity.user.as_str(), key, body));
+
     let appends = topics.appends.into_values().collect();
     Ok((AtomicWrite { appends, offsets, key }, topics.records))
 }
@@ -193,7 +222,7 @@ impl NewTransaction<'_> {
         };
         principal.check_group(Operation::Read, group)?;
         let group = GroupName::new(group)?;
-        Ok(Some(CommitOffsets { group, by, offsets: validate_offsets(principal, offsets)? }))
+        Ok(Some(CommitOffsets { group, by, offsets: validate_offsets(state, principal, offsets)? }))
     }
 }
 

@@ -4,18 +4,19 @@
 //! its `ETag`: the topic may have been trimmed, compacted or recreated since. All other pages are
 //! `no-store`.
 
+use super::event_id::EventId;
 use super::follow::{self, FollowStreamOptions};
+use super::raw_record::render_value;
 use super::redirect;
-use super::stream_position::StreamPosition;
 use crate::codec::media::MediaType;
 use crate::codec::offset;
+use crate::codec::record::native;
 use crate::codec::record::shape::{Binary, Page, V2Fetched};
-use crate::codec::record::{BASE64, native};
 use crate::decoding::Decode;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::records::{
-    DecodedPage, PageBounds, PageDecoder, PageEnd, PartitionRecords, fetch_until_shutdown,
-    fill_page, v2_page, write_separator,
+    DecodedPage, Incarnation, PageBounds, PageDecoder, PageEnd, PartitionRecords,
+    fetch_until_shutdown, v2_page, write_separator,
 };
 use crate::response::with_content_type;
 use crate::state::HttpState;
@@ -24,14 +25,13 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use base64::Engine;
 use bytes::{BufMut, Bytes};
 use protocol::api::Isolation;
-use protocol::batch::{RecordBatch, RecordRef};
+use protocol::batch::RecordBatch;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
 use serde::Deserialize;
-use server_broker::{Fetch, FetchFrom, Fetched, Freshness};
+use server_broker::{Fetch, FetchFrom, Fetched, Freshness, OffsetReset};
 use server_core::client_limits::{Budget, ResponseBuffer, with_reservation};
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::PartitionRead;
@@ -39,6 +39,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::io::Write;
 use std::time::Duration;
 use utoipa::IntoParams;
+use uuid::Uuid;
 
 const NEXT_OFFSET: HeaderName = HeaderName::from_static("next-offset");
 const PREFERRED_REPLICA: HeaderName = HeaderName::from_static("preferred-replica");
@@ -98,6 +99,14 @@ pub(super) struct FetchParams {
     /// takes precedence.
     #[param(example = "0:41")]
     pub(super) last_event_id: Option<String>,
+    /// With `earliest`, a stream whose position was trimmed, or belongs to a deleted topic of this
+    /// name, continues at the first record. With `none` (default), it fails.
+    #[param(value_type = Option<String>, pattern = "^(earliest|none)$", example = "none")]
+    pub(super) auto_offset_reset: Option<OffsetReset>,
+    /// The `Topic-Id` of the response that the offset came from. The read fails with 404 if the
+    /// topic was recreated since.
+    #[param(value_type = Option<String>, format = "uuid")]
+    pub(super) topic_id: Option<Uuid>,
     /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may
     /// be slightly behind the leader. In every other case the leader serves the read.
     pub(super) rack: Option<String>,
@@ -177,7 +186,7 @@ impl FetchParams {
 /// `Next-Offset`.
 ///
 /// With `text/event-stream`, the response is an unbounded stream. It has one event per record
-/// (`id: partition:offset`, with the record's JSON in `data:`), a comment as a heartbeat while
+/// (its position in `id:`, and the record's JSON in `data:`), a comment as a heartbeat while
 /// idle, and a final `event: error` or `event: end` if it terminates. To resume on any node, send
 /// the last received id in `Last-Event-ID`.
 #[utoipa::path(
@@ -229,8 +238,12 @@ pub(super) async fn fetch(
     if let Some(redirection) = redirect::for_read(&state, &parts, &fetch, nearest).await? {
         return Ok(redirection);
     }
-    if let Some(framing) = follow::requested_framing(media, query.follow)? {
-        let resume_from = StreamPosition::from_request(headers, query.last_event_id.as_deref())?;
+    let incarnation = Incarnation::of(&state, &topic)?;
+    Incarnation::check(&state, &topic, query.topic_id)?;
+    let framing = follow::requested_framing(media, query.follow)?;
+    let resets = follow::parse_reset(query.auto_offset_reset, framing.is_some())?;
+    if let Some(framing) = framing {
+        let resume_from = EventId::from_request(headers, query.last_event_id.as_deref())?;
         let records_max = query.stream_records_max();
         let fetches = vec![fetch];
         let options = FollowStreamOptions {
@@ -240,6 +253,8 @@ pub(super) async fn fetch(
             source,
             all_partitions: false,
             resume_from,
+            resets,
+            topic: incarnation,
             records_max,
             page_decoder,
             budget,
@@ -252,6 +267,7 @@ pub(super) async fn fetch(
     } else {
         fetch_until_shutdown(&state, source, fetch, isolation).await?
     };
+    incarnation.confirm(&state, &topic)?;
     let records = PartitionRecords { topic: &topic, partition, fetched: &fetched };
     let bounds = query.page_bounds(&state);
     let decoded = page_decoder.decode([(&topic, &fetched)], bounds, u64::MAX, &budget).await?;
@@ -266,6 +282,7 @@ pub(super) async fn fetch(
     };
     let response_headers = response.headers_mut();
     response_headers.insert(NEXT_OFFSET, end.next.into());
+    incarnation.add_header(response_headers);
     state.add_partition_headers(response_headers, &fetched.tail, last_stable_offset);
     response_headers.extend(nearest.and_then(|node| preferred_replica(&state, node)));
     response_headers.insert(header::VARY, HeaderValue::from_static("accept"));
@@ -412,61 +429,4 @@ fn render_batches(fetched: &Fetched, budget: &Budget) -> Result<(PageEnd, Respon
         with_content_type(MediaType::Batches.name(), axum::body::Body::from_stream(chunks));
     response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     Ok((end, response))
-}
-
-/// Returns a single record with its value as the body and its other fields in response headers.
-fn render_value(
-    fetched: &Fetched,
-    decompressed_bytes_max: usize,
-    budget: &Budget,
-) -> Result<(PageEnd, Response), Error> {
-    let bounds = PageBounds { records_max: 1, page_bytes_max: usize::MAX, decompressed_bytes_max };
-    let mut value = ResponseBuffer::new(budget);
-    let mut headers = HeaderMap::new();
-    let end = fill_page(&mut value, fetched, bounds, |buf, record, _| {
-        buf.put_slice(record.value.unwrap_or_default());
-        add_record_headers(&mut headers, record);
-    })?;
-    let mut response = with_content_type(MediaType::Octets.name(), value.finish());
-    if end.records == 0 {
-        *response.status_mut() = StatusCode::NO_CONTENT;
-        response.headers_mut().remove(header::CONTENT_TYPE);
-    }
-    response.headers_mut().extend(headers);
-    Ok((end, response))
-}
-
-/// Adds a record's metadata to the response headers: its key as text or base64, its timestamp, and
-/// those record headers whose names and values are valid in HTTP.
-fn add_record_headers(headers: &mut HeaderMap, record: &RecordRef<'_>) {
-    headers.insert("record-offset", record.offset.into());
-    headers.insert("record-timestamp", record.timestamp.into());
-    if record.value.is_none() {
-        headers.insert("record-tombstone", HeaderValue::from_static("true"));
-    }
-    if let Some(key) = record.key {
-        let plain = std::str::from_utf8(key).ok().and_then(|_| HeaderValue::from_bytes(key).ok());
-        // HTTP strips leading and trailing whitespace from header values.
-        let plain = plain.filter(|_| key.trim_ascii() == key);
-        if let Some(value) = plain {
-            headers.insert("record-key", value);
-        } else if let Ok(value) = HeaderValue::from_str(&BASE64.encode(key)) {
-            headers.insert("record-key", value);
-            headers.insert("record-key-encoding", HeaderValue::from_static("base64"));
-        }
-    }
-    let mut omitted = 0_u32;
-    for (name, value) in record.headers() {
-        let name = HeaderName::from_bytes(format!("record-header-{name}").as_bytes());
-        let value = HeaderValue::from_bytes(value.unwrap_or_default());
-        match (name, value) {
-            (Ok(name), Ok(value)) => {
-                headers.append(name, value);
-            }
-            _ => omitted += 1,
-        }
-    }
-    if omitted > 0 {
-        headers.insert("record-headers-left-out", omitted.into());
-    }
 }

@@ -1,16 +1,18 @@
 //! `GET /v1/topics/{topic}/records?offsets=0:12,1:9`: a fetch from several partitions in one
 //! request.
 
+use super::event_id::EventId;
 use super::fetch::FetchParams;
 use super::follow::{self, FollowStreamOptions};
-use super::stream_position::StreamPosition;
 use crate::codec::media::MediaType;
 use crate::codec::offset;
 use crate::codec::record::shape::{TopicPage, V2Fetched};
 use crate::codec::record::{JsonRecordFormat, native, v2};
 use crate::decoding::Decode;
 use crate::extract::{QueryParams, TopicPath};
-use crate::records::{Decoded, DecodedPage, PageBounds, PageDecoder, PageEnd, write_separator};
+use crate::records::{
+    Decoded, DecodedPage, Incarnation, PageBounds, PageDecoder, PageEnd, write_separator,
+};
 use crate::response::with_content_type;
 use crate::state::{HttpState, ResponseBudget};
 use axum::extract::State;
@@ -21,11 +23,12 @@ use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
 use serde::Deserialize;
 use serde_json::json;
-use server_broker::{Fetch, FetchFrom, PartitionReadResult, TopicFetch};
+use server_broker::{Fetch, FetchFrom, OffsetReset, PartitionReadResult, TopicFetch};
 use server_core::client_limits::ResponseBuffer;
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::PartitionRead;
 use utoipa::IntoParams;
+use uuid::Uuid;
 
 const OFFERED: &[MediaType] = &[
     MediaType::Json,
@@ -76,6 +79,14 @@ pub(super) struct TopicParams {
     /// takes precedence.
     #[param(example = "0:41,1:7")]
     last_event_id: Option<String>,
+    /// With `earliest`, a stream whose position was trimmed, or belongs to a deleted topic of this
+    /// name, continues at the first record. With `none` (default), it fails.
+    #[param(value_type = Option<String>, pattern = "^(earliest|none)$", example = "none")]
+    auto_offset_reset: Option<OffsetReset>,
+    /// The `Topic-Id` of the response that the offset came from. The read fails with 404 if the
+    /// topic was recreated since.
+    #[param(value_type = Option<String>, format = "uuid")]
+    topic_id: Option<Uuid>,
     /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may
     /// be slightly behind the leader. In every other case the leader serves the read.
     rack: Option<String>,
@@ -88,7 +99,7 @@ pub(super) struct TopicParams {
 /// Reads records from several partitions of a topic.
 ///
 /// With `text/event-stream`, the response is an unbounded stream with one event per record. The
-/// event id holds the last offset seen in every partition (`0:41,1:7`; -1 if none was seen). To
+/// event id holds the position in every partition, and identifies the topic. To
 /// resume on any node, send the last received id in `Last-Event-ID`. Partitions added to the topic
 /// later are followed from their beginning, unless `offsets` selects specific partitions.
 #[utoipa::path(
@@ -140,9 +151,13 @@ pub(super) async fn fetch(
     for (partition, from) in starts {
         fetches.push(Fetch { from, ..per_partition.to_fetch(&state, topic.clone(), partition)? });
     }
-    if let Some(framing) = follow::requested_framing(media, query.follow)? {
+    let incarnation = Incarnation::of(&state, &topic)?;
+    Incarnation::check(&state, &topic, query.topic_id)?;
+    let framing = follow::requested_framing(media, query.follow)?;
+    let resets = follow::parse_reset(query.auto_offset_reset, framing.is_some())?;
+    if let Some(framing) = framing {
         let all_partitions = query.offsets.is_none();
-        let resume_from = StreamPosition::from_request(&headers, query.last_event_id.as_deref())?;
+        let resume_from = EventId::from_request(&headers, query.last_event_id.as_deref())?;
         let records_max = per_partition.stream_records_max();
         let options = FollowStreamOptions {
             framing,
@@ -151,6 +166,8 @@ pub(super) async fn fetch(
             source,
             all_partitions,
             resume_from,
+            resets,
+            topic: incarnation,
             records_max,
             page_decoder,
             budget,
@@ -163,6 +180,7 @@ pub(super) async fn fetch(
         reads = available.finish() => reads?,
         () = state.stopping.cancelled() => return Err(HttpState::shutting_down_error()),
     };
+    incarnation.confirm(&state, &topic)?;
     let bounds = per_partition.page_bounds(&state);
     let pages = reads.iter().flat_map(|read| &read.result).map(|read| (&topic, &read.fetched));
     let decoding = page_decoder.decode(pages, bounds, records_max_each, &budget);
@@ -170,7 +188,9 @@ pub(super) async fn fetch(
     let buf = ResponseBuffer::new(&budget);
     let page =
         TopicResponseBuilder { topic: &topic, media, buf, partitions: Vec::new(), records: 0 };
-    Ok(build_response(&state, page, &reads, &decoded, bounds, records_max_each))
+    let mut response = build_response(&state, page, &reads, &decoded, bounds, records_max_each);
+    incarnation.add_header(response.headers_mut());
+    Ok(response)
 }
 
 fn build_response(

@@ -10,12 +10,12 @@
 //!   retried. Any other failure, or one that persists, ends the stream with an error.
 //! - A client can resume on any node from the last event that it received.
 
+use super::event_id::{EventId, TopicPosition};
 use super::framing::{Framing, StreamEndReason};
-use super::stream_position::StreamPosition;
 use super::stream_retry::StreamRetry;
 use crate::codec::media::MediaType;
 use crate::codec::record::native;
-use crate::records::{PageBounds, PageDecoder};
+use crate::records::{Incarnation, PageBounds, PageDecoder, recreated};
 use crate::state::HttpState;
 use crate::streaming::shared_chunks::{Chunk, ChunkKey};
 use axum::response::Response;
@@ -24,14 +24,14 @@ use futures::FutureExt;
 use futures::stream::{self, FuturesUnordered, StreamExt};
 use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
-use server_broker::{Fetch, FetchFrom, Freshness, ReadSource};
+use serde_json::json;
+use server_broker::{Fetch, FetchFrom, Freshness, OffsetReset, ReadSource};
 use server_core::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::PartitionRead;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use uuid::Uuid;
 
 /// The maximum number of partitions in one stream.
 pub(super) const PARTITIONS_MAX: usize = 256;
@@ -52,7 +52,11 @@ pub(super) struct FollowStreamOptions {
     /// Whether to follow all partitions of the topic, including those added later.
     pub(super) all_partitions: bool,
     /// The position to resume from, taken from the client's last event id.
-    pub(super) resume_from: Option<StreamPosition<u32>>,
+    pub(super) resume_from: Option<EventId>,
+    /// Whether a position that no longer exists is replaced by the first record.
+    pub(super) resets: bool,
+    /// The topic of the fetches.
+    pub(super) topic: Incarnation,
     /// The number of records after which the stream ends.
     pub(super) records_max: u64,
     /// The decoding that the request asks for.
@@ -65,7 +69,7 @@ pub(super) struct FollowStreamOptions {
 pub(super) struct FollowStream {
     state: HttpState,
     framing: Framing,
-    topic_id: Uuid,
+    topic: Incarnation,
     isolation: Isolation,
     source: ReadSource,
     /// One entry per partition, in round-robin order.
@@ -123,6 +127,18 @@ pub(super) fn requested_framing(
     }
 }
 
+/// Returns whether a request asks to continue at the first record if its position is gone.
+pub(super) fn parse_reset(policy: Option<OffsetReset>, is_stream: bool) -> Result<bool, Error> {
+    match policy {
+        None | Some(OffsetReset::None) => Ok(false),
+        Some(OffsetReset::Earliest) if is_stream => Ok(true),
+        Some(OffsetReset::Earliest | OffsetReset::Latest) => {
+            let message = "auto_offset_reset applies to streams, and must be earliest or none";
+            Err(Error::new(ErrorKind::InvalidRequest, message))
+        }
+    }
+}
+
 impl FollowStreamOptions {
     /// Starts the stream. A failure at this point is returned as a normal error response with its
     /// status code.
@@ -134,6 +150,8 @@ impl FollowStreamOptions {
             source,
             all_partitions,
             resume_from,
+            resets,
+            topic,
             records_max,
             page_decoder,
             budget,
@@ -146,21 +164,32 @@ impl FollowStreamOptions {
             );
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        if let Some(resume_from) = resume_from {
-            resume(&mut fetches, &resume_from)?;
+        let mut notices = Vec::new();
+        if let Some(position) = resume_from.map(EventId::into_single_topic).transpose()? {
+            if topic.accepts(position.tag) {
+                resume(&mut fetches, &position, all_partitions)?;
+            } else {
+                for fetch in &mut fetches {
+                    if !resets {
+                        return Err(recreated(&fetch.topic));
+                    }
+                    fetch.from = FetchFrom::Earliest;
+                }
+                notices.push(json!({ "reason": "topic_recreated" }));
+            }
         }
-        let topic_id = match fetches.first() {
-            Some(fetch) => state.broker.cluster().topic(&fetch.topic)?.id,
-            None => Uuid::nil(),
-        };
+        let requested: Vec<FetchFrom> = fetches.iter().map(|fetch| fetch.from).collect();
         let opening = fetches
             .into_iter()
-            .map(|fetch| FollowedPartition::open(&state, source, fetch, isolation));
+            .map(|fetch| FollowedPartition::open(&state, source, fetch, isolation, resets));
         let partitions = futures::future::try_join_all(opening).await?;
+        notices.extend(
+            partitions.iter().zip(requested).filter_map(|(it, from)| it.reset_notice(from)),
+        );
         let follow = FollowStream {
             state,
             framing,
-            topic_id,
+            topic,
             isolation,
             source,
             partitions,
@@ -174,14 +203,29 @@ impl FollowStreamOptions {
         };
         let preamble = framing.preamble(follow.position());
         let rest = stream::unfold(follow, FollowStream::step);
-        let chunks = stream::iter((!preamble.is_empty()).then_some(preamble)).chain(rest);
-        Ok(framing.response(chunks.map(Ok::<_, Infallible>)))
+        let notices =
+            notices.into_iter().filter_map(move |it| framing.named_event("reset", &it.to_string()));
+        let preamble = (!preamble.is_empty()).then_some(preamble);
+        let chunks = stream::iter(preamble.into_iter().chain(notices)).chain(rest);
+        let mut response = framing.response(chunks.map(Ok::<_, Infallible>));
+        topic.add_header(response.headers_mut());
+        Ok(response)
     }
 }
 
 /// Moves the fetches to the position that the client resumes from.
-fn resume(fetches: &mut [Fetch], position: &StreamPosition<u32>) -> Result<(), Error> {
-    for (partition, next) in &position.0 {
+fn resume(
+    fetches: &mut [Fetch],
+    position: &TopicPosition,
+    all_partitions: bool,
+) -> Result<(), Error> {
+    // An id with a tag was made by a node, and lacks only the partitions that were added since.
+    if all_partitions && position.tag.is_some() {
+        for fetch in &mut *fetches {
+            fetch.from = FetchFrom::Earliest;
+        }
+    }
+    for (partition, next) in &position.next {
         let fetch = fetches.iter_mut().find(|fetch| fetch.partition.0 == *partition);
         let fetch = fetch.ok_or_else(|| {
             let message = format!(
@@ -200,11 +244,30 @@ impl FollowedPartition {
         source: ReadSource,
         mut fetch: Fetch,
         isolation: Isolation,
+        resets: bool,
     ) -> Result<Self, Error> {
-        let opened = state.broker.replicas().locate(source, fetch.clone(), isolation).await?;
+        let locate = |from| {
+            state.broker.replicas().locate(source, Fetch { from, ..fetch.clone() }, isolation)
+        };
+        let opened = match locate(fetch.from).await {
+            Err(error) if resets && error.kind == ErrorKind::OffsetOutOfRange => {
+                locate(FetchFrom::Earliest).await?
+            }
+            opened => opened?,
+        };
         fetch.from = FetchFrom::Offset(opened.from);
         fetch.bytes_min = 1;
         Ok(Self { fetch, next: opened.from, end: opened.end(isolation) })
+    }
+
+    /// Returns the data of a `reset` event, if the partition starts at another offset than
+    /// `requested`.
+    fn reset_notice(&self, requested: FetchFrom) -> Option<serde_json::Value> {
+        let FetchFrom::Offset(from) = requested else { return None };
+        let (partition, to) = (self.fetch.partition.0, self.next);
+        (from != to).then(
+            || json!({ "reason": "out_of_range", "partition": partition, "from": from, "to": to }),
+        )
     }
 }
 
@@ -246,10 +309,7 @@ impl FollowStream {
     fn add_new_partitions(&mut self) -> Result<(), Error> {
         let Some(followed) = self.partitions.first() else { return Ok(()) };
         let topic = self.state.broker.cluster().topic(&followed.fetch.topic)?;
-        if topic.id != self.topic_id {
-            let message = format!("topic {} was deleted and recreated", topic.name);
-            return Err(Error::new(ErrorKind::UnknownTopic, message));
-        }
+        self.topic.confirm(&self.state, &followed.fetch.topic)?;
         let known = u32::try_from(self.partitions.len()).unwrap_or(u32::MAX);
         if !self.all_partitions || topic.partitions <= known {
             return Ok(());
@@ -354,7 +414,7 @@ impl FollowStream {
             return None;
         }
         let key = ChunkKey {
-            topic: self.topic_id,
+            topic: self.topic.id,
             partition: followed.fetch.partition.0,
             from: followed.next,
             bytes_max: followed.fetch.bytes_max,
@@ -377,6 +437,7 @@ impl FollowStream {
             building.boxed()
         });
         let chunk = self.state.stopping.run_until_cancelled(shared).await??;
+        self.topic.confirm(&self.state, &followed.fetch.topic).ok()?;
         if chunk.records > self.records_left {
             return None;
         }
@@ -389,6 +450,7 @@ impl FollowStream {
 
     async fn render_chunk(&mut self, index: usize, fetched: PartitionRead) -> Result<Bytes, Error> {
         let Some(followed) = self.partitions.get(index) else { return Ok(Bytes::new()) };
+        self.topic.confirm(&self.state, &followed.fetch.topic)?;
         let chunk = self.renderer(followed, self.records_left).render(fetched).await?;
         Ok(self.advance(index, &chunk, chunk.bytes.clone()))
     }
@@ -401,7 +463,7 @@ impl FollowStream {
             decompressed_bytes_max: self.state.limits.inflated_bytes_max,
         };
         let PartitionId(partition) = followed.fetch.partition;
-        let (id_prefix, id_suffix) = self.position().id_affixes(&partition);
+        let (id_prefix, id_suffix) = self.position().affixes("", partition);
         let framing = self.framing;
         let page_decoder = self.page_decoder.clone();
         let budget = self.budget.clone();
@@ -435,13 +497,10 @@ impl FollowStream {
     }
 
     /// Returns the client's position once it has received all chunks so far.
-    fn position(&self) -> StreamPosition<u32> {
-        StreamPosition(
-            self.partitions
-                .iter()
-                .map(|followed| (followed.fetch.partition.0, followed.next))
-                .collect(),
-        )
+    fn position(&self) -> EventId {
+        let next =
+            self.partitions.iter().map(|followed| (followed.fetch.partition.0, followed.next));
+        TopicPosition { tag: self.topic.tag(), next: next.collect() }.into()
     }
 }
 

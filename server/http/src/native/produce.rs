@@ -13,6 +13,7 @@
 //! error, and otherwise 207 with a result per record. A request that cannot be parsed completely
 //! appends nothing.
 
+use super::keyed_produce::KeyedProduce;
 use super::redirect;
 use crate::auth::RequestPrincipal;
 use crate::codec::idempotence;
@@ -20,20 +21,21 @@ use crate::codec::media::MediaType;
 use crate::codec::record::shape::{Binary, Offsets, Records, V2Records};
 use crate::extract::body;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
-use crate::records::{Encoder, hold_results, read_records, reserve_results};
+use crate::records::{
+    Encoder, Incarnation, Tag, fingerprint, hold_results, read_records, recreated, reserve_results,
+};
 use crate::response::{RecordError, json};
 use crate::state::HttpState;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use protocol::batch::Compression;
 use protocol::{PartitionId, TopicName};
 use raft::{Acks, Offset};
 use serde::Deserialize;
 use server_broker::{AppendOptions, AppendResult, RecordResult};
-use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
 use std::io::Write;
 use utoipa::IntoParams;
@@ -89,9 +91,10 @@ pub(crate) struct ProduceParams {
 /// small requests share a partition, up to 16 KiB.
 ///
 /// With an `Idempotency-Key`, a retried request appends nothing. The response has the original
-/// offsets and `Duplicate: true`. Records without a key go to a partition derived from the
-/// idempotency key. The request is limited to one batch per partition. A partition remembers an
-/// idempotency key until it has received 8192 newer ones.
+/// offsets and `Duplicate: true`, also if partitions were added in between. Each user has their own
+/// keys, and the same key with another body is rejected with 422. Records without a key go to a
+/// partition derived from the idempotency key. The request is limited to one batch per partition. A
+/// partition remembers an idempotency key until it has received 8192 newer ones.
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/records", tag = "records",
     params(
@@ -131,7 +134,7 @@ pub(super) async fn to_topic(
 /// Appends records to a partition.
 ///
 /// With `If-Match: "N"`, the records are appended only if N is the offset of the partition's last
-/// record ("-1" if it has never had one).
+/// record ("-1" if it has never had one). The partition's `ETag` also requires the same topic id.
 ///
 /// `Producer-Id` and `Producer-Seq` identify an idempotent producer, which numbers its records in
 /// each partition from 0. Any of its last five batches may be retried, and gets the original
@@ -203,7 +206,7 @@ async fn produce(
     let Parts { headers, .. } = &parts;
     let media = MediaType::from_content_type(headers, target.content_types)?;
     let acks = parse_acks(query.acks.as_deref())?;
-    let expected_end = expected_end(headers)?;
+    let (expected_end, expected_tag) = parse_condition(headers)?;
     if expected_end.is_some() && target.partition.is_none() {
         let message = "If-Match needs a partition: POST to …/partitions/{partition}/records";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
@@ -223,31 +226,38 @@ async fn produce(
         parse_compression(query.compression.as_deref())?,
         idempotence,
     )?;
+    let topic = Incarnation::with_id(state, append.topic_id());
+    if !topic.accepts(expected_tag) {
+        return Err(Error { kind: ErrorKind::EndMoved, ..recreated(append.topic_name()) });
+    }
     let received = body::receive(state, &parts, body).await?;
-    let budget = received.reservation().budget();
-    let mut encoder = Encoder::new(state, RequestPrincipal::of(&parts)?, budget, terms.deadline);
-    let (append, counts) =
-        read_records(state, &mut encoder, append, media, headers, &received).await?;
-    drop(encoder);
-    let memory = reserve_results(received, &append)?;
-    let result = append.send(terms).await?;
+    let principal = RequestPrincipal::of(&parts)?;
+    let user = principal.identity.user.as_str();
+    let keyed = append.identify(user, || fingerprint(media, headers, &received.bytes));
+    let (result, counts, memory) = if let Some(request) = keyed {
+        let produce = KeyedProduce { state, parts: &parts, media, received, append, terms };
+        Box::pin(produce.send(request)).await?
+    } else {
+        let mut encoder =
+            Encoder::new(state, principal, received.reservation().budget(), terms.deadline);
+        let (append, counts) =
+            read_records(state, &mut encoder, append, media, headers, &received).await?;
+        drop(encoder);
+        let memory = reserve_results(received, &append)?;
+        (append.send(terms).await?, counts, memory)
+    };
     state.metrics.record_produce(result.record_count(), result.bytes);
-    build_response(state, &result, acks, &counts, memory)
-}
-
-/// Builds the produce response. For pre-built batches, `counts` holds the number of records in each
-/// batch.
-fn build_response(
-    state: &HttpState,
-    result: &AppendResult,
-    acks: Acks,
-    counts: &[u32],
-    memory: MemoryReservation,
-) -> Result<Response, Error> {
     if let Some(error) = result.common_error() {
         return Err(error.clone());
     }
-    let mut response = json(hold_results(render_offsets(result, acks, counts).freeze(), memory));
+    let body = render_offsets(&result, acks, &counts, idempotence::has_key(headers));
+    let mut response = build_response(state, &result, acks, hold_results(body.freeze(), memory));
+    topic.add_header(response.headers_mut());
+    Ok(response)
+}
+
+fn build_response(state: &HttpState, result: &AppendResult, acks: Acks, body: Bytes) -> Response {
+    let mut response = json(body);
     *response.status_mut() = if result.has_failures() {
         StatusCode::MULTI_STATUS
     } else if acks == Acks::None {
@@ -269,10 +279,11 @@ fn build_response(
     if let (Some(only), None) = (produced.next(), produced.next()) {
         state.add_leader_headers(headers, only.leader, only.leader_epoch);
     }
-    Ok(response)
+    response
 }
 
-fn render_offsets(result: &AppendResult, acks: Acks, counts: &[u32]) -> BytesMut {
+/// For pre-built batches, `counts` holds the number of records in each batch.
+fn render_offsets(result: &AppendResult, acks: Acks, counts: &[u32], has_key: bool) -> BytesMut {
     const ESTIMATED_BYTES_PER_RECORD: usize = 32;
     let mut buf = BytesMut::with_capacity(16 + result.record_count() * ESTIMATED_BYTES_PER_RECORD);
     let mut counts = counts.iter();
@@ -287,7 +298,7 @@ fn render_offsets(result: &AppendResult, acks: Acks, counts: &[u32]) -> BytesMut
             Ok(Some(offset)) => write!(writer, "{{\"partition\":{partition},\"offset\":{offset}"),
             Ok(None) => write!(writer, "{{\"partition\":{partition},\"offset\":null"),
             Err(error) => {
-                serde_json::to_writer(writer, &RecordError::new(partition, error))
+                serde_json::to_writer(writer, &RecordError::new(partition, error, has_key))
                     .expect("a record error serializes to JSON");
                 continue;
             }
@@ -328,19 +339,23 @@ pub(super) fn parse_compression(name: Option<&str>) -> Result<Compression, Error
 }
 
 /// Parses `If-Match` into the expected end offset. `If-Match: "41"` appends only if the next record
-/// gets offset 42.
-fn expected_end(headers: &HeaderMap) -> Result<Option<Offset>, Error> {
-    let Some(value) = headers.get(header::IF_MATCH) else { return Ok(None) };
-    let text = value.to_str().unwrap_or("").trim();
+/// gets offset 42, and `"41@67777b55"` only in the topic with that tag.
+fn parse_condition(headers: &HeaderMap) -> Result<(Option<Offset>, Option<Tag>), Error> {
+    let value = headers.get(header::IF_MATCH);
+    let text = value.map_or("*", |value| value.to_str().unwrap_or("").trim());
     if text == "*" {
-        return Ok(None);
+        return Ok((None, None));
     }
-    let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
-    let last: Option<i64> = quoted.and_then(|text| text.parse().ok());
-    last.and_then(|last| last.checked_add(1))
-        .and_then(|end| u64::try_from(end).ok())
-        .map(|end| Some(Offset::new(end)))
-        .ok_or_else(|| {
+    let parse = || {
+        let quoted = text.strip_prefix('"')?.strip_suffix('"')?;
+        let (last, tag) = match quoted.split_once('@') {
+            Some((last, tag)) => (last, Some(Tag::parse(tag)?)),
+            None => (quoted, None),
+        };
+        let end = u64::try_from(last.parse::<i64>().ok()?.checked_add(1)?).ok()?;
+        Some((Some(Offset::new(end)), tag))
+    };
+    parse().ok_or_else(|| {
             let message = format!(
                 "If-Match {text:?}: expected the last record's offset in quotes (\"-1\" if there is none)"
             );
@@ -354,7 +369,9 @@ mod tests {
 
     #[test]
     fn if_match_specifies_the_expected_last_offset() {
-        let cases: [(&'static str, Option<Option<u64>>); 9] = [
+        let cases: [(&'static str, Option<Option<u64>>); 11] = [
+            ("\"41@0000002a\"", Some(Some(42))),
+            ("\"41@2a\"", None),
             ("\"41\"", Some(Some(42))),
             ("\"-1\"", Some(Some(0))),
             ("\"0\"", Some(Some(1))),
@@ -368,7 +385,7 @@ mod tests {
         for (text, expected) in cases {
             let mut headers = HeaderMap::new();
             headers.insert(header::IF_MATCH, HeaderValue::from_static(text));
-            let actual = expected_end(&headers).ok().map(|end| end.map(Offset::get));
+            let actual = parse_condition(&headers).ok().map(|(end, _)| end.map(Offset::get));
             assert_eq!(actual, expected, "{text}");
         }
     }

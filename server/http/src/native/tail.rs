@@ -2,6 +2,7 @@
 //! response headers.
 
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
+use crate::records::Incarnation;
 use crate::state::HttpState;
 use axum::body::Body;
 use axum::extract::State;
@@ -29,7 +30,8 @@ pub(super) struct TailParams {
 
 /// Returns a partition's log start offset, last stable offset and high watermark.
 ///
-/// `ETag` is the last record's offset in quotes ("-1" if there has never been one). Send it as
+/// `ETag` has the last record's offset (-1 if there has never been one), and after `@` the first
+/// eight digits of the topic's id. Send it as
 /// `If-Match` in a produce request to append only if no other record has been appended since. Here,
 /// the records of open and aborted transactions count, and so does the marker that ends a
 /// transaction.
@@ -55,15 +57,18 @@ pub(super) async fn tail(
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     };
+    let incarnation = Incarnation::of(&state, &topic)?;
     let stable = state.broker.replicas().stable_ends(&topic, partition, freshness).await?;
+    incarnation.confirm(&state, &topic)?;
     let tail = stable.ends;
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
     state.add_partition_headers(headers, &tail, stable.last_stable_offset);
     headers.insert("next-offset", stable.end(query.isolation.unwrap_or_default()).into());
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    let last = tail.high_watermark.checked_sub(1);
-    let etag = last.map_or("\"-1\"".to_owned(), |last| format!("\"{last}\""));
+    incarnation.add_header(headers);
+    let tag = incarnation.tag().map(|tag| format!("@{tag}")).unwrap_or_default();
+    let etag = format!("\"{}{tag}\"", i128::from(tail.high_watermark) - 1);
     if let Ok(etag) = HeaderValue::from_str(&etag) {
         headers.insert(header::ETAG, etag);
     }

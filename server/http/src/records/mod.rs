@@ -8,11 +8,13 @@
 //!   decode     decoding the records of a response with their schemas
 //!   encode     encoding the records of a request with schemas
 //!   selection  the topics and partitions named in a consumer group request
+//!   incarnation  the check that an offset belongs to the current topic of a name
 //! ```
 
 mod decode;
 mod encode;
 mod fetch;
+mod incarnation;
 mod page;
 mod poll;
 mod produce;
@@ -21,11 +23,14 @@ mod selection;
 pub(super) use decode::{Decoded, DecodedPage, PageDecoder};
 pub(super) use encode::{Encoder, ProxySchema, push_encoded};
 pub(super) use fetch::{PartitionRecords, fetch_until_shutdown, v2_page};
+pub(super) use incarnation::{Incarnation, Tag, recreated};
 pub(super) use page::{
     PageBounds, PageEnd, fill_page, record_bytes, reserve_record, write_separator,
 };
-pub(super) use poll::{GroupPage, PageLimits, PartitionPosition, poll_page};
-pub(super) use produce::{hold_results, read_records, reserve_results};
+pub(super) use poll::{GroupPage, NextPoll, PageLimits, PartitionPosition, poll_page};
+pub(super) use produce::{
+    fingerprint, hold_results, read_records, reserve_results, reserve_results_in,
+};
 pub(super) use selection::{
     apply_exclusion, check_selection_size, parse_partition_list, subscription, topic_partition,
     topic_partitions,

@@ -2,12 +2,14 @@
 //! many records as fit. The rest do not count as delivered, and are returned by the next poll.
 
 use super::decode::{Decoded, DecodedPage, PageDecoder};
+use super::incarnation::Incarnation;
 use super::page::{PageBounds, PageEnd, write_separator};
 use crate::auth::RequestPrincipal;
 use crate::codec::media::MediaType;
 use crate::codec::record::{JsonRecordFormat, native_with_topic, v2_decoded};
 use crate::decoding::Decode;
 use crate::state::HttpState;
+use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use bytes::BufMut;
 use protocol::TopicPartition;
 use serde::Serialize;
@@ -15,6 +17,7 @@ use server_broker::{Delivered, Poll, Polled, PolledPartition, ReadSource};
 use server_core::client_limits::{Budget, ResponseBuffer};
 use server_core::error::Error;
 use utoipa::ToSchema;
+use uuid::Uuid;
 
 /// The format and limits of one poll response.
 #[derive(Debug, Clone)]
@@ -32,6 +35,10 @@ pub(crate) struct PageLimits {
 pub(crate) struct PartitionPosition {
     /// The topic that the partition belongs to.
     topic: String,
+    /// The id of that topic. Send it with a commit of `next_offset`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    topic_id: Option<Uuid>,
     /// The number of the partition within its topic.
     partition: u32,
     /// The offset after the last record of this delivery.
@@ -52,6 +59,31 @@ pub(crate) struct GroupPage {
     pub(crate) generation: u32,
     /// The member's partitions if the page has no records, and otherwise none.
     pub(crate) idle: Vec<TopicPartition>,
+}
+
+/// The request that confirms a delivery and asks for the next.
+pub(crate) struct NextPoll {
+    pub(crate) delivery: u64,
+    /// The path and the query.
+    pub(crate) target: String,
+}
+
+impl NextPoll {
+    /// Repeats the request to `uri` with another `delivery`.
+    pub(crate) fn new(uri: &Uri, delivery: u64) -> Self {
+        let own = format!("delivery={delivery}");
+        let parameters = uri.query().unwrap_or_default().split('&');
+        let kept = parameters.filter(|it| !it.is_empty() && !it.starts_with("delivery="));
+        let query: Vec<&str> = kept.chain([own.as_str()]).collect();
+        Self { delivery, target: format!("{}?{}", uri.path(), query.join("&")) }
+    }
+
+    pub(crate) fn add_headers(&self, headers: &mut HeaderMap) {
+        headers.insert("delivery", self.delivery.into());
+        if let Ok(link) = HeaderValue::try_from(format!("<{}>; rel=\"next\"", self.target)) {
+            headers.insert(header::LINK, link);
+        }
+    }
 }
 
 impl GroupPage {
@@ -117,6 +149,7 @@ impl GroupPage {
         self.records += end.records;
         self.positions.push(PartitionPosition {
             topic: topic.to_owned(),
+            topic_id: None,
             partition,
             next_offset: end.next,
             high_watermark: found.tail.high_watermark,
@@ -142,7 +175,13 @@ pub(crate) async fn poll_page(
     };
     let render = |polled: &Polled, decoded: Decoded| {
         principal.check_polled(state, polled)?;
-        GroupPage::fill(polled, &decoded, &limits)
+        let (mut page, next_offsets) = GroupPage::fill(polled, &decoded, &limits)?;
+        for (position, polled) in page.positions.iter_mut().zip(&polled.partitions) {
+            // The poll starts again if the topic is gone.
+            let topic = Incarnation::of(state, &polled.at.topic).ok();
+            position.topic_id = topic.and_then(Incarnation::published_id);
+        }
+        Ok((page, next_offsets))
     };
     tokio::select! {
         biased;

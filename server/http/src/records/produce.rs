@@ -14,8 +14,9 @@ use bytes::Bytes;
 use protocol::batch::{BatchError, Compression, RecordBatch};
 use protocol::timestamp;
 use server_broker::Append;
-use server_core::client_limits::{Budget, MemoryReservation, with_reservation};
+use server_core::client_limits::{Budget, MemoryReservation, block_if_large, with_reservation};
 use server_core::error::{Error, ErrorKind};
+use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 
 const RECORD_KEY: HeaderName = HeaderName::from_static("record-key");
@@ -41,15 +42,41 @@ pub(crate) async fn read_records<'a>(
     Ok((append, counts))
 }
 
+/// Hashes everything that determines the records of a request. The hash is stored, so every node
+/// and version must compute the same one.
+pub(crate) fn fingerprint(media: MediaType, headers: &HeaderMap, body: &[u8]) -> i32 {
+    let is_field =
+        |name: &HeaderName| media == MediaType::Octets && name.as_str().starts_with("record-");
+    let mut fields: Vec<_> = headers.iter().filter(|(name, _)| is_field(name)).collect();
+    // A proxy may reorder headers with different names.
+    fields.sort_by_key(|(name, _)| name.as_str());
+    let mut hash = Sha256::new().chain_update(media.name());
+    for (name, value) in fields {
+        hash = hash.chain_update("\n").chain_update(name).chain_update(":").chain_update(value);
+    }
+    let hash =
+        block_if_large(body.len(), || hash.chain_update("\n\n").chain_update(body).finalize());
+    i32::from_be_bytes(*hash.first_chunk().expect("a digest has 32 bytes"))
+}
+
 /// Releases a parsed body, and reserves the memory of its response before anything is appended. The
 /// results of tiny records are many times as large as their request.
 pub(crate) fn reserve_results(
     received: ReceivedBody,
     append: &Append<'_>,
 ) -> Result<MemoryReservation, Error> {
-    const BYTES_PER_RESULT: usize = 128;
-    let mut reservation = received.reservation().budget().reservation();
+    let budget = received.reservation().budget().clone();
     drop(received);
+    reserve_results_in(&budget, append)
+}
+
+/// Reserves the memory of a response beside a body that is still needed.
+pub(crate) fn reserve_results_in(
+    budget: &Budget,
+    append: &Append<'_>,
+) -> Result<MemoryReservation, Error> {
+    const BYTES_PER_RESULT: usize = 128;
+    let mut reservation = budget.reservation();
     reservation.grow_to(append.result_count() * BYTES_PER_RESULT)?;
     Ok(reservation)
 }

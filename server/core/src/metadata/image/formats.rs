@@ -26,7 +26,7 @@ use storage::codec::{decode_within, encode_versioned, version_of};
 use storage::{GroupId, planted};
 use uuid::Uuid;
 
-pub(super) const FORMAT_MAX: u8 = 11;
+pub(super) const FORMAT_MAX: u8 = 12;
 
 /// Image format 1, the original format.
 #[derive(Deserialize)]
@@ -168,6 +168,29 @@ impl From<ImageFormatV11<'_>> for Image {
     }
 }
 
+/// Image format 12, which adds a list of sections.
+#[derive(Serialize, Deserialize)]
+struct ImageFormatV12<'a> {
+    eleventh: ImageFormatV11<'a>,
+    sections: Vec<Section>,
+}
+
+/// An optional part of an image. Later state becomes another variant, at the end.
+#[derive(Serialize, Deserialize)]
+enum Section {
+    KeyHomes(PersistentMap<Uuid, u32>),
+}
+
+impl From<ImageFormatV12<'_>> for Image {
+    fn from(ImageFormatV12 { eleventh, sections }: ImageFormatV12<'_>) -> Self {
+        let mut image = Self::from(eleventh);
+        for Section::KeyHomes(key_homes) in sections {
+            image.key_homes = key_homes;
+        }
+        image
+    }
+}
+
 pub(super) fn encode_image(image: &Image) -> Vec<u8> {
     let mut has_origins = !image.origins.is_empty();
     if planted!(OriginNotStored) {
@@ -180,8 +203,12 @@ pub(super) fn encode_image(image: &Image) -> Vec<u8> {
     };
     let ninth = ImageFormatV9 { eighth, origins: Arc::clone(&image.origins) };
     let tenth = ImageFormatV10 { ninth, queues: Arc::clone(&image.queues) };
-    if *image.tier_location != TierLocation::default() {
-        let tier_location = Arc::clone(&image.tier_location);
+    let tier_location = Arc::clone(&image.tier_location);
+    if !image.key_homes.is_empty() {
+        let eleventh = ImageFormatV11 { tenth, tier_location };
+        let sections = vec![Section::KeyHomes(image.key_homes.clone())];
+        encode_versioned(12, &ImageFormatV12 { eleventh, sections })
+    } else if *tier_location != TierLocation::default() {
         encode_versioned(11, &ImageFormatV11 { tenth, tier_location })
     } else if !image.queues.is_empty() {
         encode_versioned(10, &tenth)
@@ -208,6 +235,7 @@ pub(super) fn decode_image(bytes: &[u8]) -> io::Result<Image> {
         9 => decode::<ImageFormatV9<'_>>(bytes)?.into(),
         10 => decode::<ImageFormatV10<'_>>(bytes)?.into(),
         11 => decode::<ImageFormatV11<'_>>(bytes)?.into(),
+        12 => decode::<ImageFormatV12<'_>>(bytes)?.into(),
         format => {
             let message = format!(
                 "the metadata has format {format}; this version supports formats up to {FORMAT_MAX}"

@@ -20,6 +20,10 @@ impl Image {
         self.check_references()?;
         let mut deleted = self.tier_location.deleted_topics().iter();
         ensure!(!deleted.any(|id| self.names.contains_key(id)), "a topic exists and is deleted");
+        for (id, homes) in &self.key_homes {
+            let count = self.topic_of(*id).map_or(0, |(_, topic)| topic.partition_count());
+            ensure!((1..count).contains(homes), "topic {id} has {homes} key homes of {count}");
+        }
         self.access.check_invariants()?;
         let totals = Totals::of(self);
         ensure!(self.totals == totals, "the totals are {:?} instead of {totals:?}", self.totals);

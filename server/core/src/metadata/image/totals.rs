@@ -8,6 +8,9 @@ use protocol::TopicName;
 use raft::NodeId;
 use std::collections::BTreeMap;
 
+/// The maximum encoded size of a topic's number of key homes.
+pub(super) const KEY_HOMES_BYTES: usize = UUID_BYTES_MAX + NUMBER_BYTES_MAX;
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::metadata) struct Totals {
     /// An upper bound on the encoded size of the topics and the coordinators.
@@ -39,6 +42,7 @@ impl Totals {
             topic.partitions.iter().for_each(|placement| totals.add(placement));
         }
         image.coordinators.iter().for_each(|placement| totals.add(placement));
+        totals.placed_bytes += image.key_homes.size() * KEY_HOMES_BYTES;
         totals.relocated_nodes = image.relocations.values().map(|it| it.node_count()).sum();
         totals
     }

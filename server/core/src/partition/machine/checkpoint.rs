@@ -7,7 +7,7 @@
 use crate::compaction::Compactions;
 use crate::partition::copied::CopiedTransactions;
 use crate::partition::transactions::TransactionsCheckpoint;
-use crate::producers::ProducerCheckpoint;
+use crate::producers::{ProducerCheckpoint, Stamp};
 use crate::queue::{Extensions, JobsByCursor, QueuesCheckpoint};
 use crate::tier::{Tier, TierExtension};
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use std::io;
 use std::sync::Arc;
 use storage::codec::{decode, encode, encode_versioned, version_of};
 
-const VERSION_MAX: u8 = 6;
+const VERSION_MAX: u8 = 7;
 
 /// The replicated state of a partition, independent of the version that stores it.
 pub(super) struct Checkpoint {
@@ -65,9 +65,19 @@ struct CheckpointV6 {
     queue_jobs: JobsByCursor,
 }
 
+/// The state that version 7 adds, as a list. Later state becomes another variant, at the end.
+#[derive(Serialize, Deserialize)]
+enum Section {
+    KeyStamps(Vec<Option<Stamp>>),
+}
+
 impl Checkpoint {
     pub(super) fn encode(self) -> Vec<u8> {
-        let Self { producers, compactions, transactions, mut queues, copied, tier } = self;
+        let Self { mut producers, compactions, transactions, mut queues, copied, tier } = self;
+        let mut sections = Vec::new();
+        if !producers.stamps.is_empty() {
+            sections.push(Section::KeyStamps(std::mem::take(&mut producers.stamps)));
+        }
         let queue_extensions = queues.take_extensions();
         let queue_jobs = queues.take_jobs();
         let needs_v2 = transactions != TransactionsCheckpoint::default();
@@ -81,11 +91,13 @@ impl Checkpoint {
         let v2 = CheckpointV2 { v1, transactions };
         let v3 = CheckpointV3 { v2, queues };
         let v4 = CheckpointV4 { v3, copied, queue_extensions };
-        if needs_v6 {
-            encode_versioned(
-                6,
-                &CheckpointV6 { v5: CheckpointV5 { v4, tier }, tier_extension, queue_jobs },
-            )
+        if needs_v6 || !sections.is_empty() {
+            let v6 = CheckpointV6 { v5: CheckpointV5 { v4, tier }, tier_extension, queue_jobs };
+            if sections.is_empty() {
+                encode_versioned(6, &v6)
+            } else {
+                encode_versioned(7, &(v6, sections))
+            }
         } else if needs_v5 {
             encode_versioned(5, &CheckpointV5 { v4, tier })
         } else if needs_v4 {
@@ -102,6 +114,7 @@ impl Checkpoint {
     pub(super) fn decode(bytes: &[u8]) -> io::Result<Self> {
         // The fields that an earlier version lacks stay empty.
         let mut v6 = CheckpointV6::default();
+        let mut sections = Vec::new();
         match version_of(bytes) {
             // The checkpoint predates partition state.
             _ if bytes.is_empty() => {}
@@ -111,6 +124,7 @@ impl Checkpoint {
             4 => v6.v5.v4 = decode(bytes)?,
             5 => v6.v5 = decode(bytes)?,
             6 => v6 = decode(bytes)?,
+            7 => (v6, sections) = decode(bytes)?,
             version => {
                 let message = format!(
                     "the partition checkpoint has format {version}; this version supports formats \
@@ -125,7 +139,10 @@ impl Checkpoint {
         let CheckpointV4 { v3, copied, queue_extensions } = v4;
         let CheckpointV3 { v2, mut queues } = v3;
         let CheckpointV2 { v1, transactions } = v2;
-        let CheckpointV1 { producers, compactions } = v1;
+        let CheckpointV1 { mut producers, compactions } = v1;
+        for Section::KeyStamps(stamps) in sections {
+            producers.stamps = stamps;
+        }
         queues.set_extensions(queue_extensions);
         queues.set_jobs(queue_jobs);
         Ok(Self { producers, compactions, transactions, queues, copied, tier })

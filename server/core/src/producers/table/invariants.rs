@@ -57,6 +57,7 @@ impl Table {
     fn check_one_shot(&self, id: ProducerId) -> CheckResult {
         let Some(entry) = self.one_shots.get(&id) else { return Ok(()) };
         ensure!(id.is_one_shot(), "producer {id} is stored as a key");
+        ensure!(entry.records > 0 || entry.stamp.is_some(), "key {id} is claimed without a stamp");
         let ordered = self.one_shots_by_age.get(&entry.last_write);
         ensure!(
             ordered == Some(&id) && entry.last_write <= self.clock,

@@ -144,6 +144,9 @@ pub(super) struct Member {
     /// The member's partition assignment.
     #[serde(flatten)]
     share: Share,
+    /// The path and query of the first poll. Omitted for `delivery: client`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
     /// The subscribed topics that do not exist. The member reads them once they are created.
     /// Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -216,6 +219,7 @@ pub(super) async fn join(
     let join = principal.attach_origin(request.into_join(group.clone())?);
     principal.authorize_subscription(&state, &join.subscription)?;
     let unknown_topics = unknown_topics(&state, &join.subscription);
+    let polls = join.delivery == Delivery::Server;
     let joined = state.broker.groups().join(join, deadline).await?;
     let Joined { member, assignment, session_timeout, heartbeat_interval } = joined;
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
@@ -225,6 +229,7 @@ pub(super) async fn join(
         session_timeout_ms: ms(session_timeout),
         heartbeat_interval_ms: ms(heartbeat_interval),
         share: Share::from(&assignment),
+        next: polls.then(|| format!("{}/records?delivery=0", member_path(&group, &member))),
         unknown_topics,
     };
     let mut headers = HeaderMap::new();
@@ -239,10 +244,12 @@ fn unknown_topics(state: &HttpState, subscription: &Subscription) -> Vec<String>
     unknown.map(ToString::to_string).collect()
 }
 
+fn member_path(group: &GroupName, member: &MemberId) -> String {
+    format!("/v1/groups/{}/members/{}", segment(group.as_str()), segment(member.as_str()))
+}
+
 /// Returns the URL path of a member.
 pub(super) fn location(group: &GroupName, member: &MemberId) -> Result<HeaderValue, Error> {
-    let group = segment(group.as_str());
-    let member = segment(member.as_str());
-    HeaderValue::from_str(&format!("/v1/groups/{group}/members/{member}"))
+    HeaderValue::from_str(&member_path(group, member))
         .map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))
 }

@@ -8,7 +8,7 @@
 //!   offsets    committed offsets, with or without a member
 //!   join       join a group              member    heartbeat, change subscription, leave
 //!   records    poll for records          position  get positions, seek
-//!   stream     a connection that acts as a member while it is open: membership, reader
+//!   stream     a connection that acts as a member while it is open: membership, reader, resume
 //! ```
 
 mod group;
@@ -21,6 +21,7 @@ mod position;
 mod reader;
 mod records;
 mod reset;
+mod resume;
 mod stream;
 
 use crate::boxed::routes;

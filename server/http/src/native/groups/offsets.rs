@@ -5,7 +5,7 @@ use crate::auth::RequestPrincipal;
 use crate::extract::document::JsonBody;
 use crate::extract::{GroupPath, MemberPath, QueryParams};
 use crate::native::topic::TimeParams;
-use crate::records::{parse_partition_list, topic_partition};
+use crate::records::{Incarnation, parse_partition_list, topic_partition};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -18,6 +18,7 @@ use server_core::coordinator::{Committer, GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::{Operation, ResourceKind};
 use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
 
 /// The committed offsets of a group.
 #[derive(Debug, Serialize, ToSchema)]
@@ -34,6 +35,19 @@ pub(super) struct PartitionFilterParams {
     /// The partitions, as `topic:partition,…`. Defaults to all partitions with a committed offset.
     #[param(example = "orders:0,orders:1")]
     partitions: Option<String>,
+    /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
+    #[param(minimum = 0, maximum = 120_000)]
+    timeout_ms: Option<u64>,
+}
+
+/// The query parameters of a member's commit.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct MemberCommitParams {
+    /// Without offsets, the number of the last delivery that the client received. A later delivery
+    /// is not committed.
+    delivery: Option<u64>,
     /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     timeout_ms: Option<u64>,
@@ -84,11 +98,16 @@ pub(in crate::native) struct CommitIn {
     /// The leader epoch of the record before the offset.
     #[serde(default)]
     leader_epoch: Option<u64>,
+    /// The id of the topic that the offset came from. The request fails with 404 if the topic was
+    /// recreated since.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    topic_id: Option<Uuid>,
 }
 
 impl CommitIn {
     fn validate(self) -> Result<NewOffset, Error> {
-        let Self { topic, partition, offset, metadata, leader_epoch } = self;
+        let Self { topic, partition, offset, metadata, leader_epoch, topic_id: _ } = self;
         if i64::try_from(offset).is_err() {
             let message = format!(
                 "offset {offset} of {topic}-{partition} exceeds the largest possible offset"
@@ -101,6 +120,7 @@ impl CommitIn {
 
 /// Validates the offsets of a commit, and checks that the caller may read their topics.
 pub(in crate::native) fn validate_offsets(
+    state: &HttpState,
     principal: &RequestPrincipal,
     offsets: Vec<CommitIn>,
 ) -> Result<Vec<NewOffset>, Error> {
@@ -108,8 +128,12 @@ pub(in crate::native) fn validate_offsets(
         let message = "no offsets: at least one is needed";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
+    let topic_ids: Vec<_> = offsets.iter().map(|offset| offset.topic_id).collect();
     let offsets = offsets.into_iter().map(CommitIn::validate).collect::<Result<Vec<_>, _>>()?;
     principal.check_partitions(Operation::Read, offsets.iter().map(|offset| &offset.at))?;
+    for (offset, topic_id) in offsets.iter().zip(topic_ids) {
+        Incarnation::check(state, &offset.at.topic, topic_id)?;
+    }
     Ok(offsets)
 }
 
@@ -166,7 +190,8 @@ pub(super) async fn commit(
         Some(id) => Committer::Member { id: MemberId::new(&id)?, generation },
         None => Committer::Nobody,
     };
-    let commit = CommitOffsets { group, by, offsets: validate_offsets(&principal, offsets)? };
+    let commit =
+        CommitOffsets { group, by, offsets: validate_offsets(&state, &principal, offsets)? };
     state.broker.groups().commit_offsets(commit, state.deadline(query.timeout_ms)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -200,7 +225,7 @@ pub(super) async fn delete(
     params(
         ("group" = String, Path, description = "The group"),
         ("member" = String, Path, description = "The member"),
-        TimeParams
+        MemberCommitParams
     ),
     request_body = MemberCommit,
     responses((status = 204, description = "The offsets were committed"))
@@ -209,19 +234,26 @@ pub(super) async fn commit_as_member(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     MemberPath(group, member): MemberPath,
-    QueryParams(query): QueryParams<TimeParams>,
+    QueryParams(query): QueryParams<MemberCommitParams>,
     JsonBody(MemberCommit { offsets, generation }): JsonBody<MemberCommit>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
     match offsets {
         None => {
             principal.check_member(&state, &group, &member).await?;
-            state.broker.groups().commit_received(&group, &member, deadline).await?;
+            state
+                .broker
+                .groups()
+                .commit_delivery(&group, &member, query.delivery, deadline)
+                .await?;
         }
         Some(offsets) => {
             let by = Committer::Member { id: member, generation };
-            let commit =
-                CommitOffsets { group, by, offsets: validate_offsets(&principal, offsets)? };
+            let commit = CommitOffsets {
+                group,
+                by,
+                offsets: validate_offsets(&state, &principal, offsets)?,
+            };
             state.broker.groups().commit_offsets(commit, deadline).await?;
         }
     }

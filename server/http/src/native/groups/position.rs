@@ -5,7 +5,7 @@ use crate::auth::RequestPrincipal;
 use crate::codec::offset;
 use crate::extract::MemberPath;
 use crate::extract::document::JsonBody;
-use crate::records::{check_selection_size, topic_partition};
+use crate::records::{Incarnation, check_selection_size, topic_partition};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -15,6 +15,7 @@ use server_broker::{FetchFrom, SeekTo};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::{Operation, ResourceKind};
 use utoipa::ToSchema;
+use uuid::Uuid;
 
 /// The offsets that a member reads next.
 #[derive(Debug, Serialize, ToSchema)]
@@ -54,6 +55,11 @@ struct SeekIn {
     partition: u32,
     /// An offset, `earliest`, `latest`, `@RFC3339` or `@milliseconds`.
     offset: Place,
+    /// The id of the topic that the offset came from. The request fails with 404 if the topic was
+    /// recreated since.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    topic_id: Option<Uuid>,
 }
 
 /// A position in a log, given as an offset or as text.
@@ -135,6 +141,9 @@ pub(super) async fn seek(
         .collect();
     let targets = targets?;
     principal.check_partitions(Operation::Read, targets.iter().map(|(partition, _)| partition))?;
+    for ((at, _), position) in targets.iter().zip(&positions) {
+        Incarnation::check(&state, &at.topic, position.topic_id)?;
+    }
     state.broker.groups().seek(&group, &member, targets).await?;
     Ok(StatusCode::NO_CONTENT)
 }

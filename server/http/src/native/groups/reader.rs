@@ -2,18 +2,19 @@
 //! the client's progress.
 
 use super::join::Share;
+use super::resume::{Positions, Topics, commit_metadata, event_id};
 use crate::auth::RequestPrincipal;
 use crate::codec::record::native_with_topic;
 use crate::connection::delivery::DeliveryTracker;
 use crate::native::framing::{Framing, StreamEndReason};
-use crate::native::stream_position::{EventIdPartition, StreamPosition};
 use crate::native::stream_retry::StreamRetry;
-use crate::records::{Decoded, PageBounds, PageDecoder, PageEnd};
+use crate::records::{Decoded, Incarnation, PageBounds, PageDecoder, PageEnd};
 use crate::state::HttpState;
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use futures::stream;
+use jiff::Timestamp;
 use protocol::TopicPartition;
 use serde_json::json;
 use server_broker::{
@@ -22,7 +23,6 @@ use server_broker::{
 use server_core::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use server_core::coordinator::{Committer, GroupName, MemberAssignment, MemberId};
 use server_core::error::{Error, ErrorKind};
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -49,10 +49,14 @@ pub(super) struct GroupStream {
     /// The assignment last reported to the client.
     pub(super) reported: Option<MemberAssignment>,
     /// The positions delivered on this connection, for the partitions currently assigned.
-    pub(super) position: StreamPosition<EventIdPartition>,
+    pub(super) position: Positions,
     /// The positions from the client's last event id, for partitions that have not been assigned to
     /// the member since.
-    pub(super) resume_from: StreamPosition<EventIdPartition>,
+    pub(super) resume_from: Positions,
+    /// The topics that all positions of the stream belong to.
+    pub(super) topics: Topics,
+    /// When the stream was opened, in milliseconds since the Unix epoch.
+    pub(super) opened_ms: i64,
     /// The auto-commit state, or `None` if auto-commit is off.
     pub(super) auto_commit: Option<AutoCommit>,
     /// The number of the last delivery that the stream accepted.
@@ -78,19 +82,20 @@ pub(super) struct GroupStream {
 /// The auto-commit progress of a stream.
 #[derive(Debug)]
 pub(super) struct AutoCommit {
-    committed: BTreeMap<EventIdPartition, u64>,
+    committed: Positions,
     last_commit: Instant,
     /// The connection's flush count when pages were handed to it, and the positions after those
     /// pages, which may not be written yet.
-    unwritten: Option<(u64, StreamPosition<EventIdPartition>)>,
+    unwritten: Option<(u64, Positions)>,
     /// The positions after the pages that are known to be written.
-    written: StreamPosition<EventIdPartition>,
+    written: Positions,
 }
 
 /// A rendered page of records that has not been sent yet.
 struct Page {
     buf: ResponseBuffer,
-    position: StreamPosition<EventIdPartition>,
+    topics: Topics,
+    position: Positions,
     records: u64,
     assignment: MemberAssignment,
     coordinator_term: u64,
@@ -99,9 +104,9 @@ struct Page {
 impl AutoCommit {
     /// Creates the state for a stream that has not delivered anything.
     pub(super) fn new() -> Self {
-        let committed = BTreeMap::new();
+        let committed = Positions::new();
         let last_commit = Instant::now();
-        Self { committed, last_commit, unwritten: None, written: StreamPosition::default() }
+        Self { committed, last_commit, unwritten: None, written: Positions::new() }
     }
 }
 
@@ -110,8 +115,8 @@ impl GroupStream {
     pub(super) fn respond(self) -> Response {
         let framing = self.framing;
         let member = json!({ "group": self.group.as_str(), "member_id": self.member.as_str() });
-        let preamble =
-            (!self.resume_from.0.is_empty()).then(|| framing.preamble(&self.resume_from));
+        let preamble = (!self.resume_from.is_empty())
+            .then(|| framing.preamble(event_id(&self.resume_from, &self.topics, self.opened_ms)));
         let initial = [preamble, framing.named_event("member", &member.to_string())];
         let chunks = stream::iter(initial.into_iter().flatten().filter(|chunk| !chunk.is_empty()))
             .chain(stream::unfold(self, Self::step));
@@ -170,7 +175,9 @@ impl GroupStream {
         let render = |polled: &Polled, decoded: Decoded| self.render_page(polled, &decoded);
         let delivered =
             self.state.broker.groups().poll_prepared(poll, self.source, prepare, render).await?;
-        let Page { buf, position, records, assignment, coordinator_term } = delivered.answer;
+        let Page { buf, topics, position, records, assignment, coordinator_term } =
+            delivered.answer;
+        self.adopt_topics(topics);
         if self.seek_after_failover(&assignment, coordinator_term).await? {
             return Ok(self.framing.heartbeat());
         }
@@ -208,24 +215,33 @@ impl GroupStream {
     /// partition.
     fn render_page(&self, polled: &Polled, decoded: &Decoded) -> Result<(Page, Vec<u64>), Error> {
         self.principal.check_polled(&self.state, polled)?;
+        let topics = self.current_topics(polled.partitions.iter().map(|it| &it.at));
+        let is_current = |at: &TopicPartition| is_same_topic(&self.topics, &topics, at);
+        let mut position = self.position.clone();
+        position.retain(|at, _| is_current(at));
+        let now_ms = Timestamp::now().as_millisecond();
         let mut page = Page {
             buf: ResponseBuffer::new(&self.budget),
-            position: self.position.clone(),
+            topics: topics.clone(),
+            position,
             records: 0,
             assignment: polled.assignment.clone(),
             coordinator_term: polled.coordinator_term,
         };
         let mut next_offsets = Vec::with_capacity(polled.partitions.len());
         for (index, PolledPartition { at, found }) in polled.partitions.iter().enumerate() {
-            let key = EventIdPartition(at.clone());
+            let key = at.clone();
             let mut found = found.clone();
-            if let Some(next) =
-                self.resume_from.0.get(&key).filter(|next| is_within_log(**next, &found.tail))
+            if let Some(next) = self
+                .resume_from
+                .get(&key)
+                .filter(|next| is_current(at) && is_within_log(**next, &found.tail))
             {
                 found.from = found.from.max(*next);
-                page.position.0.insert(key.clone(), found.from);
+                page.position.insert(key.clone(), found.from);
             }
-            let (id_prefix, id_suffix) = page.position.id_affixes(&key);
+            let id = event_id(page.position.iter().chain([(at, &found.from)]), &topics, now_ms);
+            let (id_prefix, id_suffix) = id.affixes(at.topic.as_str(), at.partition.0);
             if id_prefix.len() + id_suffix.len() > ID_BYTES_MAX {
                 let message = format!(
                     "the event ids of this stream exceed {ID_BYTES_MAX} bytes: subscribe to fewer topics or \
@@ -255,12 +271,38 @@ impl GroupStream {
             // The position also passes holes, such as transaction markers, so that the lag
             // reaches 0.
             if end.next > found.from {
-                page.position.0.insert(key, end.next);
+                page.position.insert(key, end.next);
                 page.records += end.records;
             }
             next_offsets.push(end.next);
         }
         Ok((page, next_offsets))
+    }
+
+    /// Looks up the topics of the stream's positions and of `more`.
+    fn current_topics<'a>(&'a self, more: impl Iterator<Item = &'a TopicPartition>) -> Topics {
+        let mut topics = Topics::new();
+        for at in self.position.keys().chain(self.resume_from.keys()).chain(more) {
+            if !topics.contains_key(&at.topic)
+                && let Ok(topic) = Incarnation::of(&self.state, &at.topic)
+            {
+                topics.insert(at.topic.clone(), topic);
+            }
+        }
+        topics
+    }
+
+    /// Drops the positions in topics that were deleted or recreated.
+    fn adopt_topics(&mut self, topics: Topics) {
+        let mut all = vec![&mut self.position, &mut self.resume_from];
+        if let Some(AutoCommit { committed, unwritten, written, .. }) = &mut self.auto_commit {
+            all.extend([committed, written]);
+            all.extend(unwritten.as_mut().map(|(_, positions)| positions));
+        }
+        for positions in all {
+            positions.retain(|at, _| is_same_topic(&self.topics, &topics, at));
+        }
+        self.topics = topics;
     }
 
     /// Returns an `assignment` event if the member's partitions have changed.
@@ -275,11 +317,11 @@ impl GroupStream {
     /// Drops the state of partitions that have been reassigned to other members.
     fn retain_assigned(&mut self) {
         let Some(reported) = &self.reported else { return };
-        self.position.0.retain(|key, _| reported.assigned.contains(&key.0));
-        self.resume_from.0.retain(|key, _| !reported.assigned.contains(&key.0));
+        self.position.retain(|key, _| reported.assigned.contains(key));
+        self.resume_from.retain(|key, _| !reported.assigned.contains(key));
         if let Some(auto_commit) = &mut self.auto_commit {
-            auto_commit.committed.retain(|key, _| reported.assigned.contains(&key.0));
-            auto_commit.written.0.retain(|key, _| reported.assigned.contains(&key.0));
+            auto_commit.committed.retain(|key, _| reported.assigned.contains(key));
+            auto_commit.written.retain(|key, _| reported.assigned.contains(key));
         }
     }
 
@@ -292,10 +334,9 @@ impl GroupStream {
         coordinator_term: u64,
     ) -> Result<bool, Error> {
         let term_changed = self.coordinator_term.is_some_and(|term| term != coordinator_term);
-        let positions =
-            self.position.0.iter().filter(|(key, _)| assignment.assigned.contains(&key.0));
+        let positions = self.position.iter().filter(|(key, _)| assignment.assigned.contains(key));
         let targets: Vec<_> =
-            positions.map(|(key, next)| (key.0.clone(), SeekTo::Offset(*next))).collect();
+            positions.map(|(key, next)| (key.clone(), SeekTo::Offset(*next))).collect();
         if !term_changed || targets.is_empty() {
             self.coordinator_term = Some(coordinator_term);
             return Ok(false);
@@ -315,10 +356,9 @@ impl GroupStream {
     async fn commit_resumed(&self, assignment: &MemberAssignment) -> Result<(), Error> {
         let resumed: Vec<(TopicPartition, u64)> = self
             .resume_from
-            .0
             .iter()
-            .filter(|(key, _)| assignment.assigned.contains(&key.0))
-            .map(|(key, next)| (key.0.clone(), *next))
+            .filter(|(key, _)| assignment.assigned.contains(key))
+            .map(|(key, next)| (key.clone(), *next))
             .collect();
         if resumed.is_empty() {
             return Ok(());
@@ -345,23 +385,22 @@ impl GroupStream {
             auto_commit.unwritten.take_if(|(flushes_before, _)| *flushes_before < flushes)
         {
             auto_commit.written = position;
-            auto_commit.written.0.retain(|key, _| self.position.0.contains_key(key));
+            auto_commit.written.retain(|key, _| self.position.contains_key(key));
         }
         if auto_commit.unwritten.is_none() && auto_commit.written != self.position {
             auto_commit.unwritten = Some((flushes, self.position.clone()));
         }
-        let written = auto_commit.written.0.iter();
+        let written = auto_commit.written.iter();
         let uncommitted =
             written.filter(|(key, next)| auto_commit.committed.get(key) != Some(next));
-        let uncommitted: BTreeMap<EventIdPartition, u64> =
-            uncommitted.map(|(key, next)| (key.clone(), *next)).collect();
+        let uncommitted: Positions = uncommitted.map(|(key, next)| (key.clone(), *next)).collect();
         if uncommitted.is_empty() {
             return Ok(auto_commit.unwritten.is_some());
         }
         if auto_commit.last_commit.elapsed() < COMMIT_INTERVAL {
             return Ok(true);
         }
-        self.commit(uncommitted.iter().map(|(key, next)| (key.0.clone(), *next)).collect()).await?;
+        self.commit(uncommitted.iter().map(|(key, next)| (key.clone(), *next)).collect()).await?;
         if let Some(auto_commit) = &mut self.auto_commit {
             auto_commit.committed.extend(uncommitted);
             auto_commit.last_commit = Instant::now();
@@ -369,12 +408,18 @@ impl GroupStream {
         Ok(false)
     }
 
-    async fn commit(&self, offsets: Vec<(TopicPartition, u64)>) -> Result<(), Error> {
+    async fn commit(&self, mut offsets: Vec<(TopicPartition, u64)>) -> Result<(), Error> {
+        let topics = self.current_topics(std::iter::empty());
+        offsets.retain(|(at, _)| is_same_topic(&self.topics, &topics, at));
         if offsets.is_empty() {
             return Ok(());
         }
-        let new_offset =
-            |(at, offset)| NewOffset { at, offset, metadata: String::new(), leader_epoch: None };
+        let new_offset = |(at, offset)| NewOffset {
+            at,
+            offset,
+            metadata: commit_metadata(self.opened_ms),
+            leader_epoch: None,
+        };
         let commit = CommitOffsets {
             group: self.group.clone(),
             by: Committer::Member { id: self.member.clone(), generation: None },
@@ -392,6 +437,10 @@ impl GroupStream {
             result => result,
         }
     }
+}
+
+fn is_same_topic(earlier: &Topics, current: &Topics, at: &TopicPartition) -> bool {
+    earlier.get(&at.topic).zip(current.get(&at.topic)).is_some_and(|(a, b)| a.id == b.id)
 }
 
 /// Returns whether a client can have received the records before offset `next`. An event id beyond

@@ -9,11 +9,11 @@ use crate::codec::record::shape::{TopicRecord, V2Fetched};
 use crate::decoding::Decode;
 use crate::extract::{MemberPath, QueryParams};
 use crate::native::held_back::HeldBack;
-use crate::records::{GroupPage, PageBounds, PageLimits, PartitionPosition, poll_page};
+use crate::records::{GroupPage, NextPoll, PageBounds, PageLimits, PartitionPosition, poll_page};
 use crate::response::with_content_type;
 use crate::state::{HttpState, ResponseBudget};
 use axum::extract::State;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use axum::response::Response;
 use bytes::BufMut;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,6 @@ const OFFERED: &[MediaType] = &[
 ];
 const DEFAULT_FETCH_BYTES: usize = 1024 * 1024;
 const GENERATION: HeaderName = HeaderName::from_static("generation");
-const DELIVERY: HeaderName = HeaderName::from_static("delivery");
 
 /// The query parameters of a poll.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -50,7 +49,8 @@ pub(super) struct PollParams {
     max_records: Option<u64>,
     /// The number of the last delivery that the client received. If the server has made a later
     /// delivery, that one was lost and its records are delivered again. If omitted, the last
-    /// delivery counts as received if its response was written completely.
+    /// delivery counts as received if its response was written completely, even to a proxy. Pass 0
+    /// in the first poll.
     delivery: Option<u64>,
     /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may
     /// be slightly behind the leader. In every other case the leader serves the read.
@@ -72,6 +72,9 @@ pub(super) struct DeliveredBody {
     generation: u32,
     /// The number of this delivery.
     delivery: u64,
+    /// The path and query of the next poll, which confirms this delivery. Repeat it until it
+    /// succeeds.
+    next: String,
     /// The offsets of the partitions that were read.
     partitions: Vec<PartitionPosition>,
     /// In a delivery without records, the open transactions in the member's partitions.
@@ -119,7 +122,7 @@ pub(super) async fn poll(
     MemberPath(group, member): MemberPath,
     QueryParams(query): QueryParams<PollParams>,
     ResponseBudget(budget): ResponseBudget,
-    headers: HeaderMap,
+    (headers, uri): (HeaderMap, Uri),
 ) -> Result<Response, Error> {
     let media = MediaType::negotiate(&headers, OFFERED)?;
     Decode::check(query.decode, media)?;
@@ -148,14 +151,15 @@ pub(super) async fn poll(
     let idle = page.idle.iter().filter(|_| media == MediaType::Json);
     let idle = idle.map(|it| (it.topic.as_str(), it.partition.0)).collect();
     let held_back = HeldBack::of_partitions(&state, &principal, idle).await;
-    let body = finish_body(media, page, delivery, &held_back);
+    let next = NextPoll::new(&uri, delivery);
+    let body = finish_body(media, page, &next, &held_back);
     let mut response = with_content_type(media.name(), body);
     if let Some(receipt) = receipt {
         response.extensions_mut().insert(receipt);
     }
     let response_headers = response.headers_mut();
     response_headers.insert(GENERATION, generation.into());
-    response_headers.insert(DELIVERY, delivery.into());
+    next.add_headers(response_headers);
     response_headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response_headers.insert(header::VARY, HeaderValue::from_static("accept"));
     Ok(response)
@@ -165,7 +169,7 @@ pub(super) async fn poll(
 fn finish_body(
     media: MediaType,
     page: GroupPage,
-    delivery: u64,
+    next: &NextPoll,
     held_back: &HeldBack,
 ) -> bytes::Bytes {
     let GroupPage { buf: records, positions, generation, .. } = page;
@@ -173,7 +177,7 @@ fn finish_body(
         return records.finish();
     }
     records.finish_with(|records| {
-        wrap_in_envelope(media, &records, &positions, generation, delivery, held_back)
+        wrap_in_envelope(media, &records, &positions, generation, next, held_back)
     })
 }
 
@@ -182,7 +186,7 @@ fn wrap_in_envelope(
     records: &[u8],
     positions: &[PartitionPosition],
     generation: u32,
-    delivery: u64,
+    next: &NextPoll,
     held_back: &HeldBack,
 ) -> bytes::Bytes {
     let mut buf = bytes::BytesMut::with_capacity(records.len() + 128);
@@ -198,9 +202,10 @@ fn wrap_in_envelope(
             buf.put_slice(records);
             let positions = serde_json::to_string(&positions).expect("positions serialize to JSON");
             let held_back = held_back.to_json_field();
+            let (delivery, next) = (next.delivery, serde_json::Value::from(next.target.as_str()));
             write!(
                 (&mut buf).writer(),
-                "],\"generation\":{generation},\"delivery\":{delivery},\"partitions\":{positions}{held_back}}}"
+                "],\"generation\":{generation},\"delivery\":{delivery},\"next\":{next},\"partitions\":{positions}{held_back}}}"
             )
             .expect("writing to a buffer cannot fail");
         }

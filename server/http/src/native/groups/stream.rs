@@ -14,13 +14,14 @@
 use super::membership::Membership;
 use super::reader::{AutoCommit, GroupStream};
 use super::records::PollParams;
+use super::resume::{self, Positions};
 use crate::auth::RequestPrincipal;
 use crate::codec::media::MediaType;
 use crate::connection::delivery::DeliveryTracker;
 use crate::decoding::Decode;
 use crate::extract::{GroupPath, QueryParams};
+use crate::native::event_id::EventId;
 use crate::native::framing::Framing;
-use crate::native::stream_position::{EventIdPartition, StreamPosition};
 use crate::native::stream_retry::StreamRetry;
 use crate::records::{PageDecoder, apply_exclusion, subscription};
 use crate::state::{HttpState, ResponseBudget};
@@ -28,6 +29,7 @@ use axum::extract::{Extension, FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
+use jiff::Timestamp;
 use serde::Deserialize;
 use server_broker::{JoinGroup, Joined, OffsetReset};
 use server_core::client_limits::Budget;
@@ -106,7 +108,7 @@ impl FromRequestParts<HttpState> for StreamConnection {
 
 /// Streams a group's records; the connection is a member of the group while it is open.
 ///
-/// Each event id holds the stream's position so far (`orders/0:41,orders/1:7`). Reconnecting with
+/// Each event id holds the stream's position so far. Reconnecting with
 /// the last id in `Last-Event-ID` commits that position and resumes after it. `event: member` gives
 /// the member's id, with which the client can commit through `POST …/members/{member}/offsets`.
 /// `event: assignment` lists the assigned partitions. `event: error` and `event: end` give the
@@ -131,9 +133,8 @@ pub(super) async fn stream(
 ) -> Result<Response, Error> {
     let framing = Framing::from_media_type(MediaType::negotiate(&headers, OFFERED)?)
         .expect("every offered type is a stream format");
-    let resume_from =
-        StreamPosition::<EventIdPartition>::from_request(&headers, query.last_event_id.as_deref())?
-            .unwrap_or_default();
+    let last_event =
+        EventId::from_request(&headers, query.last_event_id.as_deref())?.unwrap_or_default();
     let bytes_max = PollParams::bytes_max(query.max_bytes, &state)?;
     let records_max = query.max_records.unwrap_or(u64::MAX);
     if records_max == 0 {
@@ -146,19 +147,28 @@ pub(super) async fn stream(
     let source = state.broker.replicas().read_source(query.rack.as_deref());
     let join = principal.attach_origin(query.into_join(group.clone())?);
     principal.authorize_subscription(&state, &join.subscription)?;
+    let resets = join.auto_offset_reset == OffsetReset::Earliest;
+    let (mut resume_from, topics) =
+        resume::current_positions(&state, &principal, &last_event, resets)?;
     // A static member stays in the group after a disconnect, so that it can return to its
     // assignment.
     let leave_on_close = join.instance.is_none();
     let joined = state.broker.groups().join(join, state.deadline(None)?).await?;
     let Joined { member, heartbeat_interval, .. } = joined;
     let membership = Membership { group: group.clone(), member: member.clone(), leave_on_close };
+    let keep_alive = membership.keep_alive(&state, heartbeat_interval);
+    if let Some(sent_ms) = last_event.sent_ms {
+        resume::drop_overruled(&state, &group, &mut resume_from, sent_ms).await?;
+    }
     let reader = GroupStream {
         principal,
         framing,
         group,
         source,
         reported: None,
-        position: StreamPosition::default(),
+        position: Positions::new(),
+        topics,
+        opened_ms: Timestamp::now().as_millisecond(),
         resume_from,
         auto_commit,
         delivery: None,
@@ -169,7 +179,7 @@ pub(super) async fn stream(
         decoder,
         budget,
         tracker,
-        _keep_alive: membership.keep_alive(&state, heartbeat_interval),
+        _keep_alive: keep_alive,
         _permit: permit,
         member: member.clone(),
         state,

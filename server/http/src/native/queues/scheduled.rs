@@ -4,7 +4,7 @@ use crate::auth::RequestPrincipal;
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, QueuePath};
 use crate::native::topic::TimeParams;
-use crate::records::topic_partition;
+use crate::records::{Incarnation, recreated, topic_partition};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -18,6 +18,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::queue::Mark;
 use server_core::security::Operation;
 use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
 
 const DEFAULT_JOBS: usize = 100;
 /// The maximum size of the key that selects jobs. It is sent to each partition.
@@ -54,6 +55,11 @@ pub(super) struct JobPlace {
     partition: u32,
     /// The offset of the record.
     offset: u64,
+    /// The id of the topic that the offset came from. The request fails with 404 if the topic was
+    /// recreated since.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    topic_id: Option<Uuid>,
 }
 
 /// Up to 1,000 scheduled jobs. It has exactly one of `jobs`, `key` and `key_base64`.
@@ -99,6 +105,14 @@ pub(super) async fn list(
     let deadline = state.deadline(query.timeout_ms)?;
     let (jobs, next) = state.broker.queues().list_jobs(&queue, &filter, max, deadline).await?;
     let mut page = ScheduledJobs::default();
+    for job in &jobs {
+        let name = TopicName::new(&job.topic)?;
+        let topic = Incarnation::of(&state, &name)?;
+        if !queue.topics.contains_key(&topic.id) {
+            return Err(recreated(&name));
+        }
+        page.topic_ids.extend(topic.published_id().map(|id| (job.topic.clone(), id)));
+    }
     page.jobs = jobs;
     page.next = next.map(|it| format!("{}:{}:{}:{}", it.due_at, it.topic, it.partition, it.offset));
     Ok(Json(page))
@@ -161,9 +175,12 @@ async fn mark(
         (Some(jobs), JobFilter { key: None, topic: None, .. }) => {
             let place =
                 |job: &JobPlace| Ok((topic_partition(&job.topic, job.partition)?, job.offset));
-            let jobs: Vec<_> = jobs.iter().map(place).collect::<Result<_, Error>>()?;
-            principal.check_partitions(Operation::Read, jobs.iter().map(|(at, _)| at))?;
-            queues.mark_jobs(&queue, &jobs, mark, deadline).await?
+            let places: Vec<_> = jobs.iter().map(place).collect::<Result<_, Error>>()?;
+            principal.check_partitions(Operation::Read, places.iter().map(|(at, _)| at))?;
+            for ((at, _), job) in places.iter().zip(&jobs) {
+                Incarnation::check(state, &at.topic, job.topic_id)?;
+            }
+            queues.mark_jobs(&queue, &places, mark, deadline).await?
         }
         _ => {
             return Err(invalid(

@@ -7,13 +7,13 @@ use crate::codec::media::{self, MediaType};
 use crate::codec::record::shape::V2Fetched;
 use crate::decoding::Decode;
 use crate::extract::QueryParams;
-use crate::records::{PageBounds, PageLimits, poll_page};
+use crate::records::{NextPoll, PageBounds, PageLimits, poll_page};
 use crate::response::with_content_type;
 use crate::rest2::fetch_limits;
 use crate::rest2::schema_formats::SchemaFormat;
 use crate::state::{HttpState, ResponseBudget};
 use axum::extract::State;
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use axum::response::Response;
 use bytes::{BufMut, BytesMut};
 use protocol::api::MemberView;
@@ -31,6 +31,9 @@ pub(super) struct PollParams {
     timeout: Option<i64>,
     /// Maximum bytes of batches, measured as stored. 1048576 if omitted or not positive.
     max_bytes: Option<i64>,
+    /// The `Delivery` header of the last response that the client received, or 0. The records of a
+    /// later response are delivered again.
+    delivery: Option<u64>,
 }
 
 /// Polls for records from the partitions assigned to an instance.
@@ -58,7 +61,7 @@ pub(super) async fn poll(
     InstancePath { group, member }: InstancePath,
     QueryParams(query): QueryParams<PollParams>,
     ResponseBudget(budget): ResponseBudget,
-    headers: HeaderMap,
+    (headers, uri): (HeaderMap, Uri),
 ) -> Result<Response, Error> {
     let view = state.broker.groups().member(&group, &member).await.map_err(v2_error)?;
     let schema_format = view.settings.get(FORMAT_KEY).and_then(|name| SchemaFormat::named(name));
@@ -79,7 +82,7 @@ pub(super) async fn poll(
         member,
         wait: fetch_limits::wait(&state, &[query.timeout, configured_ms]),
         bytes_max: fetch_limits::bytes_max(&state, query.max_bytes),
-        delivered: None,
+        delivered: query.delivery,
     };
     let bounds = PageBounds {
         records_max: u64::MAX,
@@ -89,7 +92,7 @@ pub(super) async fn poll(
     let limits = PageLimits { media: format, bounds, budget };
     let decode = schema_format.map(|_| Decode::RestProxy);
     let polled = poll_page(&state, &principal, poll, ReadSource::Leader, limits, decode).await;
-    let Delivered { answer: page, receipt, .. } = polled.map_err(v2_error)?;
+    let Delivered { answer: page, receipt, number } = polled.map_err(v2_error)?;
     state.metrics.record_fetch(page.records, page.buf.len());
     let body = page.buf.finish_with(|records| {
         let mut buf = BytesMut::with_capacity(records.len() + 2);
@@ -103,6 +106,7 @@ pub(super) async fn poll(
         response.extensions_mut().insert(receipt);
     }
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    NextPoll::new(&uri, number).add_headers(response.headers_mut());
     Ok(response)
 }
 

@@ -10,7 +10,7 @@ import { visible } from '../value.js';
 
 /** @typedef {import('../queues.js').Place} Place
  * @typedef {Place & { status: string }} Result
- * @typedef {{ verb: 'cancel' | 'run', job?: Place, key?: string }} Wish It names one job, or all jobs with a key. */
+ * @typedef {{ verb: 'cancel' | 'run', job?: Place, topicId?: string, key?: string }} Wish It names one job, or all jobs with a key. */
 
 const VERBS = {
     cancel: { success: 'cancelled', effect: 'No worker of this queue will receive', note: 'This cannot be undone. Records stay in their topic.' },
@@ -44,14 +44,14 @@ function report(results) {
 }
 
 /** @param {{ queue: string, wish: Wish, close: () => void, changed: () => void }} props */
-export function JobChange({ queue, wish: { verb, job, key }, close, changed }) {
+export function JobChange({ queue, wish: { verb, job, topicId, key }, close, changed }) {
     const [known, setKnown] = useState(/** @type {Result[] | null} */ (null));
     const { success, effect, note } = VERBS[verb];
     const isSettled = known !== null && !known.some(isUnknown);
     const run = async () => {
         // A repetition names the jobs by their offsets, because a key no longer finds those that the first attempt has changed.
         const places = known?.filter(isUnknown) ?? (job && [job]);
-        const body = places ? { jobs: places.map(({ topic, partition, offset }) => ({ topic, partition, offset })) } : { key };
+        const body = places ? { jobs: places.map(({ topic, partition, offset }) => ({ topic, topic_id: topicId, partition, offset })) } : { key };
         const answer = await call('POST', `v1/queues/${path(queue)}/scheduled/${verb}`, { body }).finally(changed);
         /** @type {Result[]} */
         const results = [...(known ?? []).filter((it) => !isUnknown(it)), ...answer.results];

@@ -55,9 +55,10 @@ export function ScheduledJobs({ queue, hasJobs, query, changed }) {
     /** @type {Job[]} */
     const jobs = live.data?.jobs ?? [];
     const next = live.data?.next ?? null;
+    const ids = live.data?.topic_ids ?? {};
     const actions = (/** @type {Job} */ job) => html`
-        <button class="plain" aria-label=${`Run now: ${position(job)}`} onClick=${() => setWish({ verb: 'run', job })}>Run now</button>
-        <button class="plain" aria-label=${`Cancel ${position(job)}`} onClick=${() => setWish({ verb: 'cancel', job })}>Cancel</button>`;
+        <button class="plain" aria-label=${`Run now: ${position(job)}`} onClick=${() => setWish({ verb: 'run', job, topicId: ids[job.topic] })}>Run now</button>
+        <button class="plain" aria-label=${`Cancel ${position(job)}`} onClick=${() => setWish({ verb: 'cancel', job, topicId: ids[job.topic] })}>Cancel</button>`;
     const columns = mayWrite ? [...COLUMNS, { name: 'Actions', of: actions }] : COLUMNS;
     const reload = () => {
         live.reload();

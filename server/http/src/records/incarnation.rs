@@ -1,0 +1,103 @@
+//! A topic that is deleted and created again has the same name, but its offsets refer to other
+//! records. Responses therefore name the topic's id, and requests may send it back with an offset.
+
+use crate::state::HttpState;
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use protocol::TopicName;
+use server_core::error::{Error, ErrorKind};
+use std::fmt;
+use uuid::Uuid;
+
+const TOPIC_ID: HeaderName = HeaderName::from_static("topic-id");
+
+/// The first eight digits of a topic id, which stand for it in event ids and entity tags.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Tag(u32);
+
+/// The topic that has a name now.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Incarnation {
+    pub(crate) id: Uuid,
+    /// The topic that this one is a copy of. A copy keeps the offsets, so positions carry over.
+    source: Option<Uuid>,
+    is_published: bool,
+}
+
+impl Tag {
+    fn of(id: Uuid) -> Self {
+        Self(id.as_fields().0)
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let is_valid = text.len() == 8 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        u32::from_str_radix(text, 16).ok().filter(|_| is_valid).map(Self)
+    }
+}
+
+impl fmt::Display for Tag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", self.0)
+    }
+}
+
+impl Incarnation {
+    pub(crate) fn of(state: &HttpState, topic: &TopicName) -> Result<Self, Error> {
+        Ok(Self::with_id(state, state.broker.cluster().lookup(topic)?.id))
+    }
+
+    pub(crate) fn with_id(state: &HttpState, id: Uuid) -> Self {
+        let cluster = state.broker.cluster();
+        Self { id, source: cluster.source_of(id), is_published: cluster.has_topic_ids() }
+    }
+
+    /// Fails if a request names a topic id, and offsets in that topic do not apply to `topic`.
+    pub(crate) fn check(
+        state: &HttpState,
+        topic: &TopicName,
+        expected: Option<Uuid>,
+    ) -> Result<(), Error> {
+        let Some(expected) = expected else { return Ok(()) };
+        let current = Self::of(state, topic)?;
+        if current.ids().any(|id| id == expected) { Ok(()) } else { Err(recreated(topic)) }
+    }
+
+    /// Fails if the topic was replaced meanwhile. A read finds its partition by name, so only a
+    /// check after it shows which topic it has read.
+    pub(crate) fn confirm(self, state: &HttpState, topic: &TopicName) -> Result<(), Error> {
+        if state.broker.cluster().lookup(topic)?.id == self.id {
+            Ok(())
+        } else {
+            Err(recreated(topic))
+        }
+    }
+
+    /// Returns whether a position with this tag applies. One without a tag is taken on trust.
+    pub(crate) fn accepts(self, tag: Option<Tag>) -> bool {
+        tag.is_none_or(|tag| self.ids().any(|id| Tag::of(id) == tag))
+    }
+
+    /// Returns the id for responses, unless an older node might get it back.
+    pub(crate) fn published_id(self) -> Option<Uuid> {
+        self.is_published.then_some(self.id)
+    }
+
+    pub(crate) fn tag(self) -> Option<Tag> {
+        self.published_id().map(Tag::of)
+    }
+
+    pub(crate) fn add_header(self, headers: &mut HeaderMap) {
+        let value = self.published_id().and_then(|id| HeaderValue::try_from(id.to_string()).ok());
+        headers.extend(value.map(|value| (TOPIC_ID, value)));
+    }
+
+    fn ids(self) -> impl Iterator<Item = Uuid> {
+        std::iter::once(self.id).chain(self.source)
+    }
+}
+
+/// Returns the error for a position in an earlier topic of this name.
+pub(crate) fn recreated(topic: &TopicName) -> Error {
+    let message =
+        format!("topic {topic} was deleted and recreated; offsets in the old one do not apply");
+    Error::new(ErrorKind::UnknownTopic, message)
+}
