@@ -120,6 +120,8 @@ const TABLE: &[(&str, &[Symptoms])] = &[
     ("missing-as-out-of-range", &[&["a missing object"]]),
     ("clone-uses-location", &[&["a clone has changed the bucket"]]),
     ("packs-purged", &[&["has lost records", "replicas differ"]]),
+    ("late-call-applied", &[&["is not linearizable"]]),
+    ("retry-repartitioned", &[&["idempotence-broken"]]),
     ("packs-lost-unseen", &[&["replicas differ"]]),
 ];
 

@@ -9,6 +9,7 @@
 //! | rules for transactions | `transactions` |
 //! | rules for queues | `queues` |
 //! | rules for the schema registry | `schemas` |
+//! | retries across added partitions | `growth` |
 //! | the cluster's guarantees during a fault | `broken_promise` |
 //!
 //! Offsets determine the order of records, so only the two register checks need to search for an
@@ -23,6 +24,7 @@ mod duplicate;
 mod fault_guarantees;
 mod g1a;
 mod generation_back;
+mod growth;
 mod high_watermark_back;
 mod idempotence_broken;
 mod inconsistent_offsets;
@@ -115,6 +117,7 @@ const CHECKS: &[fn(&Index) -> Findings] = &[
     transactions::check,
     queues::check,
     schemas::check,
+    growth::check,
 ];
 
 /// Runs all checks on a history and returns the summary with the verdict.

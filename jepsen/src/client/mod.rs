@@ -11,6 +11,7 @@
 //! A read has no side effects, so its failure is always definite.
 
 mod group;
+mod growth;
 mod http;
 mod kafka;
 pub mod payload;

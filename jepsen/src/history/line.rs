@@ -172,6 +172,7 @@ fn value_of(operation: &Operation) -> serde_json::Result<Option<Box<RawValue>>> 
         Operation::Transaction(step) => to_raw_value(step),
         Operation::Queue(step) => to_raw_value(step),
         Operation::Schema(step) => to_raw_value(step),
+        Operation::Growth(growth) => to_raw_value(growth),
     }
     .map(Some)
 }
@@ -187,6 +188,7 @@ fn operation_of(process: Process, f: &str, v: Option<&RawValue>) -> serde_json::
         (Process::Observer, "transaction") => Operation::Transaction(parse(v)?),
         (Process::Observer, "queue") => Operation::Queue(parse(v)?),
         (Process::Observer, "schema") => Operation::Schema(parse(v)?),
+        (Process::Observer, "growth") => Operation::Growth(parse(v)?),
         (_, "assign") => Operation::Assign(parse(v)?),
         (_, "subscribe") => Operation::Subscribe(parse(v)?),
         (_, "send") => Operation::Send(parse_micros(v)?),

@@ -16,6 +16,7 @@
 pub mod edn;
 mod event;
 mod group;
+pub mod growth;
 mod header;
 mod line;
 mod micro;

@@ -73,6 +73,9 @@ impl Builder {
             (_, Operation::Schema(step)) => {
                 self.index.schema_steps.push((event_index(event.index), step.clone()));
             }
+            (_, Operation::Growth(growth)) => {
+                self.index.growths.push((event_index(event.index), growth.clone()));
+            }
             (Process::Client(process), _) => self.client_event(process, event),
             (Process::Nemesis | Process::Observer, _) => {}
         }

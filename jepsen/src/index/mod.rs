@@ -37,6 +37,7 @@ pub use reading::Reading;
 #[doc(hidden)]
 pub use crate::compat::index::*;
 
+use crate::history::growth::Growth;
 use crate::history::queue::{QueueNote, QueueStep};
 use crate::history::schema::SchemaStep;
 use crate::history::transaction::Step;
@@ -91,6 +92,8 @@ pub struct Index {
     queue_steps: Vec<(u32, QueueStep)>,
     queue_notes: Vec<(u32, QueueNote)>,
     schema_steps: Vec<(u32, SchemaStep)>,
+    /// The topics that grew between attempts, each with its event index.
+    pub(crate) growths: Vec<(u32, Growth)>,
 }
 
 impl Index {

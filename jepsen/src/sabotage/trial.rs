@@ -482,6 +482,10 @@ pub const TRIALS: &[Trial] = &[
     queues("locks-forgotten", RESTARTS, &[Symptom::Anomaly(Name::BrokenLock)]),
     queues("cancelled-delivered", &[], &[Symptom::Anomaly(Name::FinishedRedelivered)]),
     queues("delivered-early", &[], &[Symptom::Anomaly(Name::BrokenLock)]),
+    Trial {
+        workload: Workload::Topics,
+        ..log("retry-repartitioned", &[], &[Symptom::Anomaly(Name::IdempotenceBroken)])
+    },
     schemas("schema-id-shared", &[], &[Symptom::Anomaly(Name::SharedSchemaId)]),
     schemas(
         "schema-read-stale",
@@ -586,6 +590,7 @@ mod tests {
         Bug::SweepStateFirst,
         Bug::MissingAsOutOfRange,
         Bug::AbortWithoutMarker,
+        Bug::LateCallApplied,
     ];
 
     #[test]

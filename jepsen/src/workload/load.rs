@@ -12,7 +12,9 @@ use tokio::time::Instant;
 
 use super::actor::Actor;
 use super::pace::OperationSchedule;
-use super::{AdminWorker, Consumer, LoadConfig, Workload, Writer, queues, schemas, transactions};
+use super::{
+    AdminWorker, Consumer, LoadConfig, Workload, Writer, growth, queues, schemas, transactions,
+};
 use crate::client::Client;
 use crate::history::Key;
 use crate::recorder::Recorder;
@@ -75,6 +77,9 @@ impl Load {
         }
         if config.workload == Workload::Queues {
             queues::start(config.seed, http, kafka, source, recorder, &mut tasks, &stop)?;
+        }
+        if config.workload == Workload::Topics {
+            growth::start(config.seed, http, source, recorder, &mut tasks, &stop)?;
         }
         if config.workload == Workload::Schemas {
             schemas::start(config.seed, http, source, recorder, &mut tasks, &stop)?;

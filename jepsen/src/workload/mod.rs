@@ -3,6 +3,7 @@
 mod actor;
 mod admin_worker;
 mod consumer;
+mod growth;
 mod load;
 mod pace;
 mod producer;

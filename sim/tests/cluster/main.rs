@@ -11,6 +11,7 @@
 //!     ├── drill ─── guarantees that histories cannot show
 //!     ├── transaction_drill ── rare interleavings of transactions
 //!     ├── queue_drill ── failures while a record of a queue is in a particular state
+//!     ├── late_calls ── changes of offsets that a stalled link delivers late
 //!     ├── tiering ─ faults of the bucket, evictions and sweeps
 //!     ├── tier_drill ── failures between the upload of a record and its download
 //!     ├── crossings ── every rewrite of a log with every way of catching up
@@ -51,7 +52,7 @@ mod sasl;
 #[path = "../../../tests/it/combined/crossings/scenario.rs"]
 mod scenario;
 
-use cluster::{Cluster, QueueDrill, TierDrill, TransactionDrill, is_tiered};
+use cluster::{Cluster, QueueDrill, TierDrill, TransactionDrill, is_tiered, runs_late_calls};
 use faults::State;
 use futures::FutureExt;
 use raft::NodeId;
@@ -91,7 +92,10 @@ async fn simulate(run: Run) -> Summary {
     let queue_drills = QueueDrill::selected();
     let tier_drills = TierDrill::selected();
     while trace.seconds() < time.as_secs_f64() {
-        if drills.is_empty() && queue_drills.is_empty() && tier_drills.is_empty() {
+        if runs_late_calls() {
+            cluster.late_call_drill(totals.rounds).await;
+            totals.rounds += 1;
+        } else if drills.is_empty() && queue_drills.is_empty() && tier_drills.is_empty() {
             Round::random(&mut rng, totals.rounds).run(&mut cluster, &mut totals).await;
         }
         for drill in &drills {

@@ -210,6 +210,9 @@ impl Round {
             self.delete_registry(cluster).await;
         }
         cluster.drill(&TopicName::new(&format!("drill-{}", self.number)).unwrap()).await;
+        if config.workload == Workload::Group {
+            cluster.late_call_drill(self.number).await;
+        }
         if has_transactions {
             let drill = cluster.draw_transaction_drill();
             cluster.transaction_drill(drill, self.number).await;

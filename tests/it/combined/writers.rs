@@ -124,9 +124,19 @@ impl World {
 
     pub async fn produce_batch(&mut self, at: At, batch: Vec<Write>) {
         let (topic, partition) = at;
-        let line = format!("POST topics/{topic}/partitions/{partition}/records");
         let key = self.writers.tick().to_string();
-        let body = json!({ "records": batch.iter().map(as_json).collect::<Vec<_>>() });
+        let mut records: Vec<Value> = batch.iter().map(as_json).collect();
+        // A request to the topic claims its key, often in another partition than that of its
+        // records.
+        let line = if records.len().is_multiple_of(2) {
+            for record in &mut records {
+                record["partition"] = partition.into();
+            }
+            format!("POST topics/{topic}/records")
+        } else {
+            format!("POST topics/{topic}/partitions/{partition}/records")
+        };
+        let body = json!({ "records": records });
         let node = self.any_node();
         let (status, response) = self.send(node, &line, Some(&key), &body).await;
         assert_eq!(status, 200, "{line}: {response}");
@@ -144,6 +154,11 @@ impl World {
         let (_, response) = self.send(node, &sent.line, Some(&sent.key), &sent.body).await;
         let first = &response["offsets"][0];
         assert!(first["offset"] == sent.offset && first["duplicate"] == true, "{response}");
+
+        let mut other = sent.body;
+        other["records"][0]["key"] = "another".into();
+        let (status, response) = self.send(node, &sent.line, Some(&sent.key), &other).await;
+        assert_eq!(status, 422, "a key was accepted for other records: {response}");
     }
 
     pub async fn write_in_transaction(&mut self) {

@@ -2,6 +2,7 @@
 
 pub mod delivery;
 pub mod faults;
+pub mod late_calls;
 pub mod semantics;
 
 use crate::harness::broker::{

@@ -5,12 +5,14 @@ mod comparison;
 mod crossings;
 mod disasters;
 mod drill;
+mod late_calls;
 mod operation;
 mod queue_drill;
 mod tier_drill;
 mod tiering;
 mod transaction_drill;
 
+pub use late_calls::runs_late_calls;
 pub use operation::Operation;
 pub use queue_drill::QueueDrill;
 pub use tier_drill::TierDrill;

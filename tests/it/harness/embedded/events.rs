@@ -12,7 +12,9 @@ pub const EVENTS: &str = "text/event-stream";
 /// One block of an event stream.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct EventBlock {
+    /// The id without the tag of its topic and what follows, which differ between runs.
     pub id: Option<String>,
+    pub full_id: Option<String>,
     pub event: Option<String>,
     pub retry: Option<String>,
     pub comment: Option<String>,
@@ -78,7 +80,10 @@ fn parse_block(block: &str) -> EventBlock {
         let value = value.to_owned();
         match field {
             "" => parsed.comment = Some(value),
-            "id" => parsed.id = Some(value),
+            "id" => {
+                parsed.id = value.split('@').next().map(str::to_owned);
+                parsed.full_id = Some(value);
+            }
             "event" => parsed.event = Some(value),
             "retry" => parsed.retry = Some(value),
             "data" => parsed.data = Some(serde_json::from_str(&value).unwrap()),

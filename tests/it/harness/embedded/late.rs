@@ -22,6 +22,7 @@ struct State {
     /// The link of the call. It stays down, because a new connection would replace the held one.
     broken: OnceLock<Link>,
     delivery: CancellationToken,
+    response: CancellationToken,
 }
 
 /// The connections of one class from one node to another.
@@ -59,6 +60,11 @@ impl LateCall {
         assert!(self.state.broken.get().is_some(), "no request had the marker");
         self.state.delivery.cancel();
     }
+
+    /// Waits until the receiver of the held request responds.
+    pub async fn await_response(&self) {
+        tokio::time::timeout(super::DEADLINE, self.state.response.cancelled()).await.unwrap();
+    }
 }
 
 async fn forward(
@@ -76,6 +82,8 @@ async fn forward(
     drop(client);
     state.delivery.cancelled().await;
     server.write_all(&held).await?;
+    server.read_u8().await?;
+    state.response.cancel();
     io::copy(&mut server, &mut io::sink()).await.map(drop)
 }
 

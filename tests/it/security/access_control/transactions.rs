@@ -45,6 +45,13 @@ async fn transactions_reach_only_what_the_caller_is_allowed() {
     assert_eq!(receipt["batches"][1]["offset"], 0, "a denied request appended: {receipt}");
     assert_eq!(write(&node.cluster.client).await["duplicate"], false, "users share keys");
     assert_eq!(write(&alice).await["duplicate"], true);
+    for (client, is_duplicate) in [(&alice, false), (&node.cluster.client, false), (&alice, true)] {
+        let request =
+            client.post(node.url("/v1/topics/out/records")).header("idempotency-key", "k");
+        let response = request.json(&json!({ "records": [{}] })).send().await.unwrap();
+        assert_eq!(response.status(), 200);
+        assert_eq!(response.headers().contains_key("duplicate"), is_duplicate);
+    }
 
     node.cluster.create_default_topic("secret").await;
     let (admin, password) = admin_credentials(&node.security_dir);

@@ -1,0 +1,16 @@
+//! The life of one topic that grows between the attempts of its produce requests.
+
+use serde::{Deserialize, Serialize};
+
+/// A record's value, partition and offset.
+pub(crate) type Placed = (u64, u32, u64);
+
+/// What the client was told about a topic's records, and what the topic held in the end.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Growth {
+    /// The acknowledgements of all attempts.
+    pub(crate) acknowledged: Vec<Placed>,
+    /// The values that an attempt reported as `not_appended`.
+    pub(crate) refused: Vec<u64>,
+    pub(crate) stored: Vec<Placed>,
+}
