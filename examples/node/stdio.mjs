@@ -2,13 +2,26 @@
 
 import { createInterface } from 'node:readline'
 
-/** Yields the lines of standard input in arrays of up to 100. */
+const BATCH_SIZE = 100
+// A batch must fit in the topic's max.message.bytes, 1 MiB by default.
+const BATCH_BYTES = 512 * 1024
+
+/** Yields the lines of standard input in batches. A line's first word counts again as its key. */
 export async function* batches() {
   let lines = []
+  let total = 0
   for await (const line of createInterface({ input: process.stdin, crlfDelay: Infinity })) {
-    if (lines.push(line) === 100) {
+    const size = Buffer.byteLength(line.split(' ', 1)[0]) + Buffer.byteLength(line)
+    if (lines.length > 0 && total + size > BATCH_BYTES) {
       yield lines
       lines = []
+      total = 0
+    }
+    total += size
+    if (lines.push(line) === BATCH_SIZE) {
+      yield lines
+      lines = []
+      total = 0
     }
   }
   if (lines.length > 0) yield lines

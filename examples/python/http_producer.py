@@ -3,12 +3,31 @@
 import argparse
 import sys
 import uuid
-from itertools import islice
+from collections.abc import Iterator
 from urllib.parse import quote
 
 from ottla_api import ApiError, request, retry
 
 BATCH_SIZE = 100
+# A request with an Idempotency-Key must fit in the topic's max.message.bytes, 1 MiB by default.
+BATCH_BYTES = 512 * 1024
+
+
+def batches() -> Iterator[list[str]]:
+    lines: list[str] = []
+    total = 0
+    for line in sys.stdin:
+        size = len(line.partition(" ")[0].encode()) + len(line.encode())
+        if lines and total + size > BATCH_BYTES:
+            yield lines
+            lines, total = [], 0
+        lines.append(line.rstrip("\r\n"))
+        total += size
+        if len(lines) == BATCH_SIZE:
+            yield lines
+            lines, total = [], 0
+    if lines:
+        yield lines
 
 
 def produce(url: str, lines: list[str]) -> None:
@@ -35,7 +54,7 @@ def main() -> None:
     args = parser.parse_args()
 
     url = f"{args.url}/v1/topics/{quote(args.topic, safe='')}/records"
-    while lines := [line.rstrip("\r\n") for line in islice(sys.stdin, BATCH_SIZE)]:
+    for lines in batches():
         produce(url, lines)
 
 

@@ -185,6 +185,16 @@ def check_rejection(proxy: Proxy, address: str, name: str, producer: list[str]) 
     assert result.returncode == 1 and "1 of 2 records failed: injected" in result.stderr, result
 
 
+def check_long_lines(node: str, address: str, name: str, producer: list[str]) -> None:
+    """A hundred lines exceed a batch. A line without a space is also its key, and the last one needs a batch of its own."""
+    topic = f"{name}-long"
+    api(node, "PUT", f"/v1/topics/{topic}", {"partitions": 1})
+    lines = [f"{n}{'語' * 7000}" for n in range(105)] + [f"last {'x' * 900_000}"]
+    output([*producer, address, topic], lines)
+    page = api(node, "GET", f"/v1/topics/{topic}/partitions/0/records?offset=earliest&max_bytes=16000000")
+    assert [record["value"] for record in page["records"]] == lines, f"{topic} differs from the input"
+
+
 def main() -> None:
     build = Path(sys.argv[1]).resolve()
     node = json.loads(Path(sys.argv[2]).read_text())["nodes"][0]
@@ -205,6 +215,7 @@ def main() -> None:
                     check_pair(node["http"], address, name, producer, consumer)
                     assert not proxy.pending, f"{name}: faults not injected: {proxy.pending}"
                     check_rejection(proxy, address, name, producer)
+            check_long_lines(node["http"], node["kafka"] if protocol == "kafka" else f"http://{node['http']}", name, producer)
             print(f"samples: {language}_{protocol}", flush=True)
 
 

@@ -17,6 +17,9 @@ import (
 
 const batchSize = 100
 
+// A request with an Idempotency-Key must fit in the topic's max.message.bytes, 1 MiB by default.
+const batchBytes = 512 << 10
+
 type record struct {
 	Key   string `json:"key"`
 	Value string `json:"value"`
@@ -34,16 +37,25 @@ func main() {
 
 func run(endpoint string) error {
 	var batch []record
+	total := 0
 	lines := bufio.NewScanner(os.Stdin)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		key, _, _ := strings.Cut(lines.Text(), " ")
+		size := len(key) + len(lines.Bytes())
+		if len(batch) > 0 && total+size > batchBytes {
+			if err := produce(endpoint, batch); err != nil {
+				return err
+			}
+			batch, total = nil, 0
+		}
+		total += size
 		batch = append(batch, record{key, lines.Text()})
 		if len(batch) == batchSize {
 			if err := produce(endpoint, batch); err != nil {
 				return err
 			}
-			batch = nil
+			batch, total = nil, 0
 		}
 	}
 	if len(batch) > 0 {

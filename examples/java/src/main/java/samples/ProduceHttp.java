@@ -2,6 +2,7 @@ package samples;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -10,6 +11,8 @@ import java.util.UUID;
 /** Writes each line of standard input to a topic over HTTP. The first word of a line is its key. */
 public final class ProduceHttp {
     private static final int BATCH_SIZE = 100;
+    // A request with an Idempotency-Key must fit in max.message.bytes, 1 MiB by default.
+    private static final int BATCH_BYTES = 512 * 1024;
 
     public static void main(String[] args) throws IOException, InterruptedException {
         if (args.length != 2) {
@@ -18,12 +21,22 @@ public final class ProduceHttp {
         }
         String url = args[0] + "/v1/topics/" + Api.escape(args[1]) + "/records";
         var batch = new ArrayList<Map<String, String>>();
+        int total = 0;
         try (var input = Terminal.input()) {
             for (String line; (line = input.readLine()) != null; ) {
-                batch.add(Map.of("key", line.split(" ", 2)[0], "value", line));
+                String key = line.split(" ", 2)[0];
+                int size = (key + line).getBytes(StandardCharsets.UTF_8).length;
+                if (!batch.isEmpty() && total + size > BATCH_BYTES) {
+                    produce(url, batch);
+                    batch.clear();
+                    total = 0;
+                }
+                total += size;
+                batch.add(Map.of("key", key, "value", line));
                 if (batch.size() == BATCH_SIZE) {
                     produce(url, batch);
                     batch.clear();
+                    total = 0;
                 }
             }
         }
