@@ -38,7 +38,7 @@ async function consume(remaining) {
       await print(page.records.map(record => record.value))
       remaining -= page.records.length
       // Committing after processing gives at-least-once delivery.
-      await retry(() => request('POST', `${member}/offsets`, {}))
+      await retry(() => request('POST', `${member}/offsets?delivery=${delivery}`, {}))
     } catch (error) {
       if (error.code !== UNKNOWN_MEMBER) throw error
       await join() // The session expired. Continue at the committed offsets.

@@ -36,7 +36,7 @@ def consume(members: str, topic: str, remaining: int, stop: Event) -> None:
                     print(record.get("value") or "", flush=True)
                     remaining -= 1
                 if page["records"]:  # Committing after processing gives at-least-once delivery.
-                    retry(partial(request, "POST", f"{member}/offsets", {}))
+                    retry(partial(request, "POST", f"{member}/offsets?delivery={delivery}", {}))
             except ApiError as error:
                 if error.code != UNKNOWN_MEMBER:
                     raise

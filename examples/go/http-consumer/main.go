@@ -68,7 +68,7 @@ func consume(ctx context.Context, server, topic, group string, remaining int) er
 			}
 			remaining -= len(page.Records)
 			// Committing after processing gives at-least-once delivery.
-			err = call("POST", member+"/offsets", struct{}{}, nil)
+			err = call("POST", fmt.Sprintf("%s/offsets?delivery=%d", member, delivery), struct{}{}, nil)
 		}
 		if api.HasCode(err, api.UnknownMember) { // The session expired. Continue at the committed offsets.
 			delivery, err = 0, join(members, id, topic)

@@ -34,7 +34,7 @@ public final class ConsumeHttp {
                         remaining--;
                     }
                     if (!page.get("records").isEmpty()) { // Committing after processing gives at-least-once delivery.
-                        call("POST", member + "/offsets", Map.of());
+                        call("POST", member + "/offsets?delivery=" + delivery, Map.of());
                     }
                 } catch (Api.Failure failure) {
                     if (failure.code != Api.UNKNOWN_MEMBER) {
