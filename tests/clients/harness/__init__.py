@@ -1,4 +1,4 @@
-"""The clusters, clients and comparisons that the migration suites, the pipelines and the endurance test share."""
+"""The clusters, clients and comparisons that the migration, pipeline, HTTP and endurance suites share."""
 
 import sys
 from pathlib import Path

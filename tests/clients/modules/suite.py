@@ -1,0 +1,354 @@
+"""Takes the Python or the Node module of examples/ through faults. librdkafka reads the results.
+
+    suite.py python|node OTTLA
+"""
+
+import json
+import re
+import shutil
+import sys
+from collections import Counter
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from threading import Event, Thread
+
+from harness.processes import DEADLINE, WORK, Process, until
+from harness.steps import assert_equal, run_steps
+from harness.web import WebCluster, serving
+from launcher import free_port
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[2]
+LANGUAGE, BINARY = sys.argv[1:]
+COMMAND = {
+    # -S hides the installed packages, which the module must not need.
+    "python": ["env", f"PYTHONPATH={ROOT}/examples/python", sys.executable, "-BS", HERE / "app.py"],
+    "node": ["node", HERE / "app.mjs"],
+}[LANGUAGE]
+
+
+class App(Process):
+    def __init__(self, nodes, role, name, **settings):
+        self.gate = WORK / f"{name}-{role}"
+        defaults = {"retry_seconds": DEADLINE, "lock_ms": 5000, "gate": self.gate}
+        super().__init__([*COMMAND, json.dumps({"nodes": nodes, "role": role, "name": name, **defaults, **settings}, default=str)])
+
+    def events(self, field):
+        events = (json.loads(line) for line in self.output().split("\n")[:-1] if line.startswith('{"'))
+        return [event[field] for event in events if field in event]
+
+    def write(self, records):
+        self.child.stdin.write("".join(f"{json.dumps(record)}\n" for record in records).encode())
+        self.child.stdin.flush()
+
+    def finish(self, records=(), error=None):
+        with suppress(BrokenPipeError):
+            if records:
+                self.write(records)
+            self.child.stdin.close()
+        assert (self.wait(), self.events("error")) == ((1, [error]) if error else (0, [])), self.output()[-4000:]
+        return self
+
+    def await_seen(self, values):
+        self.until("the handler has seen the records", lambda: set(values) <= set(self.events("seen")))
+
+    def stop(self):
+        self.gate.touch()
+        with suppress(BrokenPipeError):
+            self.child.stdin.close()
+        super().stop()
+
+
+def create(cluster, partitions=1):
+    """Creates an input topic, an output topic, and a queue on the input."""
+    name = cluster.new_topic(partitions)
+    cluster.create(f"{name}-out", partitions)
+    cluster.api("PUT", f"/v1/queues/{name}", {"topics": [name], "backoff_ms": 0, "deliveries_max": 100})
+    return name
+
+
+def keyed(values):
+    return [{"key": value, "value": value} for value in values]
+
+
+def await_finished(cluster, app, name, role, count):
+    def is_finished():
+        if role == "work":
+            return cluster.get(f"/v1/queues/{name}")["counts"]["acknowledged_total"] == count
+        return sum(offset for offset, _ in cluster.committed(f"{name}-{role}").values()) == count
+
+    app.until(f"{role} has finished {count} records", is_finished)
+
+
+def the_program_in_the_manual_works(cluster):
+    fence, suffix, command = {"python": ("python", "py", [sys.executable, "-uS"]), "node": ("js", "mjs", ["node"])}[LANGUAGE]
+    source = re.search(rf"```{fence}\n(.*?)```", (ROOT / "docs/develop/modules.md").read_text(), re.DOTALL)[1]
+    program, urls = WORK / f"orders.{suffix}", iter(cluster.urls)
+    program.write_text(re.sub(r"http://[\w.:]+", lambda _: next(urls), source))
+    shutil.copy(ROOT / f"examples/{LANGUAGE}/ottla.{suffix}", WORK)
+    with Process([*command, program]) as process:
+        process.until("the order is printed", lambda: '{"item":"tea"}' in process.output())
+
+
+def batches_are_split_by_size_and_memory_is_bounded(cluster):
+    name, values = cluster.new_topic(), [f"{n}{'語' * 7000}" for n in range(200)] + ["x" * 900_000]
+    app = App(cluster.urls, "produce", name).finish({"value": value} for value in values)
+    assert_equal(cluster.values(name), values)
+    assert max(app.events("buffered")) <= 2 * (512 * 1024 // 21_000)
+
+
+def a_retry_after_added_partitions_stores_nothing_twice(cluster):
+    for role in ("produce", "transact"):
+        name, values, attempts = cluster.new_topic(2), [f"{n:03}" for n in range(200)], Counter()
+
+        def answer(exchange, name=name, attempts=attempts):
+            response = exchange.forward(cluster)
+            attempts[exchange.body] += 1
+            if attempts[exchange.body] == 1:
+                cluster.grow(name, 2 + len(attempts))
+                return None
+            return (502, b"<html>Bad Gateway</html>") if attempts[exchange.body] == 2 else response
+
+        with serving(answer) as url:
+            App([url], role, name).finish(record | {"topic": name} for record in keyed(values))
+        cluster.await_markers([name])
+        assert_equal(sorted(cluster.values(name)), values)
+
+
+def lost_responses_lose_no_record(cluster):
+    name, values, lost = create(cluster, 2), list("abcdef"), set()
+    cluster.append(name, values)
+
+    def answer(exchange):
+        status, body = exchange.forward(cluster)
+        if exchange.action in lost or b'"records":[]' in body:
+            return status, body
+        lost.add(exchange.action)
+        return None
+
+    faults = {"consume": "members records offsets", "transform": "members records transactions", "work": "receive ack"}
+    for role, actions in faults.items():
+        lost.clear()
+        with serving(answer) as url, App([url], role, name, lock_ms=2000) as app:
+            await_finished(cluster, app, name, role, len(values))
+        assert_equal(set(app.finish().events("seen")), set(values))
+        assert lost >= set(actions.split()), lost
+        assert role == "work" or not cluster.get(f"/v1/groups/{name}-{role}")["members"]
+    cluster.await_markers([f"{name}-out"])
+    assert_equal(sorted(cluster.values(f"{name}-out")), values)
+
+
+def errors_state_the_outcome(cluster):
+    name, record = cluster.new_topic(2), {"partition": 0, "value": "a"}
+    App(cluster.urls, "produce", "missing").finish([record], [40401, "not_appended"])
+    App([f"http://127.0.0.1:{free_port()}"], "produce", name, retry_seconds=0.2).finish([record], [0, "not_appended"])
+
+    app = App(cluster.urls, "produce", name).finish([record, {"value": "x" * 2_000_000}, record], [41302, "not_appended"])
+    assert_equal((app.events("counts"), cluster.values(name)), ([[1, 2]], ["a"]))
+
+    def delete_and_hang_up(exchange):
+        status, body = exchange.forward(cluster)
+        return cluster.delete(name) if status == 200 else (status, body)
+
+    with serving(delete_and_hang_up) as url:
+        App([url], "produce", name).finish([record], [40401, "unknown"])
+
+
+def produce_as_one_batch(cluster, name, records, error=None, forward=None):
+    """Holds back a first batch until the producer has buffered all the records."""
+    started, buffered = Event(), Event()
+
+    def answer(exchange):
+        started.set()
+        buffered.wait(DEADLINE)
+        return forward(exchange) if forward else exchange.forward(cluster)
+
+    with serving(answer) as url, App([url], "produce", name) as app:
+        app.write([{"partition": 0, "value": "first"}])
+        app.until("the first batch is sent", started.is_set)
+        app.write(records)
+        app.until("the records are buffered", lambda: len(app.events("buffered")) > len(records))
+        buffered.set()
+        return app.finish(error=error)
+
+
+def a_rejected_record_fails_its_batch(cluster):
+    name = cluster.new_topic(2)
+    records = [{"partition": 0, "value": "a"}, {"partition": 1, "value": "b", "timestamp": "2999-01-01"}]
+    app = produce_as_one_batch(cluster, name, records, [40007, "partial"])
+    assert_equal((app.events("stored"), cluster.values(name)), ([[True, False]], ["first", "a"]))
+
+
+def a_partial_batch_is_completed(cluster):
+    cluster.create("partial", 2, replica_assignment=[[node["id"]] for node in cluster.nodes[:2]])
+    statuses, done = [], Event()
+
+    def forward(exchange):
+        status, body = exchange.forward(cluster)
+        statuses.append(status)
+        return status, body
+
+    def produce():
+        produce_as_one_batch(cluster, "partial", [{"partition": n, "value": str(n)} for n in (0, 1)], forward=forward)
+        done.set()
+
+    with cluster.killed(cluster.nodes[1]):
+        Thread(target=produce, daemon=True).start()
+        until("a response is partial", lambda: 207 in statuses)
+    until("the producer has finished", done.is_set)
+    assert_equal(cluster.values("partial"), ["first", "0", "1"])
+
+
+def binary_records_and_tombstones_are_copied(cluster):
+    name = create(cluster)
+    binary = {"key": "/w==", "key_encoding": "base64", "value": "/gA=", "value_encoding": "base64"}
+    cluster.api("POST", f"/v1/topics/{name}/records", {"records": [binary, {"key": "k", "value": None}]})
+    with App(cluster.urls, "transform", name) as app:
+        await_finished(cluster, app, name, "transform", 2)
+    cluster.await_markers([f"{name}-out"])
+    assert_equal([(record.key, record.value) for record in cluster.records(f"{name}-out")], [(b"\xff", b"\xfe\0"), (b"k", None)])
+
+
+def a_failed_handler_loses_no_record(cluster):
+    name = create(cluster)
+    cluster.append(name, ["fail", "reject"])
+    assert_equal(App(cluster.urls, "consume", name).wait(), 1)
+    assert not any(offset for offset, _ in cluster.committed(f"{name}-consume").values())
+    with App(cluster.urls, "work", name, lock_ms=3_600_000) as app:
+        await_finished(cluster, app, name, "work", 1)
+        app.until("a job is dead", lambda: cluster.get(f"/v1/queues/{name}")["counts"]["dead"] == 1)
+    assert_equal(sorted(app.events("seen")), ["fail", "fail", "reject"])
+
+
+def a_slow_handler_keeps_its_lock_and_session(cluster):
+    name, renewals = create(cluster), Counter()
+    cluster.append(name, ["wait"])
+
+    def answer(exchange):
+        status, body = exchange.forward(cluster)
+        renewals[exchange.action] += status == 200 and b"lock_lost" not in body
+        return status, body
+
+    with (
+        serving(answer) as url,
+        App([url], "work", name, lock_ms=9000) as worker,
+        App([url], "consume", name, session_timeout_ms=9000) as member,
+    ):
+        until("both have outlived their timeouts", lambda: min(renewals["extend"], renewals["heartbeat"]) > 3)
+        for role, app in (("work", worker), ("consume", member)):
+            app.gate.touch()
+            await_finished(cluster, app, name, role, 1)
+            assert_equal(app.events("seen"), ["wait"])
+
+
+def a_replaced_process_stores_nothing(cluster):
+    name = create(cluster)
+    cluster.append(name, ["wait"])
+    with App(cluster.urls, "transform", name, instance_id="one") as old:
+        old.await_seen(["wait"])
+        with App(cluster.urls, "transform", name, instance_id="one") as new:
+            new.await_seen(["wait"])
+            new.gate.touch()
+            old.finish(error=[40906, "not_appended"])
+            await_finished(cluster, new, name, "transform", 1)
+    cluster.await_markers([f"{name}-out"])
+    assert_equal(cluster.values(f"{name}-out"), ["wait"])
+
+
+def a_recreated_topic_is_read_from_its_start(cluster):
+    name = create(cluster)
+    cluster.append(name, ["old", "wait"])
+    with App(cluster.urls, "consume", name) as consumer, App(cluster.urls, "transform", name) as copier:
+        for app in (consumer, copier):
+            app.await_seen(["wait"])
+        cluster.delete(name)
+        cluster.create(name)
+        cluster.append(name, "abc")
+        for app in (consumer, copier):
+            app.gate.touch()
+            app.await_seen("abc")
+
+
+def each_login_works_over_tls(_):
+    cluster = WebCluster(BINARY, nodes=1, secure=True)
+    name, folder = cluster.new_topic(), cluster.data / "security"
+    cluster.run("security", "issue", "--user", "admin", folder)
+    certificate = folder / "user-admin.crt"
+    logins = {
+        "password": {"login": (folder / "admin.password").read_text().strip().split(":", 1)},
+        "token": {"token": cluster.token()},
+        "certificate": {"cert": certificate, "key": certificate.with_suffix(".key")},
+    }
+    for method, login in logins.items():
+        App(cluster.urls, "produce", name, ca=folder / "ca.crt", **login).finish(keyed([method]))
+    App(cluster.urls, "produce", name, ca=folder / "ca.crt").finish(keyed(["anonymous"]), [40101, "not_appended"])
+    App(cluster.urls, "produce", name, **logins["token"]).finish(keyed(["untrusted"]), [0, "not_appended"])
+    assert_equal(cluster.values(name), list(logins))
+
+
+def applications_survive_the_loss_of_each_node(cluster):
+    name, values, fed = create(cluster, 3), [], Event()
+    with ExitStack() as stack:
+
+        def start(role, **settings):
+            return stack.enter_context(App(cluster.urls, role, name, **settings))
+
+        producer, consumer, worker = start("produce"), start("consume"), start("work")
+        copiers = [start("transform", instance_id=instance) for instance in "ab"]
+
+        def feed():
+            while not fed.wait(0.2):
+                values.extend(f"{len(values):06}" for _ in range(3))
+                producer.write(keyed(values[-3:]))
+
+        def await_progress():
+            mark = f"{len(values):06}"
+            for app in (consumer, worker, *copiers):
+                app.until("a new record arrives", lambda app=app: max(app.events("seen"), default="") > mark)
+
+        feeder = Thread(target=feed)
+        feeder.start()
+        stack.callback(fed.set)
+        await_progress()
+        # Every application starts on the first node, and every leader and coordinator dies once.
+        with cluster.frozen(cluster.nodes[0]):
+            await_progress()
+        for partitions, node in enumerate(cluster.nodes, 4):
+            for topic in (name, f"{name}-out"):
+                cluster.grow(topic, partitions)
+            with cluster.killed(node):
+                await_progress()
+                copiers[0].kill()
+                copiers[0] = start("transform", instance_id="a")
+            await_progress()
+        fed.set()
+        feeder.join()
+        producer.finish()
+        assert_equal(sorted(cluster.values(name)), values)
+        for role, app in (("consume", consumer), ("work", worker), ("transform", copiers[1])):
+            await_finished(cluster, app, name, role, len(values))
+    for app in (consumer, worker):
+        assert_equal(sorted(set(app.events("seen"))), values)
+    for log in cluster.read([name]).values():
+        assert_equal(log, sorted(log, key=lambda record: record.value))
+    cluster.await_markers([f"{name}-out"])
+    assert_equal(sorted(cluster.values(f"{name}-out")), values)
+
+
+STEPS = [
+    the_program_in_the_manual_works,
+    batches_are_split_by_size_and_memory_is_bounded,
+    a_retry_after_added_partitions_stores_nothing_twice,
+    lost_responses_lose_no_record,
+    errors_state_the_outcome,
+    a_rejected_record_fails_its_batch,
+    binary_records_and_tombstones_are_copied,
+    a_failed_handler_loses_no_record,
+    a_slow_handler_keeps_its_lock_and_session,
+    a_replaced_process_stores_nothing,
+    a_recreated_topic_is_read_from_its_start,
+    applications_survive_the_loss_of_each_node,
+    a_partial_batch_is_completed,
+    each_login_works_over_tls,
+]
+run_steps(f"module-{LANGUAGE}", STEPS, WebCluster(BINARY))
