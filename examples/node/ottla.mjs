@@ -194,12 +194,12 @@ export class Client {
         const joined = await this.request('POST', members, join)
         if (joined.unknown_topics) this.#options.warn(`waiting for topics that do not exist: ${joined.unknown_topics}`)
         member = `${members}/${encodeURIComponent(joined.member_id)}`
-        let poll = `${joined.next}&wait_ms=${WAIT_MS}&max_records=${maxRecords}`
+        let poll = `${nextPoll(joined)}&wait_ms=${WAIT_MS}&max_records=${maxRecords}`
         try {
           while (!signal?.aborted) {
             // A retry has the same URL, which makes the server repeat a lost response.
             const page = await this.request('GET', poll)
-            poll = page.next
+            poll = nextPoll(page)
             if (page.records.length === 0) continue
             const action = () => process(page.records.map(decode), commitOf(joined.member_id, page))
             await this.#renewing(`${member}/heartbeat`, {}, joined.session_timeout_ms, action)
@@ -339,6 +339,12 @@ function failure(status, body) {
   // A response without Ottla's fields comes from a proxy, or was cut short.
   const retriable = body?.retriable ?? (status < 300 || status === 408 || status === 429 || status >= 500)
   return new OttlaError(body?.message ?? `unexpected response with status ${status}`, outcome, retriable, body?.error_code)
+}
+
+/** @param {{ next?: string }} response */
+function nextPoll({ next }) {
+  if (!next) throw new OttlaError('the node is too old: this module needs a release after 0.5.0', 'not_appended', false)
+  return next
 }
 
 /** Returns the fields that commit a poll, unless its partitions or topics have been replaced.

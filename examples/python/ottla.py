@@ -210,12 +210,12 @@ class Client:
                 if "unknown_topics" in joined:
                     log.warning("waiting for topics that do not exist: %s", joined["unknown_topics"])
                 member = f"{members}/{quote(joined['member_id'], safe='')}"
-                poll = f"{joined['next']}&wait_ms={WAIT_MS}&max_records={max_records}"
+                poll = f"{_next_poll(joined)}&wait_ms={WAIT_MS}&max_records={max_records}"
                 try:
                     while not stop.is_set():
                         # A retry has the same URL, which makes the server repeat a lost response.
                         page = self.request("GET", poll)
-                        poll = page["next"]
+                        poll = _next_poll(page)
                         if page["records"]:
                             with self._renewing(f"{member}/heartbeat", {}, joined["session_timeout_ms"]):
                                 process(list(map(_decode, page["records"])), _commit(joined["member_id"], page))
@@ -364,6 +364,12 @@ def _failure(status: int, body: Any) -> OttlaError | None:
     retriable = fields.get("retriable", status in (408, 429) or not 300 <= status < 500)
     message = fields.get("message", f"unexpected response with status {status}")
     return OttlaError(message, outcome, retriable, fields.get("error_code", 0))
+
+
+def _next_poll(response: Mapping[str, str]) -> str:
+    if "next" not in response:
+        raise OttlaError("the node is too old: this module needs a release after 0.5.0", "not_appended", False)
+    return response["next"]
 
 
 def _commit(member_id: str, page: Any) -> dict[str, object]:
