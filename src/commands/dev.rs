@@ -17,7 +17,7 @@ use protocol::{PARTITIONS_MAX, TopicName};
 use serde::Serialize;
 use server::Server;
 use server::broker::{Cluster, NewTopic};
-use server::config::{Config, HostName, KafkaListener};
+use server::config::{Config, HostName, KafkaListener, WebOrigin};
 use server::coordinator::GroupName;
 use server::process::raise_open_file_limit;
 use std::collections::BTreeMap;
@@ -81,6 +81,10 @@ pub(crate) struct DevArgs {
     /// Additional host name to accept in HTTP requests, or *.NAME for all subdomains; repeatable
     #[arg(long = "http-host", env = "OTTLA_HTTP_HOST", value_name = "NAME", value_delimiter = ',')]
     http_hosts: Vec<HostName>,
+    /// Web origin allowed to make cross-origin HTTP requests; repeatable [default: none]
+    #[arg(long = "cors-origin", env = "OTTLA_CORS_ORIGIN", value_name = "ORIGIN")]
+    #[arg(value_delimiter = ',')]
+    cors_origins: Vec<WebOrigin>,
     /// Allow access from other machines or containers; every client is an administrator
     #[arg(long, env = "OTTLA_INSECURE")]
     insecure: bool,
@@ -200,6 +204,7 @@ fn configure(args: &DevArgs, data: &Path) -> Config {
         advertise_http: args.advertise_http.clone().or_else(|| loopback_for_wildcard(&http)),
         http,
         http_hosts: args.http_hosts.clone(),
+        cors_origins: args.cors_origins.clone(),
         kafka,
         advertise_kafka,
         peer: ANY_PORT.into(),

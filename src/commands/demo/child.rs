@@ -4,6 +4,7 @@ use super::plan::{self, NodePlan, Plan};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use rustix::process::{Pid, Signal, kill_process};
+use server::config::WebOrigin;
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
@@ -51,6 +52,7 @@ impl Child {
         data: &Path,
         engine: Option<&str>,
         tier_location: Option<&str>,
+        cors_origins: &[WebOrigin],
     ) -> Result<Self, Failure> {
         let to_failure = |error: std::io::Error| {
             Failure::new(Exit::Failed, format!("node {} cannot be started: {error}", node.id))
@@ -73,6 +75,7 @@ impl Child {
             .arg(plan::node_dir(data, node.id))
             .args(engine.map(|engine| format!("--engine={engine}")))
             .args(tier_location.map(|location| format!("--tier-location={location}")))
+            .args(cors_origins.iter().map(|origin| format!("--cors-origin={origin}")))
             .args(security_dir.exists().then(|| format!("--secure={}", security_dir.display())))
             .args(secret.exists().then(|| format!("--cluster-secret-file={}", secret.display())))
             .env_remove("OTTLA_SECURE")

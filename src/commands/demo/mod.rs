@@ -35,6 +35,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use protocol::api::HealthProblemKind;
 use raft::NodeId;
 use serde::Serialize;
+use server::config::WebOrigin;
 use server::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -79,6 +80,10 @@ pub(crate) struct DemoArgs {
     /// Start a secured cluster, with TLS and authentication
     #[arg(long)]
     secure: bool,
+    /// Web origin allowed to make cross-origin HTTP requests; repeatable [default: none]
+    #[arg(long = "cors-origin", env = "OTTLA_CORS_ORIGIN", value_name = "ORIGIN")]
+    #[arg(value_delimiter = ',')]
+    cors_origins: Vec<WebOrigin>,
     /// Open the console in a browser
     #[arg(long)]
     open: bool,
@@ -173,7 +178,8 @@ pub(crate) async fn shutdown_signal() {
 fn start_nodes(plan: &Plan, args: &DemoArgs) -> Result<Vec<Child>, Failure> {
     let engine = args.engine.as_deref();
     let location = args.tier_location.as_deref();
-    plan.nodes.iter().map(|node| Child::start(node, plan, &args.data, engine, location)).collect()
+    let start = |node| Child::start(node, plan, &args.data, engine, location, &args.cors_origins);
+    plan.nodes.iter().map(start).collect()
 }
 
 /// Waits until the cluster is healthy and prints its addresses, then reports each node that exits

@@ -89,7 +89,7 @@ impl TemporaryCluster {
         }
         let client = admin_client(&plan, data.path(), timeout)?;
         let engine = engine.unwrap_or_else(|| DEFAULT_ENGINE.to_owned());
-        let start = |node| Child::start(node, &plan, data.path(), Some(&engine), None);
+        let start = |node| Child::start(node, &plan, data.path(), Some(&engine), None, &[]);
         let children: Result<Vec<Child>, Failure> = plan.nodes.iter().map(start).collect();
         let mut nodes =
             Self { children: children?, plan, engine, round_trip, _proxies: proxies, data };
@@ -166,7 +166,7 @@ impl TemporaryCluster {
         let pairs = self.children.iter_mut().zip(&plan.nodes);
         for (child, node) in pairs.filter(|(_, node)| node.id == id) {
             drop(child.wait().await);
-            *child = Child::start(node, plan, data, engine, None)?;
+            *child = Child::start(node, plan, data, engine, None, &[])?;
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! `ottla dev` serves requests as soon as it has printed its addresses, and cleans up after itself.
 
 use crate::harness::cli::{code_and_stderr, ottla};
-use crate::harness::http::client_builder;
+use crate::harness::demo::Demo;
+use crate::harness::http::{client_builder, header};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read};
@@ -100,6 +101,19 @@ async fn a_data_directory_keeps_records_across_restarts() {
     }
     let (code, error) = failed_start(directory.path(), &["--data", "kept", "--topic", "t:4"]);
     assert!(code == 5 && error.contains("count of 1, not 4"), "{code}: {error}");
+}
+
+#[tokio::test]
+async fn dev_and_demo_allow_the_listed_origins() {
+    let flag = "--cors-origin=http://localhost:3000,http://localhost:5173";
+    let directory = tempfile::tempdir().unwrap();
+    let dev = Dev::start(directory.path(), &[flag]);
+    let demo = Demo::start_with(tempfile::tempdir().unwrap(), &["--nodes=1", flag]);
+    for address in [dev.ready["http"].as_str().unwrap(), &demo.servers] {
+        let request = client_builder().build().unwrap().get(format!("http://{address}/v1/topics"));
+        let response = request.header("origin", "http://localhost:5173").send().await.unwrap();
+        assert_eq!(header(&response, "access-control-allow-origin"), "http://localhost:5173");
+    }
 }
 
 #[test]
