@@ -3,8 +3,10 @@
 
 use crate::json::parse_reference;
 use crate::memory::MemoryBound;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiter::JsonValue;
-use server::fuzzing::http::{Body, ReadRecord, entries, heads, records};
+use server::fuzzing::http::{Body, ReadRecord, entries, heads, records, ticket};
 
 /// The memory bound for parsing records. One input byte can yield an empty record, whose struct is
 /// stored in a growing vector.
@@ -82,4 +84,10 @@ pub fn streams(input: &[u8]) {
     let unchunked = RECORDS_BOUND.enforce(bytes.len(), || entries(bytes, usize::MAX));
     assert_eq!(entries(bytes, chunk_size), unchunked);
     assert_eq!(heads(bytes, chunk_size), heads(bytes, usize::MAX));
+}
+
+/// Fuzzes the contents of a stream ticket, and the URL for which one is requested.
+pub fn tickets(input: &[u8]) {
+    ticket(&URL_SAFE_NO_PAD.encode(input));
+    ticket(&String::from_utf8_lossy(input));
 }

@@ -54,6 +54,8 @@ const TARGETS: &[Target] = &[
     #[cfg(feature = "server")]
     ("http-streams", http::streams),
     #[cfg(feature = "server")]
+    ("tickets", http::tickets),
+    #[cfg(feature = "server")]
     ("broker-calls", peers::calls),
     #[cfg(feature = "server")]
     ("metadata", machines::metadata),

@@ -66,3 +66,6 @@ pub const TIER_MANIFESTS_LEVEL: u32 = 6;
 pub const COMPUTED_GUIDS_LEVEL: u32 = 6;
 /// Cancelled and hastened jobs, the order of a key's scheduled jobs, and the calls that list them.
 pub const JOB_CONTROL_LEVEL: u32 = 6;
+
+/// Stream tickets, which every node must accept.
+pub const TICKETS_LEVEL: u32 = 7;

@@ -155,6 +155,7 @@ impl RequestPrincipal {
             RequiredPermission::Public
             | RequiredPermission::Authenticated
             | RequiredPermission::Schemas
+            | RequiredPermission::Ticket
             | RequiredPermission::AtomicWrite => Ok(()),
             RequiredPermission::Subject(operation) => {
                 self.check_subject(operation, params.get("subject")?)

@@ -2,6 +2,7 @@
 
 use super::codec::record::{IncomingRecord, JsonRecordFormat, RecordParser};
 use super::connection::line_endings::{HeaderScanFindings, RequestHeaderScanner};
+use super::tickets::{Target, Ticket};
 use crate::Limits;
 use server_core::error::{Error, ErrorKind};
 use std::sync::Arc;
@@ -70,6 +71,11 @@ pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
     let count = result.map_err(|error| error.message)?;
     assert_eq!(count, records.len(), "the reader's count must match the records it emitted");
     Ok(records)
+}
+
+/// Parses a text as a stream ticket and as the URL of one. Returns whether it is either.
+pub fn ticket(text: &str) -> bool {
+    Ticket::decode(text).is_ok() || Target::parse(text).is_ok()
 }
 
 /// Scans the bytes of a connection in chunks of `step` bytes. Returns the number (below 100) of the

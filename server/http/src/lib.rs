@@ -13,6 +13,7 @@
 //!   connection           the socket, client address and certificate of a connection, and delivery
 //!                        tracking
 //!   auth, permissions    the caller's identity, and the permission that a route requires
+//!   tickets              credentials in the URL of a stream
 //!   host, origin, cors   the `Host` check, the client's base URL, and cross-origin requests
 //!   extract              path and query parameters, and request bodies
 //!   codec                media types, offsets, records as JSON, and decompression
@@ -64,6 +65,7 @@ mod rest2;
 mod rest3;
 mod state;
 mod streaming;
+mod tickets;
 mod tier_health;
 
 use axum::middleware::from_fn_with_state;

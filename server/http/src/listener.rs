@@ -20,7 +20,7 @@ use raft::transport::{Endpoint, Secured, Socket as Connection, begins_with_tls};
 use server_broker::{Identity, LoginPolicy};
 use server_core::client_limits::Caller;
 use server_core::memory::ReadMemory;
-use server_core::security::tls::until_invalid;
+use server_core::security::tls::{Chain, until_invalid};
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -172,8 +172,9 @@ async fn serve_requests(
     let certificate_identity = certificate_identity
         .and_then(|(certificate, tls)| Identity::of_certificate(tls, certificate));
     let is_tls = stream.is_encrypted();
+    let chain = Arc::new(Chain::of(stream.chain()));
     let connection_info =
-        ConnectionInfo { ip: peer.ip().to_canonical(), certificate_identity, is_tls };
+        ConnectionInfo { ip: peer.ip().to_canonical(), certificate_identity, chain, is_tls };
     let findings = Arc::new(HeaderScanFindings::default());
     let socket = Socket::new(stream, SocketLimits::from(limits), Arc::clone(&findings));
     let stalled = until_stalled(state, caller.clone(), Arc::clone(&socket.written));

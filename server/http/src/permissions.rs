@@ -44,6 +44,8 @@ pub(super) enum RequiredPermission {
     /// Authentication only, but never with stale ACLs. The handler authorizes the subjects of the
     /// schemas that it returns.
     Schemas,
+    /// Authentication only. The handler authorizes the read that the body names.
+    Ticket,
     /// This operation on the cluster.
     Cluster(Operation),
     /// `Write` on some topic.
@@ -71,6 +73,7 @@ impl RequiredPermission {
             | Self::TransactionalId(_)
             | Self::Subject(_)
             | Self::Schemas
+            | Self::Ticket
             | Self::Cluster(_)
             | Self::WriteAnyTopic
             | Self::AlterAnyTopic => None,
@@ -91,6 +94,7 @@ impl RequiredPermission {
                 Self::CreateTopic
                     | Self::Topic(Alter | AlterConfigs | Delete)
                     | Self::Group(Delete)
+                    | Self::Ticket
                     | Self::Queue(Read | AlterConfigs | Delete)
                     | Self::TransactionalId(Write)
                     | Self::Subject(Write | Alter)
@@ -137,6 +141,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("GET", "/healthy", RequiredPermission::Public),
     ("GET", "/ready", RequiredPermission::Public),
     ("GET", "/openapi.json", RequiredPermission::Public),
+    ("GET", "/v1/openapi.json", RequiredPermission::Public),
     ("GET", "/metrics*", RequiredPermission::Cluster(Describe)),
     // The native interface.
     ("GET", "/v1/cluster", RequiredPermission::Authenticated),
@@ -161,6 +166,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("GET", "/v1/acls/check", RequiredPermission::Cluster(Describe)),
     ("POST", "/v1/acls", RequiredPermission::Cluster(Alter)),
     ("GET", "/v1/permissions", RequiredPermission::Authenticated),
+    ("POST", "/v1/tickets", RequiredPermission::Ticket),
     ("GET", "/v1/quotas", RequiredPermission::Cluster(DescribeConfigs)),
     ("PUT", "/v1/quotas", RequiredPermission::Cluster(AlterConfigs)),
     ("POST", "/v1/producers", RequiredPermission::WriteAnyTopic),
@@ -311,6 +317,9 @@ mod tests {
                 }
                 RequiredPermission::Cluster(operation) => {
                     format!("{} on the cluster", verb(operation))
+                }
+                RequiredPermission::Ticket => {
+                    "authentication; the `url` in the body is authorized as a read".to_owned()
                 }
                 RequiredPermission::WriteAnyTopic => "Write on some topic".to_owned(),
                 RequiredPermission::AlterAnyTopic => "Alter on some topic".to_owned(),

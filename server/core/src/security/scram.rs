@@ -172,6 +172,15 @@ impl Password {
         }
     }
 
+    /// Returns a value that changes whenever a password is set with a new salt. It may be
+    /// published, whereas a digest of the keys would let its reader test guesses of the password.
+    #[doc(hidden)]
+    pub fn salt_digest(&self) -> [u8; 32] {
+        let salts = [&self.sha_256, &self.sha_512]
+            .map(|verifier| verifier.as_ref().map(|verifier| &verifier.salt));
+        Sha256::digest(storage::codec::encode(&salts)).into()
+    }
+
     /// Sets or removes the verifier for a mechanism.
     pub fn set(&mut self, mechanism: Mechanism, verifier: Option<Verifier>) {
         match mechanism {

@@ -3,9 +3,12 @@
 
 mod clients;
 mod reload;
+mod signature;
 mod status;
 
 pub use reload::PendingFiles;
+#[doc(hidden)]
+pub use signature::{Chain, NodeSignature};
 pub use status::{BrokerCertificates, TlsReport};
 
 use super::certificate::{self, Holder};
@@ -32,7 +35,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ResolvesServerCert;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::sign::SingleCertAndKey;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{CipherSuite, ClientConfig, ServerConfig, SupportedProtocolVersion};
 use std::collections::BTreeSet;
@@ -91,6 +94,8 @@ struct CurrentTlsConfig {
     files: TlsFileContents,
     /// The node's certificate and its intermediate CAs.
     chain: Vec<Certificate>,
+    /// The same chain, with the node's key.
+    certified: Arc<CertifiedKey>,
     trust: TrustStore,
     /// The number of distinct entries in the revocation lists.
     revocations: usize,
@@ -282,6 +287,7 @@ impl CurrentTlsConfig {
             (Some(key), Certificate::all_in(PUBLIC_CERTIFICATE, public)?)
         };
         let for_clients = Arc::new(ServerCertificates { node: Arc::clone(&node_key), public });
+        let certified = Arc::clone(&node_key);
         let node_key = Arc::new(SingleCertAndKey::from(node_key));
         let chain = Certificate::all_in(CERTIFICATE, certificate)?;
         let (trust, lost_lists) = read_trust(ca, revoked, previous_lists)?;
@@ -307,6 +313,7 @@ impl CurrentTlsConfig {
         let current = Self {
             expiries: expiries(&chain, &public_chain, &trust.authorities),
             chain,
+            certified,
             trust,
             revocations,
             lost_lists,

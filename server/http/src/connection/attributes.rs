@@ -1,7 +1,9 @@
 //! The facts about a connection that the listener attaches to each of its requests.
 
 use server_broker::Identity;
+use server_core::security::tls::Chain;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// The connection of a request.
 #[derive(Debug, Clone)]
@@ -10,6 +12,8 @@ pub(crate) struct ConnectionInfo {
     pub(crate) ip: IpAddr,
     /// The identity in the client certificate, if there is one.
     pub(crate) certificate_identity: Option<Identity>,
+    /// The certificates that the client presented.
+    pub(crate) chain: Arc<Chain>,
     /// Whether the connection uses TLS.
     pub(crate) is_tls: bool,
 }

@@ -11,6 +11,7 @@ use crate::connection::attributes::ConnectionInfo;
 use crate::extract::NamedPathParams;
 use crate::permissions::{self, RequiredPermission};
 use crate::state::HttpState;
+use crate::tickets::{self, TicketCertificates};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{FromRequestParts, MatchedPath, Request};
 use axum::http::request::Parts;
@@ -27,7 +28,7 @@ use server_core::security::quota::QuotaKind;
 use server_core::security::{Operation, UserName};
 use server_core::stages::{self, Stage};
 use std::future::pending;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -57,6 +58,7 @@ struct Grant {
     params: NamedPathParams,
     /// The users and ACLs as they were before the client was authenticated.
     table: Arc<AccessTable>,
+    certificates: TicketCertificates,
     /// Why the request body was cut off, if it was.
     interrupted: OnceLock<Error>,
 }
@@ -95,8 +97,15 @@ pub(crate) async fn admit(
         freshness.clone().err().unwrap_or(error)
     };
     let table = access.table();
-    let identity = authenticate(state, &parts.headers, &connection).await;
-    let identity = identity.map_err(|error| denied(&parts, &UserName::anonymous(), error))?;
+    // A ticket takes precedence, because a browser adds the credentials that it remembers.
+    let login = match tickets::take(&mut parts) {
+        Some(ticket) => tickets::redeem(state, &ticket, &parts.uri),
+        None => authenticate(state, &parts.headers, &connection)
+            .await
+            .map(|identity| (identity, TicketCertificates::default())),
+    };
+    let (identity, certificates) =
+        login.map_err(|error| denied(&parts, &UserName::anonymous(), error))?;
     if let Some(caller) = parts.extensions.get::<Caller>() {
         caller.admit();
     }
@@ -125,8 +134,15 @@ pub(crate) async fn admit(
     }
     parts.extensions.insert(principal.clone());
     let interrupted = OnceLock::new();
-    let grant =
-        Arc::new(Grant { state: state.clone(), principal, required, params, table, interrupted });
+    let grant = Arc::new(Grant {
+        state: state.clone(),
+        principal,
+        required,
+        params,
+        table,
+        certificates,
+        interrupted,
+    });
     if grant.is_revocable() && !body.is_end_stream() {
         body = Body::new(RevocableBody { body, grant: Arc::clone(&grant) });
     }
@@ -271,6 +287,7 @@ impl Grant {
     async fn until_revoked(&self) -> Error {
         let access = self.state.broker.access();
         let mut table = access.table();
+        let mut invalidated = pin!(self.certificates.until_invalid(self.state.tls.as_deref()));
         loop {
             if let Err(error) = self.check(&table) {
                 return error;
@@ -297,6 +314,7 @@ impl Grant {
             };
             table = tokio::select! {
                 biased;
+                error = &mut invalidated => return error,
                 Some(changed) = access.changed(&table) => changed,
                 () = expiry => access.table(),
                 error = member_denied => return error,

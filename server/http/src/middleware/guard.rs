@@ -13,6 +13,7 @@ use crate::cors::BrowserRequest;
 use crate::permissions;
 use crate::response::ErrorRenderContext;
 use crate::state::HttpState;
+use crate::tickets;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
@@ -63,6 +64,7 @@ async fn handle_request(
     let in_flight = state.metrics.track_request();
     let has_bare_lf = request.extensions().get::<BareLineFeedMarker>().is_some();
     let is_console = request.headers().contains_key(console::CONSOLE_HEADER);
+    let has_ticket = tickets::is_presented(&method, request.uri(), request.extensions());
     let event_source = EventSource::from_request(&request);
     let is_tls = request.extensions().get::<ConnectionInfo>().is_some_and(|it| it.is_tls);
     let (request, body_tracker) = BodyReadTracker::watch(request);
@@ -120,9 +122,10 @@ async fn handle_request(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if response.status() == StatusCode::UNAUTHORIZED {
-        // The console has its own login form. A `Basic` challenge would make the browser prompt as
-        // well.
-        let challenge = if is_console { auth::TOKEN_CHALLENGE } else { auth::CHALLENGE };
+        // The console has its own login form, and a page renews its ticket. A `Basic` challenge
+        // would make the browser prompt as well.
+        let challenge =
+            if is_console || has_ticket { auth::TOKEN_CHALLENGE } else { auth::CHALLENGE };
         let challenge = HeaderValue::from_static(challenge);
         response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
     }

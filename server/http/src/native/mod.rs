@@ -32,6 +32,7 @@ mod search;
 mod stream_position;
 mod stream_retry;
 mod tail;
+mod tickets;
 mod tiering;
 mod topic;
 mod topic_health;
@@ -72,6 +73,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(users::rules, users::change_rules))
         .routes(routes!(users::check))
         .routes(routes!(caller::caller_permissions))
+        .routes(routes!(tickets::issue))
         .routes(routes!(quotas::list, quotas::set))
         .routes(routes!(topics::list))
         .routes(routes!(topic::describe, topic::create, topic::alter, topic::delete))

@@ -12,5 +12,6 @@ mod root_certificates;
 mod sasl;
 mod single_sign_on;
 mod terminal;
+mod tickets;
 mod tiering;
 mod transactions;
