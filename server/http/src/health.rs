@@ -3,6 +3,7 @@
 //! `/ready` (Strimzi).
 
 use super::boxed::routes;
+use super::openapi::native_only;
 use super::response::{json, with_content_type};
 use super::state::HttpState;
 use crate::node_metrics::encode_partitions;
@@ -32,6 +33,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(metrics))
         .routes(routes!(metrics_of_partitions))
         .routes(routes!(openapi))
+        .routes(routes!(native_openapi))
 }
 
 /// Whether this node is ready to serve requests.
@@ -169,6 +171,20 @@ async fn openapi() -> Response {
     // Most nodes are never asked for the description, so they do not render it at startup.
     static JSON: LazyLock<Bytes> = LazyLock::new(|| {
         serde_json::to_vec(&crate::description()).expect("all its keys are strings").into()
+    });
+    json(JSON.clone())
+}
+
+/// Returns the OpenAPI description of the native API with only its JSON bodies, for generators of
+/// typed clients.
+#[utoipa::path(
+    get, path = "/v1/openapi.json", tag = "health",
+    responses((status = 200, description = "OpenAPI 3.1", body = serde_json::Value))
+)]
+async fn native_openapi() -> Response {
+    static JSON: LazyLock<Bytes> = LazyLock::new(|| {
+        let full = serde_json::to_value(crate::description()).expect("all its keys are strings");
+        native_only(full).to_string().into()
     });
     json(JSON.clone())
 }

@@ -2,16 +2,35 @@
 //! any operation can return.
 
 mod headers;
+mod native;
+mod schemas;
+
+pub(super) use native::native_only;
 
 use super::codec::media::REGISTRY_JSON;
 use super::response::{ErrorBody, JSON, PROBLEM_JSON, Problem, RegistryErrorBody};
+use super::tickets;
 use server_core::error::ErrorKind;
 use std::collections::BTreeMap;
 use utoipa::OpenApi as _;
-use utoipa::openapi::path::Operation;
+use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::schema::AnyOfBuilder;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
-use utoipa::openapi::{Content, OpenApi, Ref, RefOr, Response, Schema};
+use utoipa::openapi::{
+    Content, ObjectBuilder, OpenApi, Ref, RefOr, Required, Response, Schema, Type,
+};
+
+/// The routes that are useful without a body, which counts as an empty object.
+const OPTIONAL_BODIES: [&str; 8] = [
+    "POST /consumers/{group}",
+    "POST /consumers/{group}/instances/{instance}/offsets",
+    "PUT /v1/topics/{topic}",
+    "POST /v1/cluster/balance",
+    "POST /v1/groups/{group}/members/{member}/heartbeat",
+    "POST /v1/groups/{group}/members/{member}/offsets",
+    "POST /v1/queues/{queue}/receive",
+    "POST /v1/queues/{queue}/redrive",
+];
 
 #[derive(utoipa::OpenApi)]
 #[openapi(
@@ -52,6 +71,7 @@ pub(super) fn finalize(mut api: OpenApi) -> OpenApi {
         errors_by_status.entry(row.status).or_default().push(format!("{} ({kind:?})", row.code));
     }
     let components = api.components.get_or_insert_default();
+    schemas::correct(components);
     for (status, kinds) in &errors_by_status {
         let mut response = Response::new(format!("Error {}", kinds.join(", ")));
         add_error(&mut response, *status);
@@ -81,7 +101,16 @@ pub(super) fn finalize(mut api: OpenApi) -> OpenApi {
                 if operation.tags.iter().flatten().any(|tag| tag == "schemas") {
                     describe_registry(operation);
                 }
-                headers::describe(operation, &format!("{} {path}", method.to_uppercase()));
+                let route = format!("{} {path}", method.to_uppercase());
+                if let Some(RefOr::T(body)) = &mut operation.request_body
+                    && OPTIONAL_BODIES.contains(&route.as_str())
+                {
+                    body.required = Some(Required::False);
+                }
+                headers::describe(operation, &route);
+                if method == "get" && tickets::ROUTES.contains(&path.as_str()) {
+                    describe_ticket(operation);
+                }
                 describe_errors(operation, errors_by_status.keys().copied());
             }
         }
@@ -115,6 +144,17 @@ fn describe_registry(operation: &mut Operation) {
         response.content.insert(REGISTRY_JSON.to_owned(), RefOr::T(body));
         responses.insert(status.to_owned(), response.into());
     }
+}
+
+/// Adds the parameter that the middleware removes before the handler sees it.
+fn describe_ticket(operation: &mut Operation) {
+    let parameter = ParameterBuilder::new()
+        .name(tickets::PARAMETER)
+        .parameter_in(ParameterIn::Query)
+        .required(Required::False)
+        .description(Some("A ticket from `POST /v1/tickets`, in place of other credentials."))
+        .schema(Some(ObjectBuilder::new().schema_type(Type::String)));
+    operation.parameters.get_or_insert_default().push(RefOr::T(parameter.build()));
 }
 
 fn error_name(status: u16) -> String {

@@ -147,6 +147,20 @@ fn the_schema_of_a_fetched_record_allows_decoded_json_values() {
 }
 
 #[test]
+fn no_schema_has_a_default_that_generators_would_make_mandatory() {
+    fn check(place: &str, value: &Value) {
+        assert!(value.get("default").is_none() || place.ends_with("/properties"), "{place}");
+        for (key, inner) in value.as_object().into_iter().flatten() {
+            check(&format!("{place}/{key}"), inner);
+        }
+        for item in value.as_array().into_iter().flatten() {
+            check(place, item);
+        }
+    }
+    check("", &openapi()["components"]["schemas"]);
+}
+
+#[test]
 fn a_binary_body_is_described_as_bytes() {
     let mut bodies = 0;
     for (method, path, operation) in operations(&openapi()) {

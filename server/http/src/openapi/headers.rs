@@ -47,6 +47,10 @@ const RAW_RECORD: &[Header] = &[
     text("Record-Key-Encoding", "`base64` if `Record-Key` is encoded"),
     text("Record-Tombstone", "`true` if the raw value is null"),
     number("Record-Headers-Left-Out", "The number of record headers that are not valid in HTTP"),
+    number(
+        "Record-Headers-Omitted",
+        "The number of record headers that exceed a response's limits",
+    ),
 ];
 const TAIL: &[Header] = &[
     number("Next-Offset", "The offset at which a fetch from `latest` starts"),
@@ -56,8 +60,11 @@ const NEXT_OFFSETS: &[Header] = &[text("Next-Offsets", "The `offsets` of the nex
 const STREAM: &[Header] = &[text("X-Accel-Buffering", "`no`: proxies must not buffer a stream")];
 const DURABILITY: &[Header] = &[text("Durability", "The durability that the records reached")];
 const DUPLICATE: &[Header] = &[text("Duplicate", "`true` if a retry appended nothing")];
+const TOPIC: &[Header] =
+    &[text("Topic-Id", "The id of the topic, which differs once it is recreated")];
+const GENERATION: &[Header] = &[number("Generation", "The group's generation")];
 const DELIVERY: &[Header] = &[
-    number("Generation", "The group's generation"),
+    text("Link", "With `rel=\"next\"`: the next poll, which confirms this delivery"),
     number("Delivery", "The number of this delivery"),
 ];
 const MEMBER: &[Header] = &[text("Member-Id", "The id of this connection's group member")];
@@ -91,18 +98,21 @@ type Headers = &'static [&'static [Header]];
 fn of_response(route: &str, status: &str) -> Headers {
     match (route, status) {
         (_, "307") => &[REDIRECT, LEADER],
-        (FETCH, _) => &[PAGE, LOG_RANGE, STABLE_END, LEADER, NEGOTIATED, RAW_RECORD, STREAM],
+        (FETCH, _) => &[PAGE, TOPIC, LOG_RANGE, STABLE_END, LEADER, NEGOTIATED, RAW_RECORD, STREAM],
         (PRODUCE_TO_TOPIC | PRODUCE_TO_PARTITION, _) => &[DURABILITY, DUPLICATE, LEADER],
         ("HEAD /v1/topics/{topic}/partitions/{partition}", _) => {
-            &[TAIL, LOG_RANGE, STABLE_END, LEADER]
+            &[TAIL, TOPIC, LOG_RANGE, STABLE_END, LEADER]
         }
         ("GET /topics/{topic}/partitions/{partition}/records", _) => {
             &[LOG_RANGE, STABLE_END, LEADER]
         }
-        ("GET /v1/topics/{topic}/records", _) => &[NEXT_OFFSETS, STREAM],
+        ("GET /v1/topics/{topic}/records", _) => &[NEXT_OFFSETS, TOPIC, STREAM],
         ("GET /v1/topics/{topic}/search" | "GET /v1/events", _) => &[STREAM],
         ("GET /v1/groups/{group}/records", _) => &[MEMBER, STREAM],
-        ("GET /v1/groups/{group}/members/{member}/records", _) => &[DELIVERY, NEGOTIATED],
+        ("GET /v1/groups/{group}/members/{member}/records", _) => {
+            &[GENERATION, DELIVERY, NEGOTIATED]
+        }
+        ("GET /consumers/{group}/instances/{instance}/records", _) => &[DELIVERY],
         ("POST /v1/transactions", _) => &[DUPLICATE],
         ("POST /v1/groups/{group}/members" | "POST /v3/clusters/{cluster}/topics", "201") => {
             &[CREATED]

@@ -3,6 +3,7 @@
 #![allow(dead_code, reason = "the fields are used only by the OpenAPI description")]
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// Records to append. A fetched page is accepted unchanged; its fields other than `records` are
@@ -30,14 +31,17 @@ pub(crate) struct Record {
     /// The headers, in order; duplicate names are allowed. The short form `{"name": "value"}` is
     /// also accepted.
     #[serde(default)]
-    headers: Vec<Header>,
+    #[schema(inline)]
+    headers: Option<Headers>,
     /// Milliseconds since the Unix epoch, or an RFC 3339 string. Defaults to the time of arrival.
     #[serde(default)]
-    timestamp: Option<i64>,
+    #[schema(inline)]
+    timestamp: Option<Timestamp>,
     /// The time before which no queue delivers the record, in the same forms. It is stored as the
     /// header `ottla-deliver-at`.
     #[serde(default)]
-    deliver_at: Option<i64>,
+    #[schema(inline)]
+    deliver_at: Option<Timestamp>,
     /// The target partition. By default it is derived from the key, and the records without a key
     /// share one partition.
     #[serde(default)]
@@ -75,6 +79,20 @@ pub(crate) struct Record {
     /// Ignored, like `receipt`.
     #[serde(default)]
     locked_until: Option<i64>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(untagged)]
+enum Headers {
+    List(Vec<Header>),
+    ByName(BTreeMap<String, Option<String>>),
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(untagged)]
+enum Timestamp {
+    Milliseconds(i64),
+    Text(String),
 }
 
 /// A key or value to encode with a schema of the built-in registry.
@@ -343,7 +361,8 @@ pub(crate) struct V2Record {
     headers: Vec<V2Header>,
     /// Milliseconds since the Unix epoch, or an RFC 3339 string. Defaults to the time of arrival.
     #[serde(default)]
-    timestamp: Option<i64>,
+    #[schema(inline)]
+    timestamp: Option<Timestamp>,
     /// Overrides the content type's encoding of the key: the string is stored as its text (`utf8`)
     /// or decoded (`base64`).
     #[serde(default)]
