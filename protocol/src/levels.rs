@@ -73,3 +73,5 @@ pub const PERMITS_LEVEL: u32 = 7;
 pub const REQUEST_KEYS_LEVEL: u32 = 7;
 /// Topic ids in event ids, entity tags and responses, which clients send back to any node.
 pub const TOPIC_IDS_LEVEL: u32 = 7;
+/// Stream tickets, which every node must accept.
+pub const TICKETS_LEVEL: u32 = 7;

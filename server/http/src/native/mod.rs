@@ -34,6 +34,7 @@ mod redirect;
 mod search;
 mod stream_retry;
 mod tail;
+mod tickets;
 mod tiering;
 mod topic;
 mod topic_health;
@@ -74,6 +75,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(users::rules, users::change_rules))
         .routes(routes!(users::check))
         .routes(routes!(caller::caller_permissions))
+        .routes(routes!(tickets::issue))
         .routes(routes!(quotas::list, quotas::set))
         .routes(routes!(topics::list))
         .routes(routes!(topic::describe, topic::create, topic::alter, topic::delete))
