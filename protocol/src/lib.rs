@@ -9,6 +9,7 @@
 //!   error        every client-visible error: status, code, Kafka name, write outcome
 //!   api          the JSON response types of the HTTP API
 //!   kafka        the messages of the Kafka protocol, in all supported versions
+//!   guard        the result of a check that precedes a possible loss
 //!   levels       the feature level that each feature needs
 //!   canonical    the canonical form of JSON that is used as a key
 //!   timestamp    parses and formats timestamps
@@ -23,6 +24,8 @@ pub mod batch;
 pub mod canonical;
 mod compat;
 mod error;
+#[doc(hidden)]
+pub mod guard;
 pub mod kafka;
 #[doc(hidden)]
 pub mod levels;

@@ -11,6 +11,7 @@ mod moves;
 mod queue;
 mod scheduled;
 mod spans;
+mod states;
 mod topic;
 mod transaction;
 mod user;
@@ -49,6 +50,8 @@ pub use scheduled::{
 pub use spans::{
     CHAINED_TRANSACTIONS_MAX, CopyCut, TransactionHistory, TransactionSpan, TransactionSpans,
 };
+#[doc(hidden)]
+pub use states::{BrokerStatus, MirrorState};
 pub use topic::{PartitionView, SettingView, TopicSummary, TopicView};
 pub use transaction::{
     AppendedBatch, HeldPartition, Isolation, TransactionPage, TransactionPartition,

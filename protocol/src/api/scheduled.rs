@@ -1,5 +1,6 @@
 //! The scheduled jobs of a queue.
 
+use crate::guard::Verdict;
 use serde::{Deserialize, Serialize};
 
 /// The length in bytes at which the key of a listed job is cut off.
@@ -90,6 +91,30 @@ impl JobsAtRisk {
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
+
+    /// Returns the result of a count that failed.
+    #[doc(hidden)]
+    pub const fn unknown() -> Self {
+        Self { jobs: 0, is_complete: false }
+    }
+
+    /// Judges the counted change, which the reason calls `change`.
+    #[doc(hidden)]
+    pub fn verdict(self, change: &str) -> Verdict {
+        match (self.jobs, self.is_complete) {
+            (0, true) => Verdict::Safe,
+            (0, false) => Verdict::Unknown(format!(
+                "{change} may remove scheduled jobs, which cannot be counted now"
+            )),
+            (jobs, is_complete) => {
+                let bound = if is_complete { "" } else { "at least " };
+                let noun = if jobs == 1 { "job" } else { "jobs" };
+                Verdict::Loses(format!(
+                    "{change} removes {bound}{jobs} scheduled {noun} before delivery"
+                ))
+            }
+        }
+    }
 }
 
 impl Default for JobsAtRisk {
@@ -104,5 +129,23 @@ impl std::iter::Sum for JobsAtRisk {
             jobs: a.jobs + b.jobs,
             is_complete: a.is_complete && b.is_complete,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_count_of_no_jobs_is_safe() {
+        for (jobs, is_complete, expected) in [
+            (0, true, Verdict::Safe),
+            (0, false, Verdict::Unknown(())),
+            (1, true, Verdict::Loses(())),
+            (5, false, Verdict::Loses(())),
+        ] {
+            let count = JobsAtRisk { jobs, is_complete };
+            assert_eq!(count.verdict("the trim").map(drop), expected, "{count:?}");
+        }
     }
 }
