@@ -3,7 +3,7 @@
 //! One loop starts them all. The usual batch reaches the inbox of its partition without waiting,
 //! and from then on needs no future, channel or timer: the request waits once for all of them.
 
-use super::record_errors::record_errors;
+use super::record_errors::{is_malformed, record_errors};
 use crate::errors;
 use crate::lookup::{self, ResolvedTopic};
 use crate::state::Client;
@@ -274,7 +274,10 @@ async fn failure_response(
     options: WriteOptions<'_>,
     failure: NotServed,
 ) -> PartitionProduceResponse {
-    let (error, message) = code_and_message(&failure, options);
+    let (mut error, message) = code_and_message(&failure, options);
+    if is_malformed(records.clone(), &failure).await {
+        error = ErrorCode::INVALID_RECORD;
+    }
     let mut response = error_response(error, message);
     response.record_errors = record_errors(client, handle, records, &failure).await;
     if error == ErrorCode::NOT_LEADER_OR_FOLLOWER {
@@ -318,11 +321,7 @@ fn success_response(
 
 fn code_and_message(failure: &NotServed, options: WriteOptions<'_>) -> (ErrorCode, Option<String>) {
     let NotServed::Failed(error) = failure else { return (errors::of_produce(failure), None) };
-    // Kafka reports a batch that cannot be parsed as `INVALID_RECORD`, unless its checksum shows
-    // corruption.
-    let code = if error.kind == ErrorKind::CorruptBatch && !error.message.contains("CRC") {
-        ErrorCode::INVALID_RECORD
-    } else if options.transaction.is_some() {
+    let code = if options.transaction.is_some() {
         errors::of_transactional_produce(failure, options.version)
     } else {
         errors::of_produce(failure)

@@ -2,8 +2,11 @@
 
 use crate::state::Client;
 use bytes::Bytes;
+use protocol::batch::{BatchError, RecordBatch};
 use protocol::kafka::produce::BatchIndexAndErrorMessage;
 use server_broker::{LocalPartition, NotServed};
+use server_core::error::ErrorKind;
+use server_core::tasks::blocking;
 
 /// Returns the invalid records of `batch`, which failed with `failure`. It is empty if no
 /// particular record was at fault.
@@ -26,4 +29,15 @@ pub(crate) async fn record_errors(
             batch_index_error_message: Some(error.message),
         })
         .collect()
+}
+
+/// Returns whether `batch` was rejected as unreadable for another reason than its checksum. Kafka
+/// reports that as `INVALID_RECORD`, whereas Ottla has one kind of error for both.
+pub(crate) async fn is_malformed(batch: Bytes, failure: &NotServed) -> bool {
+    if !matches!(failure, NotServed::Failed(error) if error.kind == ErrorKind::CorruptBatch) {
+        return false;
+    }
+    // The checksum is checked before the attributes, so this also holds in a transaction.
+    let checked = blocking(move || RecordBatch::check(batch)).await;
+    !matches!(checked, Ok(Err(BatchError::Crc { .. })))
 }
