@@ -32,7 +32,8 @@ const FORCED_DELAY: Duration = Duration::from_millis(10);
 /// Adds a proposal to the inbox, and starts a round if one is due.
 pub(super) fn enqueue(group: &Arc<Inner>, term: Term, proposal: Admitted) -> Queued {
     let (observer, ticket) = (proposal.observer.clone(), Arc::clone(&proposal.ticket));
-    if proposal.may_be_held {
+    let may_be_held = proposal.may_be_held;
+    if may_be_held {
         group.pacer.record_batch();
     }
     let mut inbox = group.inbox.lock();
@@ -47,7 +48,9 @@ pub(super) fn enqueue(group: &Arc<Inner>, term: Term, proposal: Admitted) -> Que
     rejected.into_iter().for_each(Rejected::report);
     match taken {
         Some(taken) => start(group, taken),
-        None => group.counters.paced_proposals.increment(),
+        None if may_be_held && !is_refused => group.counters.paced_proposals.increment(),
+        // The others wait only for their turn in the core's queue, or not at all.
+        None => {}
     }
     Queued { ticket, ahead }
 }
