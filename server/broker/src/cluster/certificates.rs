@@ -89,7 +89,13 @@ impl Cluster {
             let deadline = Instant::now() + CHECK_TIMEOUT;
             match self.router.call_broker(broker, METADATA_GROUP, CheckTlsFiles, deadline).await {
                 Ok(Ok(problems)) => problems,
-                Ok(Err(_)) | Err(_) => TlsFileProblems::default(),
+                // An older version rejects the call, and has to stop for its upgrade.
+                Ok(Err(NotServed::Failed(_))) => TlsFileProblems::default(),
+                Ok(Err(_)) | Err(_) => {
+                    return vec![format!(
+                        "broker {broker} did not answer the check of its TLS files"
+                    )];
+                }
             }
         } else {
             TlsFileProblems::default()
