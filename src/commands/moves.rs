@@ -8,7 +8,7 @@ use crate::cli::wait::Wait;
 use clap::Args;
 use client::{Client, MovePlan};
 use protocol::TopicName;
-use protocol::api::{MoveView, PartitionView, PlannedMove, TopicView};
+use protocol::api::{BrokerStatus, MoveView, PartitionView, PlannedMove, TopicView};
 use std::time::Duration;
 use tokio::time::{Instant, interval, sleep};
 
@@ -183,7 +183,7 @@ pub(crate) async fn await_leader_changes(
         let brokers = client.cluster().await?.brokers;
         wait.set_cause(match brokers.iter().find(|broker| to.contains(&broker.id)) {
             Some(broker) if !broker.alive => format!("broker {} does not respond", broker.id),
-            Some(broker) if broker.state != "active" => {
+            Some(broker) if BrokerStatus::of(broker) != BrokerStatus::Active => {
                 format!("broker {} is {}", broker.id, broker.state)
             }
             Some(_) | None => format!("broker {} must be in sync to lead {name}", format_ids(to)),

@@ -1,5 +1,6 @@
 //! `ottla partition`: moves replicas and leadership between brokers.
 
+mod leadership;
 mod plan;
 
 use super::moves::{
@@ -13,7 +14,8 @@ use crate::cli::size::Size;
 use crate::cli::table::Table;
 use clap::{Args, Subcommand};
 use client::{Client, MovePlan, MoveTo};
-use protocol::api::{MoveView, PartitionView};
+use copy::text::first_names;
+use protocol::api::{BrokerStatus, MoveView, PartitionView};
 use protocol::{PartitionId, TopicName};
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -121,16 +123,37 @@ pub(crate) async fn run(
 
 async fn cancel(args: CancelArgs, client: &Client, output: &mut Output) -> Result<Exit, Failure> {
     let partition = args.partition.as_ref().map(|Partition(topic, id)| (topic, *id));
+    let mut moves = client.moves().await?;
+    moves.retain(|it| partition.is_none_or(|(topic, id)| it.name == format!("{topic}-{id}")));
+    let is_any_moving = !moves.is_empty();
+    // This repeats the controller's rule, because `DELETE /v1/moves` has no dry run, and does not
+    // name the moves that continue.
+    let mut leaving = client.cluster().await?.brokers;
+    leaving.retain(|broker| BrokerStatus::of(broker) == BrokerStatus::Leaving);
+    for id in leaving.iter().map(|broker| broker.id) {
+        let kept = moves.extract_if(.., |moving| moving.from.contains(&id));
+        let names: Vec<String> = kept.map(|moving| moving.name).collect();
+        if names.is_empty() {
+            continue;
+        }
+        let message = format!(
+            "cannot cancel the move of {}, because broker {id} is being decommissioned",
+            first_names(&names)
+        );
+        let hint = format!("run `ottla broker recommission {id}` first");
+        if args.all {
+            output.warn(format!("{message}; {hint}"));
+        } else if args.plan.dry_run {
+            return Err(Failure::new(Exit::Failed, message).hint(hint));
+        }
+    }
     if args.plan.dry_run {
-        let mut moves = client.moves().await?;
-        moves.retain(|it| partition.is_none_or(|(topic, id)| it.name == format!("{topic}-{id}")));
-        check_cancellable(&moves, client).await?;
         output.result(&moves, |moves| format_moves(moves))?;
         return Ok(Exit::Done);
     }
     let cancelled = client.cancel_moves(partition).await?;
     output.done(&cancelled, |cancelled| match cancelled.len() {
-        0 => "no moves in progress".to_owned(),
+        0 if !is_any_moving => "no moves in progress".to_owned(),
         count => format!("moves cancelled: {count}"),
     })?;
     if args.wait.wait {
@@ -139,20 +162,6 @@ async fn cancel(args: CancelArgs, client: &Client, output: &mut Output) -> Resul
             .await?;
     }
     Ok(Exit::Done)
-}
-
-/// Repeats the controller's validation, because `DELETE /v1/moves` has no dry run.
-async fn check_cancellable(moves: &[MoveView], client: &Client) -> Result<(), Failure> {
-    for broker in client.cluster().await?.brokers.iter().filter(|it| it.state == "leaving") {
-        let id = broker.id;
-        if let Some(MoveView { name, .. }) = moves.iter().find(|it| it.from.contains(&id)) {
-            let message =
-                format!("{name} would move again, because broker {id} is being decommissioned");
-            return Err(Failure::new(Exit::Failed, message)
-                .hint(format!("run `ottla broker recommission {id}` first")));
-        }
-    }
-    Ok(())
 }
 
 async fn move_partitions(
@@ -203,6 +212,7 @@ async fn move_leader(
         let hint = format!("run `ottla topic alter {topic} --delete leader.rack` first");
         return Err(Failure::new(Exit::Usage, message).hint(hint));
     }
+    leadership::check(client, &format!("{topic}-{id}"), partition, to).await?;
     replicas.retain(|replica| *replica != to);
     replicas.insert(0, to);
     let assignment = MoveTo { topic: topic.to_string(), partition: id.0, replicas };

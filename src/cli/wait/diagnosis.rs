@@ -13,7 +13,7 @@
 
 use client::{CallKind, Error, NoResponseCause, PendingCall};
 use copy::text::first_names;
-use protocol::api::{BrokerView, ClusterView, TopicView};
+use protocol::api::{BrokerStatus, BrokerView, ClusterView, TopicView};
 use reqwest::Method;
 use std::collections::BTreeSet;
 
@@ -199,7 +199,9 @@ fn no_placement(call: &PendingCall, cluster: &ClusterView) -> Option<String> {
 /// Returns the number of brokers that accept new replicas and why the others do not, or `None` if
 /// all of them do.
 fn placement_capacity(cluster: &ClusterView) -> Option<(usize, String)> {
-    let is_inactive = |broker: &BrokerView| matches!(broker.state.as_str(), "draining" | "leaving");
+    let is_inactive = |broker: &BrokerView| {
+        matches!(BrokerStatus::of(broker), BrokerStatus::Draining | BrokerStatus::Leaving)
+    };
     let live = || cluster.brokers.iter().filter(|broker| broker.alive);
     let inactive =
         live().filter(|it| is_inactive(it)).map(|it| format!("broker {} is {}", it.id, it.state));

@@ -507,18 +507,34 @@ async fn a_majority_of_the_metadata_voters_leaves_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_off_a_leaving_broker_cannot_be_cancelled() {
-    let mut cluster = Cluster::start(options_with_nodes(3)).await;
+    let mut cluster = Cluster::start(options_with_nodes(5)).await;
     ottla_json(&cluster, 0, &["topic", "create", "t", "-p", "1", "--replication-factor", "1"])
         .await;
     ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "3", "--wait"]).await;
-    // The move cannot finish without its only replica.
+    ottla_json(&cluster, 0, &["topic", "create", "u", "-p", "1", "--replication-factor", "1"])
+        .await;
+    ottla_json(&cluster, 0, &["partition", "move", "u-0", "--to", "4", "--wait"]).await;
+    // A move cannot finish without its only replica.
     cluster.kill(2);
+    cluster.kill(3);
+    ottla_json(&cluster, 0, &["partition", "move", "u-0", "--to", "1"]).await;
     ottla_json(&cluster, 0, &["broker", "decommission", "3"]).await;
     eventually("the move starts", async || {
-        cluster.get(0, "/v1/moves").await?["moves"].get(0).map(drop)
+        cluster.get(0, "/v1/moves").await?["moves"].get(1).map(drop)
     })
     .await;
-    let cancel = ["partition", "cancel", "--all", "--dry-run"];
+    let cancel_all = ["partition", "cancel", "--all", "--dry-run"];
+    for args in [&cancel_all[..], &cancel_all[..3]] {
+        let output = run_on_node(&cluster, 0, args).await;
+        let warns = String::from_utf8_lossy(&output.stderr).contains("the move of t-0");
+        assert!(output.status.success() && warns, "{output:?}");
+    }
+    let moves = ottla_json(&cluster, 0, &["partition", "moves"]).await;
+    let is_moving = |name: &str| {
+        moves.as_array().unwrap().iter().any(|it| it["name"] == name && it["from"] != it["to"])
+    };
+    assert!(is_moving("t-0") && !is_moving("u-0"), "{moves}");
+    let cancel = ["partition", "cancel", "t-0", "--dry-run"];
     for args in [&cancel[..], &cancel[..3]] {
         let stderr = ottla_error(&cluster, args).await;
         assert!(stderr.contains("ottla broker recommission 3"), "{stderr}");

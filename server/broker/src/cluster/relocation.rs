@@ -219,7 +219,8 @@ fn plan_cancel(
     };
     if partitions.is_empty() {
         let moving = image.moves().filter_map(|(group, _)| image.placement(group));
-        return moving.map(unchanged).collect();
+        // The moves of a decommission continue, and do not keep the others from being cancelled.
+        return Ok(moving.flat_map(unchanged).collect());
     }
     let moves = partitions.iter().map(|(topic, partition)| {
         let (_, current) = image.partition(topic, *partition)?;

@@ -82,7 +82,7 @@ pub(super) struct Moves {
 #[into_params(parameter_in = Query)]
 pub(super) struct CancelMovesParams {
     /// The topic whose move is cancelled, together with `partition`. If both are omitted, all moves
-    /// are cancelled.
+    /// are cancelled, except those off a broker that is being decommissioned.
     topic: Option<String>,
     /// The partition whose move is cancelled.
     partition: Option<u32>,

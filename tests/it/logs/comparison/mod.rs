@@ -3,6 +3,7 @@
 mod spreading;
 mod tamper;
 
+use crate::harness::cli::run_on_node;
 use crate::harness::{Cluster, eventually, on_engines};
 use serde_json::json;
 use tamper::{
@@ -50,6 +51,13 @@ async fn a_wrong_replica_is_found_and_kept_until_it_is_repaired(engine: &'static
     let line = "offsets 13 to 46: 34 records on brokers 1, 2; 0 records on broker 3";
     expect(&cluster, "t-0", 7, line).await;
     assert!(offsets_under_leader(&cluster, "t", false).await.into_iter().eq(0..RECORDS));
+
+    eventually("the wrong replica is refused as the leader", async || {
+        let output =
+            run_on_node(&cluster, 0, &["partition", "move-leader", "t-0", "--to", "3"]).await;
+        (output.status.code() == Some(5)).then_some(())
+    })
+    .await;
 
     run(&cluster, "partition move t-0 --to 1").await;
     eventually("the move keeps the only other version", async || {
