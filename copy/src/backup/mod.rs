@@ -14,6 +14,7 @@
 //!   ends          where a restore ends each partition
 //!   safe_offsets  the group offsets that are not ahead of the restored output
 //!   restore       plans and runs a restore
+//!   restore_guards its decisions about what would be missing
 //! ```
 //!
 //! Record files are immutable, and their names include a checksum of their content. A snapshot is
@@ -28,6 +29,7 @@ mod prune;
 mod queues;
 mod reader;
 mod restore;
+mod restore_guards;
 mod revoked;
 mod safe_offsets;
 mod snapshot;

@@ -18,6 +18,7 @@ use server_core::tasks::blocking;
 use server_core::tier::Object;
 use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
+use std::ops::Range;
 use uuid::Uuid;
 
 /// The maximum number of cached files per partition: the one being copied and the prefetched one.
@@ -45,6 +46,8 @@ pub(super) struct FileCheckResult {
     pub(super) cutoff: Option<u64>,
     /// With `--until` and in a tier location, the batches and markers of transactions.
     pub(super) transactions: Vec<TransactionBatch>,
+    /// The offsets and the size of each batch.
+    pub(super) sizes: Vec<(Range<u64>, u64)>,
 }
 
 /// A batch or the commit marker of a transaction, without its records.
@@ -200,6 +203,7 @@ impl<'a> SavedLog<'a> {
         let result = blocking(move || {
             batches.into_iter().try_fold(FileCheckResult::default(), |mut result, batch| {
                 result.records += batch::record_count(&batch);
+                result.sizes.push((span(&batch), batch::total_bytes(std::slice::from_ref(&batch))));
                 batch.validate_records(DECOMPRESSED_BATCH_BYTES_MAX)?;
                 if let (None, Some(until)) = (result.cutoff, until) {
                     result.cutoff = first_at_or_after(&batch, log_start, until)?;

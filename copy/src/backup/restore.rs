@@ -2,12 +2,13 @@
 
 use super::ends::{self, StoredEnd};
 use super::reader::{SavedLog, open_topic};
+use super::restore_guards as guards;
 use super::safe_offsets::{self, Fallback};
 use super::snapshot::{GroupOffsets, RECORDS_DIR, SavedFile, Snapshot};
 use super::tier_merge;
 use super::tier_source::TierSource;
 use super::trimmed::Trimmed;
-use super::verify::{check_files, select_snapshot, topic_names};
+use super::verify::{check_missing_files, select_snapshot, topic_names};
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::text::{Size, pluralize};
@@ -277,9 +278,10 @@ impl<'a> Restore<'a> {
                     .to_owned(),
             );
         }
-        if self.options.until.is_none() && !self.options.skip_verify {
-            let unchecked = plan.missing_files().filter(|(log, _)| !log.is_in_location());
-            check_files(&unchecked.collect::<Vec<_>>(), None, reporter, drop).await?;
+        if !self.options.skip_verify {
+            let limit = self.session.target().body_bytes_max();
+            let is_cut = self.options.until.is_some();
+            combine_failures(check_missing_files(&plan.topics, is_cut, limit, reporter).await?)?;
         }
         Ok(plan)
     }
@@ -356,19 +358,22 @@ impl<'a> Restore<'a> {
     fn selected_topics(&self) -> Result<Vec<&'a str>, Error> {
         let options = self.options;
         let snapshot = self.snapshot;
-        let mut is_complete = snapshot.is_complete || !options.topics.is_empty();
+        let mut are_complete = Vec::new();
         for name in &options.topics {
             let Some(topic) = snapshot.topics.get(name.as_str()) else {
                 let message = format!("backup {} has no topic {name}", snapshot.name());
                 return Err(Error::new(ErrorKind::NotFound, message)
                     .hint("select an earlier backup with --snapshot"));
             };
-            is_complete &= snapshot.is_topic_complete(topic);
+            are_complete.push(snapshot.is_topic_complete(topic));
         }
-        if !is_complete && !options.allow_incomplete {
-            return Err(snapshot
-                .incomplete_failure(ErrorKind::Conflict)
-                .hint("pass --allow-incomplete to restore it anyway"));
+        if !options.allow_incomplete {
+            guards::completeness(snapshot.is_complete, &are_complete).require_safe().map_err(
+                |()| {
+                    let failure = snapshot.incomplete_failure(ErrorKind::Conflict);
+                    failure.hint("pass --allow-incomplete to restore it anyway")
+                },
+            )?;
         }
         let mut names = topic_names(snapshot);
         names.retain(|name| {
@@ -464,15 +469,16 @@ impl<'a> Restore<'a> {
             let existing = existing.get(source.name.as_str()).copied();
             async move {
                 let planned = self.plan_topic(&source, &logs, existing).await;
-                (source, logs, existing, planned)
+                let trimmed = Trimmed::find(self.session.target(), &source, &logs, existing).await;
+                (source, logs, existing, planned, trimmed)
             }
         });
         let mut planned = planned.buffered(CONCURRENT_PLANS_MAX);
         let mut offset_topics = Vec::new();
         let mut conflicts = Vec::new();
-        while let Some((source, logs, existing, planned)) = planned.next().await {
+        while let Some((source, logs, existing, planned, trimmed)) = planned.next().await {
             plan.target_ids.extend(existing.map(|topic| (source.id, topic.id)));
-            let trimmed = existing.and_then(|topic| Trimmed::find(&logs, topic));
+            let trimmed = trimmed?;
             let trimmed = trimmed.as_ref().map(Trimmed::warning);
             match planned.map_err(|failure| with_topic_name(source.name.as_str(), failure)) {
                 Err(conflict) if conflict.kind == ErrorKind::Conflict => conflicts.push(conflict),
@@ -535,10 +541,10 @@ impl<'a> Restore<'a> {
         }
         // Whoever names the original topic wants its records back, and would get none.
         if !options.topics.is_empty()
-            && let Some(original) = existing.filter(|topic| topic.id == source.id)
-            && let Some(trimmed) = Trimmed::find(logs, original).filter(|it| it.is_only_difference)
+            && existing.is_some_and(|topic| topic.id == source.id)
+            && let Some(trimmed) = Trimmed::find(target, source, logs, existing).await?
         {
-            return Err(trimmed.refusal());
+            trimmed.verdict().require_safe()?;
         }
         let brokers = self.inventory.brokers;
         let adopt = options.session.adopt.as_slice();

@@ -1,12 +1,15 @@
 //! Lists and checks backups, and selects the one to check or to restore.
 
 use super::reader::{FileCheckResult, SavedLog, open_topic};
+use super::restore_guards;
 use super::snapshot::{RECORDS_DIR, SavedFile, Snapshot};
 use super::tier_catalog::{self, Catalog};
 use super::tier_source::TierSource;
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::text::Size;
+use crate::transfer::log::Log;
+use crate::transfer::plan::TopicPlan;
 use bucket::Storage;
 use client::TopicName;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -174,6 +177,42 @@ pub(super) fn topic_names(snapshot: &Snapshot) -> Vec<&str> {
     names.sort_unstable();
     names.dedup();
     names
+}
+
+/// Verifies the files that a restore will copy, and returns a failure for each with a batch of more
+/// than `limit` bytes. `is_cut` says that the restore has `--until`.
+pub(super) async fn check_missing_files(
+    topics: &[(TopicPlan, Vec<SavedLog<'_>>)],
+    is_cut: bool,
+    limit: u64,
+    reporter: &dyn Reporter,
+) -> Result<Vec<Error>, Error> {
+    let mut files = Vec::new();
+    let mut restored = Vec::new();
+    for (topic, logs) in topics {
+        let allowed = u64::try_from(topic.source.settings().batch_bytes_max()).unwrap_or(u64::MAX);
+        for (log, planned) in logs.iter().zip(&topic.partitions) {
+            // The choice of the ends has read these, so they are read again only on suspicion.
+            let is_verified = is_cut || log.is_in_location();
+            let ends = log.ends();
+            for file in log.files_from(planned.end) {
+                if !is_verified || file.bytes.min(allowed) > limit {
+                    files.push((log, file));
+                    restored
+                        .push((log, planned.end.max(ends.log_start_offset)..ends.high_watermark));
+                }
+            }
+        }
+    }
+    let mut restored = restored.into_iter();
+    let mut failures = Vec::new();
+    check_files(&files, None, reporter, |file| {
+        let (log, offsets) = restored.next().expect("each file is visited once, in order");
+        let verdict = restore_guards::batch_sizes(&log.name(), &file.sizes, &offsets, limit);
+        failures.extend(verdict.require_safe().err());
+    })
+    .await?;
+    Ok(failures)
 }
 
 /// Reads and verifies files, and passes the result of each to `visit`, in order.

@@ -86,6 +86,7 @@ pub struct RemoteCluster {
     cluster_id: Uuid,
     feature_level: AtomicU32,
     page_bytes: AtomicU64,
+    body_bytes_max: AtomicU64,
     /// How long transient errors are retried.
     retry_timeout: Duration,
 }
@@ -101,6 +102,7 @@ impl RemoteCluster {
             cluster_id: cluster.cluster_id,
             feature_level: cluster.feature_level.into(),
             page_bytes: (4 * PAGE_BYTES_RANGE.0).into(),
+            body_bytes_max: u64::MAX.into(),
             retry_timeout: client.timeout(),
         })
     }
@@ -194,11 +196,17 @@ impl RemoteCluster {
 
     /// Describes all topics that the user may describe.
     pub(crate) async fn inventory(&self) -> Result<Inventory, Error> {
-        let inventory = match self.retry(|| self.client.inventory()).await {
+        let call = Call::get("/v1/inventory");
+        let inventory = match self.retry(|| self.client.call(&call)).await {
             Err(client::Error::Refused { status: 403..=405, .. }) if !self.supports_copies() => {
                 self.retry(|| self.inventory_by_topic()).await?
             }
-            inventory => inventory?,
+            response => {
+                let response = response?;
+                let limit = response.header_u64("body-bytes-max").unwrap_or(u64::MAX);
+                self.body_bytes_max.store(limit, Ordering::Relaxed);
+                response.json()?
+            }
         };
         if inventory.cluster_id != self.cluster_id {
             let actual = inventory.cluster_id;
@@ -209,6 +217,12 @@ impl RemoteCluster {
         }
         self.feature_level.store(inventory.feature_level, Ordering::Relaxed);
         Ok(inventory)
+    }
+
+    /// Returns the request limit of the node that sent the last inventory. It is `u64::MAX` for a
+    /// node before version 0.6, which reports its limit only by rejecting a request.
+    pub(crate) fn body_bytes_max(&self) -> u64 {
+        self.body_bytes_max.load(Ordering::Relaxed)
     }
 
     async fn inventory_by_topic(&self) -> Result<Inventory, client::Error> {
@@ -369,7 +383,8 @@ impl RemoteCluster {
 
     /// Returns how many of the batches go into the next request.
     fn page_length(&self, batches: &[RecordBatch]) -> usize {
-        let mut remaining = usize::try_from(self.page_bytes.load(Ordering::Relaxed)).ok();
+        let bytes_max = self.page_bytes.load(Ordering::Relaxed).min(self.body_bytes_max());
+        let mut remaining = usize::try_from(bytes_max).ok();
         let fits = |batch: &&RecordBatch| {
             remaining = remaining.and_then(|remaining| remaining.checked_sub(batch.bytes().len()));
             remaining.is_some()

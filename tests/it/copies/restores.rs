@@ -162,3 +162,25 @@ async fn an_export_carries_the_metadata_of_commits() {
     target.run_ok(&format!("cluster apply {}", file.display())).await;
     assert_copied(&source, &target, "t").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_above_the_request_limit_is_refused_before_any_change() {
+    let (source, target) =
+        tokio::join!(Site::start(1, &[]), Site::start(1, &["--http-body-bytes-max=100000"]));
+    let (_dir, location) = backup_dir();
+    for (topic, sizes) in [("large", [1, 200_000, 1]), ("small", [60_000; 3])] {
+        source.run_ok(&format!("topic create {topic}")).await;
+        let line = format!("POST /v1/topics/{topic}/partitions/0/records?compression=none");
+        for bytes in sizes {
+            source.call(&line, json!({"records": [{"value": "v".repeat(bytes)}]})).await;
+        }
+    }
+    source.run_ok(&format!("backup create {location}")).await;
+    for flags in ["", "--dry-run", "--until 2100-01-01T00:00:00Z"] {
+        let restore = format!("backup restore {location} {flags}");
+        target.run_failing(&restore, 5, "at offset 1, but the target accepts").await;
+    }
+    assert!(target.topic("large").await.is_none() && target.topic("small").await.is_none());
+    target.run_ok(&format!("backup restore {location} --topic small")).await;
+    assert_copied(&source, &target, "small").await;
+}

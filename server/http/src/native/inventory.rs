@@ -6,6 +6,7 @@ use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
+use axum::response::IntoResponse;
 use futures::{StreamExt, stream};
 use protocol::api::{Inventory, PartitionHistory, TransactionHistory, TransactionState};
 use protocol::levels::COPIED_TRANSACTIONS_LEVEL;
@@ -48,7 +49,7 @@ pub(super) struct HistoryWithTransactions {
 pub(super) async fn inventory(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
-) -> Result<Json<Inventory>, Error> {
+) -> Result<impl IntoResponse, Error> {
     let mut inventory = state.broker.cluster().inventory().await?;
     let topics = &mut inventory.topics;
     let hidden =
@@ -68,7 +69,7 @@ pub(super) async fn inventory(
     let operations = [(Operation::Alter, "alter"), (Operation::AlterConfigs, "alter-configs")];
     let denied = operations.into_iter().filter(|(operation, _)| !principal.may_cluster(*operation));
     inventory.denied = denied.map(|(_, name)| name.to_owned()).collect();
-    Ok(Json(inventory))
+    Ok(([("body-bytes-max", state.limits.body_bytes_max)], Json(inventory)))
 }
 
 /// Returns the leader epochs, the compaction and the transactions of a partition.

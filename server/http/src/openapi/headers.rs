@@ -61,6 +61,7 @@ const DELIVERY: &[Header] = &[
     number("Delivery", "The number of this delivery"),
 ];
 const MEMBER: &[Header] = &[text("Member-Id", "The id of this connection's group member")];
+const BODY_LIMIT: &[Header] = &[number("Body-Bytes-Max", "The largest body that the node accepts")];
 const CREATED: &[Header] = &[text("Location", "The address of the new resource")];
 const REDIRECT: &[Header] = &[
     text("Location", "The same request at the other node"),
@@ -104,6 +105,7 @@ fn of_response(route: &str, status: &str) -> Headers {
         ("GET /v1/groups/{group}/records", _) => &[MEMBER, STREAM],
         ("GET /v1/groups/{group}/members/{member}/records", _) => &[DELIVERY, NEGOTIATED],
         ("POST /v1/transactions", _) => &[DUPLICATE],
+        ("GET /v1/inventory", _) => &[BODY_LIMIT],
         ("POST /v1/groups/{group}/members" | "POST /v3/clusters/{cluster}/topics", "201") => {
             &[CREATED]
         }
