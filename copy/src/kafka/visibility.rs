@@ -6,7 +6,20 @@ use super::codes::omitted;
 use crate::error::Error;
 use protocol::kafka::{ErrorCode, metadata, offset_fetch};
 
+/// A name that no ACL is expected to match, unless it is for all names.
+const UNUSED_NAME: &str = "0f6c1e52-ottla-mirror";
+
 impl KafkaCluster {
+    /// Returns whether the user may describe every topic that has no ACL to the contrary.
+    pub(crate) async fn shows_any_topic(&self) -> Result<bool, Error> {
+        Ok(!self.hides_topic(UNUSED_NAME).await?)
+    }
+
+    /// Returns whether the user may describe every group that has no ACL to the contrary.
+    pub(crate) async fn shows_any_group(&self) -> Result<bool, Error> {
+        Ok(!self.hides_group(UNUSED_NAME).await?)
+    }
+
     /// Returns whether the user may not describe a topic of this name.
     pub(crate) async fn hides_topic(&self, name: &str) -> Result<bool, Error> {
         let topic = metadata::RequestTopic { name: Some(name.into()), ..Default::default() };

@@ -24,7 +24,7 @@ use crate::transfer::session::SessionOptions;
 use crate::transfer::source::TopicPattern;
 use client::Call;
 use futures::{StreamExt, TryStreamExt, stream};
-use protocol::api::{CopyKind, ImportMode, InventoryTopic};
+use protocol::api::{CopyKind, ImportMode, InventoryTopic, MirrorState};
 use protocol::path::segment;
 use reqwest::Method;
 use server_core::registry;
@@ -115,7 +115,7 @@ impl Cutover<'_> {
         }
         let mut remaining = views.iter().filter(|view| {
             view.source_cluster_id == Some(self.kafka.cluster_id())
-                && !matches!(view.state.as_str(), "written" | "promoted")
+                && !MirrorState::of(view).has_failed_over()
                 && !self.names.contains(view.topic.as_str())
         });
         if self.names.contains(registry::TOPIC) && remaining.next().is_some() {
@@ -189,7 +189,9 @@ impl Cutover<'_> {
             let views = status(self.target.client(), None).await?;
             // The remaining records may name new schemas.
             let is_needed = |name: &str| incomplete.contains_key(name) || name == registry::TOPIC;
-            let stopped = views.iter().filter(|it| it.state == "stopped" && is_needed(&it.topic));
+            let stopped = views
+                .iter()
+                .filter(|it| MirrorState::of(it) == MirrorState::Stopped && is_needed(&it.topic));
             let stopped: BTreeSet<String> = stopped.map(|it| it.topic.clone()).collect();
             if self.dry_run && incomplete.keys().all(|name| stopped.contains(name)) {
                 return Ok(complete);

@@ -17,6 +17,7 @@ use crate::transfer::source::with_topic_name;
 use futures::{StreamExt, stream};
 use protocol::PARTITIONS_MAX;
 use protocol::api::{ImportMode, InventoryTopic};
+use protocol::guard::Verdict;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
@@ -107,18 +108,23 @@ async fn check_capacity(mirror: &Mirror<'_>, plans: &[TopicPlan]) -> Result<(), 
     let replicas: u32 =
         new.iter().map(|it| it.shape.partitions * it.shape.replication_factor).sum();
     let partitions = (replicas / widest.shape.replication_factor.max(1)).min(PARTITIONS_MAX);
-    match mirror.session.validate_partitions(widest, partitions).await {
-        Err(failure) if failure.message.contains("replicas") => Err(Error::new(
-            ErrorKind::Conflict,
-            format!(
-                "the {} new topics do not fit together; as one with {replicas} replicas: {}",
-                new.len(),
-                failure.message
-            ),
-        )),
-        // Each topic has passed the other checks with its own shape.
-        Ok(()) | Err(_) => Ok(()),
+    let validated = mirror.session.validate_partitions(widest, partitions).await;
+    judge_capacity(validated, new.len(), replicas).require_safe()
+}
+
+fn judge_capacity(validated: Result<(), Error>, topics: usize, replicas: u32) -> Verdict<Error> {
+    use protocol::ErrorKind::{InvalidSettings, PolicyViolation};
+    let Err(failure) = validated else { return Verdict::Safe };
+    // The request has no settings, so these are the limits on replicas and on the metadata's size.
+    let limits = [InvalidSettings, PolicyViolation].map(|kind| Some(kind.row().code));
+    if limits.contains(&failure.error_code) {
+        let message = format!(
+            "the {topics} new topics do not fit together; as one with {replicas} replicas: {failure}"
+        );
+        return Verdict::Loses(Error::new(ErrorKind::Conflict, message));
     }
+    let message = format!("cannot check whether the {topics} new topics fit together: {failure}");
+    Verdict::Unknown(Error { message, ..failure })
 }
 
 /// Reports how many groups would change, and returns a failure for each that the target would
@@ -154,4 +160,28 @@ async fn plan_offsets(
 
 fn source_ends(plan: &TopicPlan) -> Vec<u64> {
     plan.source.partitions.iter().map(|it| it.map_or(u64::MAX, |it| it.high_watermark)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topics_fit_only_if_the_target_says_so() {
+        use protocol::ErrorKind::{InvalidSettings, NotAllowed, NotReady, PolicyViolation};
+        let failure = || Error::new(ErrorKind::Other, "replicas");
+        let refused = |kind: protocol::ErrorKind| {
+            Err(Error { error_code: Some(kind.row().code), ..failure() })
+        };
+        for (validated, expected) in [
+            (Ok(()), Verdict::Safe),
+            (refused(InvalidSettings), Verdict::Loses(())),
+            (refused(PolicyViolation), Verdict::Loses(())),
+            (refused(NotAllowed), Verdict::Unknown(())),
+            (refused(NotReady), Verdict::Unknown(())),
+            (Err(failure()), Verdict::Unknown(())),
+        ] {
+            assert_eq!(judge_capacity(validated, 2, 6).map(drop), expected);
+        }
+    }
 }

@@ -18,7 +18,7 @@ use crate::transfer::session::{Session, SessionOptions};
 use crate::transfer::source::SourceTopic;
 use client::TopicName;
 use parking_lot::{Mutex, MutexGuard};
-use protocol::api::{CopyKind, CopyState, Inventory, InventoryTopic, MirrorView};
+use protocol::api::{CopyKind, CopyState, Inventory, InventoryTopic, MirrorState, MirrorView};
 use server_core::registry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -268,9 +268,8 @@ impl<'a> Mirror<'a> {
         });
         let Some(source) = self.source.ottla().filter(|_| is_its_copy) else { return Ok(()) };
         // A killed mirror leaves its claim behind, and only the controller knows that it expired.
-        let is_live = |view: &MirrorView| {
-            view.topic == existing.name && matches!(view.state.as_str(), "mirroring" | "failing")
-        };
+        let is_live =
+            |view: &MirrorView| view.topic == existing.name && MirrorState::of(view).is_running();
         if !source.client().mirrors().await?.iter().any(is_live) {
             return Ok(());
         }

@@ -17,6 +17,7 @@ use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::plan::is_promoted;
 use crate::transfer::remote::RemoteCluster;
 use protocol::api::{Inventory, InventoryTopic};
+use protocol::guard::Verdict;
 use serde::Serialize;
 use server_core::registry::limits::LOADED_BYTES_MAX;
 use server_core::registry::{self, Review};
@@ -65,7 +66,9 @@ impl<'a> Account<'a> {
         if kafka.sizes().await.is_err_and(|error| is_denied(&error)) {
             let reason = "this user lacks Describe on the source cluster, and sees";
             let ids: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
-            if committed.rows.keys().any(|(_, topic, _)| ids.contains(topic)) {
+            if committed.rows.keys().any(|(_, topic, _)| ids.contains(topic))
+                || kafka.shows_any_group().await?
+            {
                 self.lines
                     .push(format!("! {reason} only the groups and topics that it may describe"));
             } else {
@@ -92,6 +95,13 @@ impl<'a> Account<'a> {
             topic.origin.as_ref().is_some_and(|it| it.source_cluster_id == self.source.cluster_id())
         };
         topics.iter().filter(is_copy).filter(|topic| is_selected(&topic.name)).collect()
+    }
+
+    /// Records a loss unless `verdict` is safe.
+    pub(super) fn judge(&mut self, kind: LossKind, verdict: Verdict) {
+        if let Err(reason) = verdict.require_safe() {
+            self.add(kind, reason);
+        }
     }
 
     /// Records a loss, unless another check has found it.
@@ -179,8 +189,11 @@ impl<'a> Account<'a> {
         copies_acls: bool,
     ) -> Result<(), Error> {
         let mut acls = match kafka.acls().await {
-            // The check of the groups reports this permission.
-            Err(error) if is_denied(&error) => return Ok(()),
+            // A tenant of a shared cluster can neither read nor copy its ACLs.
+            Err(error) if is_denied(&error) => {
+                self.lines.push(format!("! the ACLs of Kafka are not compared: {error}"));
+                return Ok(());
+            }
             acls => acls?,
         };
         if acls.rules.is_empty() {
@@ -193,12 +206,14 @@ impl<'a> Account<'a> {
         }
         let mut widenings = acls.widenings;
         if !copies_acls {
-            let Ok(current) = ClusterWideState::read(self.target, &[ClusterStateKind::Acls]).await
-            else {
-                self.lines.push(
-                    "! the ACLs of the target cannot be read, so they are not compared".into(),
-                );
-                return Ok(());
+            let current = match ClusterWideState::read(self.target, &[ClusterStateKind::Acls]).await
+            {
+                Ok(current) => current,
+                Err(error) => {
+                    let reason = format!("the ACLs of the target cannot be compared: {error}");
+                    self.judge(LossKind::Acls, Verdict::Unknown(reason));
+                    return Ok(());
+                }
             };
             // Without any of Kafka's grants, the target has its own rules.
             if !acls.rules.iter().any(|it| it.permission == "allow" && current.acls.contains(it)) {

@@ -19,6 +19,7 @@
 //!   display   the progress line
 //!   status    the state of the copies, as the target reports it
 //!   promote   fails over to the copies
+//!   promotion_guards its decisions about each copy
 //!   cutover   its checks and last steps for a Kafka source
 //!   activity  the clients that still use such a source
 //!   verify    compares the copies with the source
@@ -38,6 +39,7 @@ mod offsets;
 mod once;
 mod progress;
 mod promote;
+mod promotion_guards;
 mod queues;
 mod readiness;
 mod revocations;

@@ -5,9 +5,10 @@ use super::cutover::{Cutover, LaterOffsets, POLL_INTERVAL, QUIET_PERIOD};
 use super::engine::{Mode, Options};
 use super::hidden::Hidden;
 use super::losses::Account;
+use super::promotion_guards as guards;
 use super::queues::queues_on;
 use super::run::{Outcome, run};
-use super::source::{Cluster, Source};
+use super::source::{Cluster, LossKind, Source};
 use super::status::status;
 use crate::error::{Error, ErrorKind};
 use crate::held_back;
@@ -20,7 +21,8 @@ use crate::transfer::source::{TopicPattern, parse_topic_name};
 use crate::transfer::{cut, queue_progress};
 use client::{Client, PartitionId, TopicName};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::api::MirrorView;
+use protocol::api::{MirrorState, MirrorView};
+use protocol::guard::Verdict;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Instant, sleep};
@@ -40,8 +42,28 @@ pub struct PromotionOptions {
     pub later_offsets: LaterOffsets,
     /// Whether share groups are promoted even if their queues deliver finished jobs again.
     pub may_repeat_jobs: bool,
+    /// The kinds of loss that the user has accepted.
+    pub accepted: Vec<LossKind>,
     /// Whether only the checks run.
     pub dry_run: bool,
+}
+
+impl PromotionOptions {
+    /// Fails unless `verdict` is safe. A loss that the user has accepted is only reported.
+    fn enforce(
+        &self,
+        kind: LossKind,
+        verdict: Verdict,
+        reporter: &dyn Reporter,
+    ) -> Result<(), Error> {
+        let Err(reason) = verdict.require_safe() else { return Ok(()) };
+        if self.force || self.accepted.contains(&kind) {
+            reporter.warn(&reason);
+            return Ok(());
+        }
+        Err(Error::new(ErrorKind::Conflict, reason)
+            .hint(format!("to promote anyway, pass --accept-loss {}", kind.name())))
+    }
 }
 
 /// The result of a promotion.
@@ -92,7 +114,7 @@ impl<'a> Promotion<'a> {
     /// Returns whether only [`Promotion::catch_up`] can check the copies, because no mirror is
     /// running or their source is Kafka.
     pub fn needs_source(&self) -> bool {
-        let is_running = |view: &MirrorView| matches!(view.state.as_str(), "mirroring" | "failing");
+        let is_running = |view: &MirrorView| MirrorState::of(view).is_running();
         let was_from_kafka =
             self.views.iter().any(|it| it.source_cluster_id.is_some_and(is_kafka_cluster));
         (was_from_kafka && !self.options.force)
@@ -108,18 +130,12 @@ impl<'a> Promotion<'a> {
         let Some(cluster) = source.ottla() else { return Ok(()) };
         let (failed_over, pending): (Vec<_>, Vec<_>) =
             self.views.iter().partition(|view| has_failed_over(view));
-        // Another copy of the same source would pass every check, however far behind it is.
         for view in &pending {
-            if let Some(id) = view.source_cluster_id.filter(|id| *id != cluster.cluster_id()) {
-                let message = format!(
-                    "topic {} is a copy from cluster {id}, but --from names cluster {}",
-                    view.topic,
-                    cluster.cluster_id()
-                );
-                return Err(Error::new(ErrorKind::Conflict, message).hint(format!(
+            guards::same_source(view, cluster.cluster_id()).require_safe().map_err(|reason| {
+                Error::new(ErrorKind::Conflict, reason).hint(format!(
                     "name its source, or select other topics with --topics; {FORCE_HINT}"
-                )));
-            }
+                ))
+            })?;
         }
         let from_source =
             failed_over.iter().filter(|view| view.source_cluster_id == Some(cluster.cluster_id()));
@@ -138,6 +154,13 @@ impl<'a> Promotion<'a> {
             self.reporter.warn(&incomplete.message);
         }
         Ok(())
+    }
+
+    /// Continues without an Ottla source that cannot be reached, if a running mirror can make all
+    /// checks. `cause` is the failure of the connection.
+    pub fn skip_source(&self, cause: &str) -> Result<(), Error> {
+        self.reporter.warn(&format!("--from is not checked: {cause}"));
+        self.options.enforce(LossKind::Records, guards::without_source(&self.views), self.reporter)
     }
 
     /// Completes the copies, and checks that the source is idle.
@@ -171,27 +194,22 @@ impl<'a> Promotion<'a> {
     ) -> Result<(), Error> {
         let from_source =
             self.views.iter().filter(|it| it.source_cluster_id == Some(kafka.cluster_id()));
-        let promoted = from_source.filter(|view| view.state == "promoted");
+        let promoted = from_source.filter(|view| MirrorState::of(view) == MirrorState::Promoted);
         let mut account = Account::new(source, self.target);
         account.check_promoted(&promoted.map(|view| view.topic.as_str()).collect()).await?;
         account.settle(self.reporter)?;
-        if self.views.iter().all(|view| view.state == "promoted") {
+        if self.views.iter().all(|view| MirrorState::of(view) == MirrorState::Promoted) {
             return Ok(());
         }
         let mut names = BTreeSet::new();
-        for view in self.views.iter().filter(|view| view.state != "promoted") {
-            let topic = &view.topic;
-            let reason = match (view.source_cluster_id, &view.error) {
-                _ if has_failed_over(view) => "another client has written to its copy",
-                (Some(id), _) if id == kafka.cluster_id() => {
-                    names.insert(topic.as_str());
-                    continue;
-                }
-                (None, Some(error)) => error,
-                _ => "it is not a copy from this source",
-            };
-            return Err(Error::new(ErrorKind::Conflict, format!("topic {topic}: {reason}"))
-                .hint("exclude it with --exclude-topics, or pass --force to promote it as it is"));
+        for view in self.views.iter().filter(|view| MirrorState::of(view) != MirrorState::Promoted)
+        {
+            guards::cutover(view, kafka.cluster_id()).require_safe().map_err(|reason| {
+                Error::new(ErrorKind::Conflict, format!("topic {}: {reason}", view.topic)).hint(
+                    "exclude it with --exclude-topics, or pass --force to promote it as it is",
+                )
+            })?;
+            names.insert(view.topic.as_str());
         }
         let cutover = Cutover {
             source,
@@ -255,7 +273,7 @@ impl<'a> Promotion<'a> {
         }
         if options.force {
             for view in views.iter().filter(|view| !has_failed_over(view)) {
-                reporter.warn(&describe_loss(view));
+                reporter.warn(&guards::describe_lag(view));
             }
             let pending = views.iter().filter(|view| !has_failed_over(view));
             let ages = pending.map(|view| view.offsets_lag_seconds.unwrap_or(f64::INFINITY));
@@ -269,8 +287,13 @@ impl<'a> Promotion<'a> {
             }
             warn_about_transactions(target, &views, reporter).await;
         }
-        warn_about_queues(target, &views, options.force, reporter).await;
-        views.retain(|view| view.source_cluster_id.is_some() && view.state != "promoted");
+        if let Err(error) = warn_about_queues(target, &views, options.force, reporter).await {
+            let reason = format!("the jobs that may run again cannot be counted: {error}");
+            options.enforce(LossKind::Offsets, Verdict::Unknown(reason), reporter)?;
+        }
+        views.retain(|view| {
+            view.source_cluster_id.is_some() && MirrorState::of(view) != MirrorState::Promoted
+        });
         if !options.dry_run {
             let names: Result<Vec<TopicName>, _> =
                 views.iter().map(|view| parse_topic_name(&view.topic)).collect();
@@ -316,10 +339,10 @@ async fn warn_about_queues(
     views: &[MirrorView],
     is_forced: bool,
     reporter: &dyn Reporter,
-) {
+) -> Result<(), Error> {
     let pending: Vec<&MirrorView> = views.iter().filter(|view| !has_failed_over(view)).collect();
     let names = pending.iter().map(|view| view.topic.as_str()).collect();
-    for queue in queues_on(target, &names).await.unwrap_or_default() {
+    for queue in queues_on(target, &names).await? {
         let name = &queue.name;
         if is_forced {
             let age = pending.iter().filter_map(|view| view.offsets_lag_seconds).reduce(f64::max);
@@ -329,13 +352,14 @@ async fn warn_about_queues(
             reporter.warn(&format!("queue {name}: up to {jobs} may run again, because its progress was last copied {age}"));
             continue;
         }
-        let statuses = queue_progress::statuses(target, name).await.unwrap_or_default();
+        let statuses = queue_progress::statuses(target, name).await?;
         let interrupted: u64 = statuses.values().map(|status| status.interrupted).sum();
         if interrupted > 0 {
             let jobs = pluralize(interrupted, "job");
             reporter.warn(&format!("queue {name}: {jobs} that workers of the source had not finished will be delivered again"));
         }
     }
+    Ok(())
 }
 
 /// Returns the number of jobs that the queues on `topics` have finished, which grows while their
@@ -347,24 +371,12 @@ async fn finished_jobs(cluster: &RemoteCluster, topics: &BTreeSet<&str>) -> Resu
 
 /// Returns whether a topic is a copy from Kafka that was not promoted yet.
 fn awaits_cutover(view: &MirrorView) -> bool {
-    view.state != "promoted" && view.source_cluster_id.is_some_and(is_kafka_cluster)
+    MirrorState::of(view) != MirrorState::Promoted
+        && view.source_cluster_id.is_some_and(is_kafka_cluster)
 }
 
 fn has_failed_over(view: &MirrorView) -> bool {
-    matches!(view.state.as_str(), "written" | "promoted")
-}
-
-/// Describes the records that a topic may lose if it is promoted now.
-fn describe_loss(view: &MirrorView) -> String {
-    let topic = &view.topic;
-    match (view.source_cluster_id, view.lag_records.zip(view.lag_seconds)) {
-        (None, _) => format!("{topic} is not a copy, so it is not promoted"),
-        (Some(_), None) => format!("{topic} may be missing records: its lag is unknown"),
-        (Some(_), Some((records, seconds))) => format!(
-            "{topic} may be missing records that the source accepted in the last {seconds:.1} s; {} known to be missing",
-            pluralize(records, "record")
-        ),
-    }
+    MirrorState::of(view).has_failed_over()
 }
 
 /// Waits until the running mirror has caught up and the source has received no records for
@@ -384,7 +396,9 @@ async fn await_mirror(
         let views = status(target.client(), options.topics.as_ref()).await?;
         let pending: Vec<&MirrorView> =
             views.iter().filter(|view| !has_failed_over(view)).collect();
-        if let Some(stopped) = pending.iter().find(|view| view.state == "stopped") {
+        if let Some(stopped) =
+            pending.iter().find(|view| MirrorState::of(view) == MirrorState::Stopped)
+        {
             let message = format!(
                 "no mirror is running for topic {}, so it cannot be checked",
                 stopped.topic
@@ -403,13 +417,8 @@ async fn await_mirror(
         // The mirror must have caught up with a poll of the source that started at least
         // `QUIET_PERIOD` after the copies last grew.
         let lag_max = polled_at.saturating_duration_since(changed_at + QUIET_PERIOD).as_secs_f64();
-        let is_current = |seconds: Option<f64>| seconds.is_some_and(|seconds| seconds < lag_max);
-        let is_caught_up = |view: &MirrorView| {
-            view.state == "mirroring"
-                && is_current(view.lag_seconds)
-                && is_current(view.offsets_lag_seconds)
-        };
-        let Some(behind) = pending.into_iter().find(|view| !is_caught_up(view)) else {
+        let objection = |view| Some((view, guards::caught_up(view, lag_max).require_safe().err()?));
+        let Some((behind, reason)) = pending.into_iter().find_map(objection) else {
             return Ok(views);
         };
         wait.set_cause(&behind.error.clone().unwrap_or_else(|| {
@@ -427,7 +436,7 @@ async fn await_mirror(
                 None if changes > 1 && changed_at.elapsed() < 2 * QUIET_PERIOD => {
                     source_active_failure()
                 }
-                None => Error::new(ErrorKind::Conflict, describe_loss(behind)).hint(format!(
+                None => Error::new(ErrorKind::Conflict, reason).hint(format!(
                     "check the source for open transactions, which hold a mirror back; {FORCE_HINT}"
                 )),
             });

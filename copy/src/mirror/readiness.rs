@@ -75,6 +75,11 @@ pub(super) async fn check(
                 readiness.lines.push(format!("! {message}"));
             }
         }
+        Err(error) if error.kind == ErrorKind::Unavailable => {
+            let message = format!("cannot check the disk space, or for hidden topics: {error}");
+            readiness.blockers.push(Error { message, ..error });
+        }
+        // Some services that speak Kafka's protocol lack this request.
         Err(error) => readiness.lines.push(format!("! the disk space is unknown: {error}")),
     }
     Ok(readiness)

@@ -4,12 +4,13 @@
 use super::losses::Account;
 use super::queues::queues_on;
 use super::source::LossKind;
-use crate::error::Error;
-use crate::kafka::{KafkaCluster, is_denied};
+use crate::error::{Error, ErrorKind};
+use crate::kafka::KafkaCluster;
 use crate::transfer::offsets::Offsets;
 use crate::transfer::plan::is_promoted;
 use crate::transfer::source::TopicPattern;
 use protocol::api::InventoryTopic;
+use protocol::guard::Verdict;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Account<'_> {
@@ -60,8 +61,7 @@ impl Account<'_> {
         Ok(())
     }
 
-    /// Finds the selected topics that Kafka hides, whether they were copied or not. A move of the
-    /// whole cluster needs the permission to do so.
+    /// Finds the selected topics that Kafka hides, whether they were copied or not.
     pub(super) async fn check_selection(
         &mut self,
         pattern: Option<&TopicPattern>,
@@ -74,18 +74,50 @@ impl Account<'_> {
                 });
                 self.check_hidden_topics(unlisted.collect(), &[]).await?;
             }
-            Err(error) if !is_denied(&error) => {
-                self.lines.push(format!("! hidden topics go unnoticed: {error}"));
+            Err(error) => {
+                let is_whole_cluster = pattern.is_none_or(TopicPattern::only_excludes);
+                let sees_any_name =
+                    kafka.shows_any_topic().await? && kafka.shows_any_group().await?;
+                let verdict = judge_unlisted(&error, is_whole_cluster, sees_any_name);
+                if verdict == Verdict::Safe {
+                    self.lines.push(format!("! topics that an ACL hides are left out: {error}"));
+                }
+                self.judge(LossKind::Offsets, verdict);
             }
-            Err(error) if pattern.is_none_or(TopicPattern::only_excludes) => {
-                let description = format!(
-                    "{error}, so hidden topics and groups go unnoticed; grant it, or select topics with --topics"
-                );
-                self.add(LossKind::Offsets, description);
-            }
-            // A tenant of a shared cluster does not get this permission.
-            Err(_) => {}
         }
         Ok(())
+    }
+}
+
+/// Judges a move whose request for the list of all topics has failed with `error`.
+fn judge_unlisted(error: &Error, is_whole_cluster: bool, sees_any_name: bool) -> Verdict {
+    let remedy = if error.kind == ErrorKind::Unavailable {
+        "try again"
+    } else if is_whole_cluster && !sees_any_name {
+        "grant Describe on the cluster or on all topics and groups, or select topics with --topics"
+    } else {
+        // A tenant of a shared cluster moves only its own topics. From a user who sees any name,
+        // something is hidden only on purpose.
+        return Verdict::Safe;
+    };
+    Verdict::Unknown(format!("{error}, so hidden topics and groups go unnoticed; {remedy}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_whole_cluster_needs_its_list_or_a_user_who_sees_any_name() {
+        for (kind, is_whole_cluster, sees_any_name, expected) in [
+            (ErrorKind::Other, true, true, Verdict::Safe),
+            (ErrorKind::Other, true, false, Verdict::Unknown(())),
+            (ErrorKind::Other, false, false, Verdict::Safe),
+            (ErrorKind::Unavailable, true, true, Verdict::Unknown(())),
+            (ErrorKind::Unavailable, false, false, Verdict::Unknown(())),
+        ] {
+            let verdict = judge_unlisted(&Error::new(kind, ""), is_whole_cluster, sees_any_name);
+            assert_eq!(verdict.map(drop), expected, "{kind:?} {is_whole_cluster} {sees_any_name}");
+        }
     }
 }

@@ -147,7 +147,8 @@ impl<'a> Session<'a> {
             "validate_only": true,
         });
         let call = Call::new(Method::PUT, format!("/v1/topics/{}", plan.source.name)).json(&topic);
-        self.target.client().call(&call.repeatable()).await?;
+        let call = call.repeatable();
+        self.target.retry(|| self.target.client().call(&call)).await?;
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use crate::cli::stop::stop_copy;
 use clap::{Args, ValueEnum};
 use client::Client;
 use copy::mirror::{FORCE_HINT, LaterOffsets, Promotion, PromotionOptions};
-use copy::{ErrorKind, RemoteCluster, Reporter as _, TopicPattern};
+use copy::{ErrorKind, RemoteCluster, TopicPattern};
 use std::path::PathBuf;
 
 /// Flags of `ottla mirror promote`.
@@ -74,6 +74,7 @@ pub(super) async fn run(
         force: args.force,
         may_repeat_jobs: args.repeat_jobs,
         later_offsets,
+        accepted: args.scope.accepted(),
         dry_run: args.dry_run,
     };
     let reporter = OutputReporter::new(output);
@@ -94,9 +95,7 @@ pub(super) async fn run(
                     }
                 }
                 // The source may be reachable only for the running mirror.
-                Err(failure) if !needs_source => {
-                    reporter.warn(&format!("--from is not checked: {}", failure.message));
-                }
+                Err(failure) if !needs_source => promotion.skip_source(&failure.message)?,
                 Err(failure) if failure.exit == Exit::Unavailable => {
                     return Err(failure.hint(format!("try again when it responds; {FORCE_HINT}")));
                 }

@@ -14,7 +14,7 @@ pub(super) struct ScopeArgs {
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse, requires = "from")]
     exclude_groups: Option<TopicPattern>,
     /// Continue although data of these kinds is not copied
-    #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "from")]
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     accept_loss: Vec<AcceptedLoss>,
     /// The --certificate-names of this cluster, which rename the certificate users in Kafka's ACLs
     /// and quotas
@@ -48,16 +48,20 @@ impl ScopeArgs {
         TopicPattern::select(included, self.exclude_topics.as_ref())
     }
 
-    pub(super) fn apply(&self, source: Source) -> Source {
+    pub(super) fn accepted(&self) -> Vec<LossKind> {
         let accepted = self.accept_loss.iter().map(|loss| match loss {
             AcceptedLoss::Records => LossKind::Records,
             AcceptedLoss::Offsets => LossKind::Offsets,
             AcceptedLoss::Acls => LossKind::Acls,
             AcceptedLoss::Schemas => LossKind::Schemas,
         });
+        accepted.collect()
+    }
+
+    pub(super) fn apply(&self, source: Source) -> Source {
         source
             .excluding_groups(self.exclude_groups.clone())
             .with_certificate_names(self.certificate_names.clone().unwrap_or_default())
-            .accepting(accepted.collect())
+            .accepting(self.accepted())
     }
 }

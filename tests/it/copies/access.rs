@@ -410,3 +410,31 @@ async fn a_backup_says_that_it_lacks_the_schemas_of_its_records() {
     allow("_schemas").await;
     assert!(!warns(&create).await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn acls_that_cannot_be_compared_count_as_a_loss() {
+    let (source, target) = tokio::join!(Node::start(&[]), Node::start(&[]));
+    let (home, _) = backup_dir();
+    source.produce_as_admin("one").await;
+    add_copier(&source, home.path()).await;
+    let credentials = add_copier(&target, home.path()).await;
+    let properties = home.path().join("client.properties");
+    let login = format!(
+        "security.protocol=SASL_SSL\nssl.ca.location={}\nsasl.mechanism=PLAIN\nsasl.username=copier\nsasl.password={PASSWORD}\n",
+        source.security_dir.join("ca.crt").display()
+    );
+    std::fs::write(&properties, login).unwrap();
+    let run = async |arguments: &str| {
+        let (kafka, file) = (&source.cluster.nodes[0].kafka, properties.display());
+        let line = format!("mirror {arguments} --from kafka://{kafka} --from-config {file}");
+        CommandOutput::capture(command_as(&target, &credentials, home.path(), &line)).await
+    };
+    assert_eq!(run("--once").await.code, 0);
+    change_denial(&target, "add", "describe", "cluster", "kafka-cluster").await;
+    let refused = run("verify").await;
+    assert!(
+        refused.code != 0 && format!("{refused:?}").contains("cannot be compared"),
+        "{refused:?}"
+    );
+    assert_eq!(run("verify --accept-loss acls").await.code, 0);
+}

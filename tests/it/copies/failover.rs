@@ -178,3 +178,16 @@ async fn a_lost_source_needs_a_forced_promotion() {
     let (status, _) = target.send("POST /v1/mirrors/promote", json!({"topics": ["none"]})).await;
     assert_eq!(status, StatusCode::NOT_FOUND);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_earlier_promotion_is_not_confirmed_without_its_source() {
+    let (mut source, target) = Site::pair().await;
+    source.run_ok("topic create t").await;
+    target.run_ok(&source.mirror_command("--once")).await;
+    target.run_ok("mirror promote --force").await;
+    source.produce("t", 0, "a=late").await;
+    let promote = format!("mirror promote --from {} --timeout 3s", source.address());
+    source.cluster.kill(0);
+    target.run_failing(&promote, 5, "may have received records").await;
+    target.run_ok(&format!("{promote} --accept-loss records")).await;
+}

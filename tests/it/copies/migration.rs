@@ -204,6 +204,18 @@ async fn a_dry_run_names_the_missing_permissions_and_no_password() {
     }
     assert_eq!(target.partition("t", 0).await.records[0]["value"], "one");
 
+    // Without Describe on the cluster, only a user who sees any name can vouch for all of it.
+    let checks = ["mirror verify", "mirror promote"].map(|it| mirror.replacen("mirror", it, 1));
+    allow("describe", "topic", "*").await;
+    for check in &checks {
+        let refused = target.run(check).await;
+        assert!(refused.code != 0 && format!("{refused:?}").contains("unnoticed"), "{refused:?}");
+    }
+    allow("describe", "group", "*").await;
+    for check in &checks {
+        target.run_ok(check).await;
+    }
+
     log_in("PLAIN", "a-wrong-secret");
     let refused = target.run_failing(&mirror, 1, "PLAIN").await;
     assert!(!format!("{refused:?}").contains("a-wrong-secret"));

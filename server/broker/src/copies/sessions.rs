@@ -1,7 +1,7 @@
 //! The heartbeats and progress reports of copy sessions. Only the controller has them, and only in
 //! memory.
 
-use protocol::api::{CopyKind, CopyState, MirrorReport, MirrorView, TopicReport};
+use protocol::api::{CopyKind, CopyState, MirrorReport, MirrorState, MirrorView, TopicReport};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Origin};
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,9 +108,9 @@ impl Sessions {
             {
                 continue;
             }
-            let view = views.entry(name).or_insert_with(|| empty_view(name, "stopped"));
-            if matches!(view.state.as_str(), "stopped" | "written") {
-                "failing".clone_into(&mut view.state);
+            let view = views.entry(name).or_insert_with(|| empty_view(name, MirrorState::Stopped));
+            if matches!(MirrorState::of(view), MirrorState::Stopped | MirrorState::Written) {
+                MirrorState::Failing.name().clone_into(&mut view.state);
                 view.error.clone_from(&topic.error);
             }
         }
@@ -130,12 +130,12 @@ impl Sessions {
             topic.and_then(|topic| topic.error.clone()).or_else(|| report.error.clone())
         });
         let state = match origin.state {
-            CopyState::Claimed if now >= self.lease(origin, now).1 => "stopped",
-            CopyState::Claimed if error.is_some() => "failing",
-            CopyState::Claimed => "mirroring",
-            CopyState::Released => "stopped",
-            CopyState::Written => "written",
-            CopyState::Promoted => "promoted",
+            CopyState::Claimed if now >= self.lease(origin, now).1 => MirrorState::Stopped,
+            CopyState::Claimed if error.is_some() => MirrorState::Failing,
+            CopyState::Claimed => MirrorState::Mirroring,
+            CopyState::Released => MirrorState::Stopped,
+            CopyState::Written => MirrorState::Written,
+            CopyState::Promoted => MirrorState::Promoted,
         };
         let mut view = empty_view(name, state);
         view.source_cluster_id = Some(origin.source_cluster);
@@ -151,10 +151,10 @@ impl Sessions {
     }
 }
 
-fn empty_view(topic: &str, state: &str) -> MirrorView {
+fn empty_view(topic: &str, state: MirrorState) -> MirrorView {
     MirrorView {
         topic: topic.to_owned(),
-        state: state.to_owned(),
+        state: state.name().to_owned(),
         source_cluster_id: None,
         lag_records: None,
         lag_seconds: None,

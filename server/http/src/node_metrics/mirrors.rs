@@ -5,7 +5,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use protocol::api::MirrorView;
+use protocol::api::{MirrorState, MirrorView};
 use server_broker::Broker;
 use std::fmt;
 
@@ -18,7 +18,7 @@ type MirrorGauge = (&'static str, &'static str, fn(&MirrorView) -> Option<f64>);
 
 const GAUGES: [MirrorGauge; 5] = [
     ("mirror_up", "Whether a mirror is copying the topic without errors", |view| {
-        Some(f64::from(u8::from(view.state == "mirroring")))
+        Some(f64::from(u8::from(MirrorState::of(view) == MirrorState::Mirroring)))
     }),
     ("mirror_lag_records", "Records that the source has and the copy lacks", |view| {
         view.lag_records.map(to_f64)
@@ -49,9 +49,13 @@ impl Collector for MirrorMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let mut views = self.0.copies().local_mirrors();
         // After a failover the topic is no longer expected to follow a source.
-        views.retain(|view| !matches!(view.state.as_str(), "written" | "promoted"));
+        views.retain(|view| !MirrorState::of(view).has_failed_over());
         let rank = |view: &MirrorView| match view.lag_seconds {
-            Some(seconds) if view.state == "mirroring" && view.missed_records == 0 => seconds,
+            Some(seconds)
+                if MirrorState::of(view) == MirrorState::Mirroring && view.missed_records == 0 =>
+            {
+                seconds
+            }
             Some(_) | None => f64::INFINITY,
         };
         views.sort_by(|a, b| rank(b).total_cmp(&rank(a)));
