@@ -1,11 +1,15 @@
 //! Warns before a command removes scheduled jobs.
 
 use crate::cli::output::Output;
-use crate::cli::size::pluralize;
 use client::queue::QueueOffset;
 use client::{Client, TopicName};
 use protocol::api::JobsAtRisk;
+use protocol::guard::Verdict;
 use std::collections::BTreeMap;
+
+/// The topic settings that decide when records are removed.
+const REMOVING_SETTINGS: [&str; 4] =
+    ["retention.ms", "retention.bytes", "cleanup.policy", "remote.storage.enable"];
 
 /// Prints how many scheduled jobs `change` removes before their time. Returns whether there may be
 /// any.
@@ -14,25 +18,23 @@ pub(crate) fn warn(
     change: &str,
     output: &Output,
 ) -> bool {
-    let count = match count {
-        Ok(count) => count,
-        // An earlier release has no such route, and the change itself reports an invalid request.
-        Err(client::Error::Refused { status: 400..500, .. }) => return false,
-        Err(error) => {
-            output.warn(format!("cannot count the scheduled jobs that {change} removes: {error}"));
-            return true;
+    judge(count, change).require_safe().map_err(|reason| output.warn(reason)).is_err()
+}
+
+fn judge(count: Result<JobsAtRisk, client::Error>, change: &str) -> Verdict {
+    match count {
+        Ok(count) => count.verdict(change),
+        // The change itself fails in the same way. The plain code 404 instead means that an
+        // earlier release lacks the route.
+        Err(error @ client::Error::Refused { status: 400 | 404 | 422, .. })
+            if error.code() != Some(404) =>
+        {
+            Verdict::Safe
         }
-    };
-    let jobs = pluralize(count.jobs, "scheduled job");
-    match (count.jobs, count.is_complete) {
-        (0, true) => return false,
-        (0, false) => {
-            output.warn(format!("{change} may remove scheduled jobs, which cannot be counted now"));
-        }
-        (_, true) => output.warn(format!("{change} removes {jobs} before delivery")),
-        (_, false) => output.warn(format!("{change} removes at least {jobs} before delivery")),
+        Err(error) => Verdict::Unknown(format!(
+            "cannot count the scheduled jobs that {change} removes: {error}"
+        )),
     }
-    true
 }
 
 /// Like [`warn`], for a change of a topic's settings.
@@ -42,7 +44,7 @@ pub(crate) async fn warn_about_settings(
     changes: &BTreeMap<String, Option<String>>,
     output: &Output,
 ) -> bool {
-    if !changes.keys().any(|name| name.starts_with("retention.") || name == "cleanup.policy") {
+    if !REMOVING_SETTINGS.iter().any(|name| changes.contains_key(*name)) {
         return false;
     }
     let count = client.at_risk_from_settings(topic, changes).await;

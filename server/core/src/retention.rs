@@ -100,6 +100,15 @@ impl Retention {
         Removals(steps)
     }
 
+    /// Returns whether these limits can remove a record sooner than `other` does.
+    #[doc(hidden)]
+    pub fn is_stricter_than(&self, other: &Self) -> bool {
+        let is_lower = |own: Option<u64>, other: Option<u64>| {
+            own.is_some_and(|own| other.is_none_or(|other| own < other))
+        };
+        is_lower(self.ms, other.ms) || is_lower(self.bytes, other.bytes)
+    }
+
     fn is_expired(&self, end: &SealedEnd, now_ms: i64) -> bool {
         let age = newest_ms(end).and_then(|newest| u64::try_from(now_ms.checked_sub(newest)?).ok());
         self.ms.zip(age).is_some_and(|(limit, age)| age > limit)
@@ -145,6 +154,21 @@ mod tests {
 
     const NOW: i64 = 10_000;
     const NONE: Retention = Retention { ms: None, bytes: None };
+
+    #[test]
+    fn retention_is_stricter_if_either_limit_is_lower() {
+        let current = Retention { ms: Some(10), bytes: None };
+        for (ms, bytes, expected) in [
+            (Some(10), None, false),
+            (Some(11), None, false),
+            (None, None, false),
+            (Some(9), None, true),
+            (None, Some(1), true),
+        ] {
+            let planned = Retention { ms, bytes };
+            assert_eq!(planned.is_stricter_than(&current), expected, "{planned:?}");
+        }
+    }
 
     /// Returns a 100-byte segment with this end offset and maximum timestamp.
     fn segment(next_offset: u64, max_timestamp: i64) -> SealedEnd {

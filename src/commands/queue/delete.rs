@@ -25,11 +25,12 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     for name in &args.names {
-        // The deletion itself reports a missing queue.
-        let Ok(view) = client.queue(name).describe().await else { continue };
-        let topics = view.summary.topics.iter().filter_map(|topic| TopicName::new(topic).ok());
-        let jobs = at_risk::in_topics(client, name, topics.collect::<Vec<_>>()).await;
-        at_risk::warn(jobs, &format!("deleting {}", escape_line(name)), output);
+        let count = async {
+            let topics = client.queue(name).describe().await?.summary.topics;
+            let topics = topics.iter().filter_map(|topic| TopicName::new(topic).ok());
+            at_risk::in_topics(client, name, topics.collect::<Vec<_>>()).await
+        };
+        at_risk::warn(count.await, &format!("deleting {}", escape_line(name)), output);
     }
     output
         .confirm(args.yes, &format!("Delete {} with all progress?", args.names.join(", ")))

@@ -5,6 +5,7 @@ mod dead_letters;
 mod delivery;
 mod failures;
 mod job_control;
+mod job_guards;
 mod late_calls;
 mod limits;
 mod logs;

@@ -294,7 +294,8 @@ impl Call for MarkJobs {
     }
 }
 
-/// Counts the jobs of a partition that are removed before their time. It needs feature level 6.
+/// Counts the jobs of a partition that are removed before their time. A broker that does not
+/// support feature level 6 rejects it, which makes the count incomplete.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CountAtRisk {
     pub(super) queue: String,

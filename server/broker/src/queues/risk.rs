@@ -1,6 +1,7 @@
 //! Counts the scheduled jobs that retention, a trim or a reset removes before their time.
 
 use super::Queues;
+use super::admin::QueueEdit;
 use super::calls::{CountAtRisk, GetSchedules, Removal, ScheduleStatus};
 use super::leader::QueueLeader;
 use super::settle::CALLS_IN_FLIGHT_MAX;
@@ -8,10 +9,11 @@ use crate::routing::{NotServed, Serve, Target};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use protocol::api::JobsAtRisk;
-use protocol::levels::JOB_CONTROL_LEVEL;
+use protocol::levels::{JOB_CONTROL_LEVEL, QUEUE_EXTENSIONS_LEVEL};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::settings::canonical_changes;
+use server_core::partition::FetchFrom;
 use server_core::queue::SCHEDULE_MS_MAX;
 use server_core::retention::{Extent, Removals, Retention};
 use server_core::tasks::blocking;
@@ -32,27 +34,76 @@ const REPLY_TIME: Duration = Duration::from_millis(500);
 const WARNING_PERCENT: u64 = 80;
 
 impl Queues {
-    /// Counts the jobs that a topic would lose after a change of its settings. A change that leaves
-    /// its retention as it is counts none. Those that compaction will remove are not counted.
+    /// Fails unless a change of a topic's settings is known to remove no jobs. It guards the
+    /// requests whose responses cannot report a loss.
+    #[doc(hidden)]
+    pub async fn check_settings_keep_jobs(
+        &self,
+        name: &TopicName,
+        changes: &BTreeMap<String, Option<String>>,
+    ) -> Result<(), Error> {
+        let count = Box::pin(self.at_risk_from_settings(name, changes)).await?;
+        require_none(count, &format!("the change of topic {name}"), "`ottla topic alter`")
+    }
+
+    /// Like [`Queues::check_settings_keep_jobs`], for an edit of a queue.
+    #[doc(hidden)]
+    pub async fn check_edit_keeps_jobs(&self, name: &str, edit: &QueueEdit) -> Result<(), Error> {
+        let count = Box::pin(self.at_risk_from_edit(name, edit)).await?;
+        require_none(
+            count,
+            &format!("the change of queue {name}"),
+            "`ottla queue reset` or `alter`",
+        )
+    }
+
+    /// Counts the jobs in the topics that an edit removes from a queue, and before the offsets to
+    /// which it resets the queue.
+    #[doc(hidden)]
+    pub async fn at_risk_from_edit(
+        &self,
+        name: &str,
+        edit: &QueueEdit,
+    ) -> Result<JobsAtRisk, Error> {
+        if edit.reset.is_empty() && edit.unsubscribe.is_empty() {
+            return Ok(JobsAtRisk::default());
+        }
+        self.cluster.check_caught_up()?;
+        let image = self.router.image();
+        if !image.has_queue(name) {
+            return Ok(JobsAtRisk::default());
+        }
+        let offsets = edit.reset.iter().filter_map(|(at, from)| {
+            if let FetchFrom::Offset(offset) = from { Some((at.clone(), *offset)) } else { None }
+        });
+        let skipped = self.at_risk_below(offsets.collect(), Some(name)).await?;
+        let mut left = edit.unsubscribe.clone();
+        left.retain(|topic| image.topic(topic).is_ok());
+        Ok([skipped, self.at_risk_in_topics(&left, Some(name)).await?].into_iter().sum())
+    }
+
+    /// Counts the jobs that a topic would lose after a change of its settings. A change that keeps
+    /// every record for at least as long counts none, so it is possible during any failure.
     #[doc(hidden)]
     pub async fn at_risk_from_settings(
         &self,
         name: &TopicName,
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<JobsAtRisk, Error> {
+        self.cluster.check_caught_up()?;
         let image = self.router.image();
         let topic = image.topic(name)?;
         let changes = canonical_changes(changes, |level, it| image.require_level(level, it))?;
         let planned = topic.settings.with(&changes);
         let Retention { ms, bytes } = planned.retention();
-        let current = topic.settings.retention();
-        if planned.cleaning().is_some() && topic.settings.cleaning().is_none() {
-            let all = self.at_risk_in_topics([name], None).await?;
-            if !all.is_none() {
-                return Ok(counted(0, false));
-            }
+        let current = &topic.settings;
+        // Which jobs these changes remove depends on later writes and evictions.
+        let is_unpredictable = (planned.cleaning().is_some() && current.cleaning().is_none())
+            || (current.is_tiered() && !planned.is_tiered());
+        if is_unpredictable && !self.at_risk_in_topics([name], None).await?.is_none() {
+            return Ok(JobsAtRisk::unknown());
         }
-        if (ms, bytes) == (current.ms, current.bytes) {
+        if !planned.retention().is_stricter_than(&current.retention()) {
             return Ok(JobsAtRisk::default());
         }
         let partitions = (0..topic.partition_count()).map(|number| {
@@ -104,7 +155,8 @@ impl Queues {
         times
     }
 
-    /// Returns a warning for each queue and topic in which retention is about to remove jobs.
+    /// Returns a warning for each queue and topic in which retention is about to remove jobs, or
+    /// compaction can.
     #[doc(hidden)]
     pub async fn schedule_warnings(&self) -> Vec<String> {
         let mut totals: BTreeMap<(String, String), u64> = BTreeMap::new();
@@ -112,12 +164,23 @@ impl Queues {
         {
             *totals.entry((status.queue, status.topic)).or_default() += status.at_risk;
         }
-        let warning = |((queue, topic), jobs)| {
-            format!(
-                "the retention of topic {topic} may remove {jobs} of the scheduled jobs of queue {queue} before their time; raise its retention.ms or retention.bytes"
-            )
-        };
-        totals.into_iter().filter(|(_, jobs)| *jobs > 0).map(warning).collect()
+        let image = self.router.image();
+        let mut warnings = Vec::new();
+        for ((queue, topic), jobs) in totals {
+            if jobs > 0 {
+                warnings.push(format!(
+                    "the retention of topic {topic} may remove {jobs} of the scheduled jobs of queue {queue} before their time; raise its retention.ms or retention.bytes"
+                ));
+            }
+            // No total has these jobs, because compaction can remove one before a queue reads it.
+            let stored = TopicName::new(&topic).ok().and_then(|name| image.topic(&name).ok());
+            if stored.is_some_and(|stored| stored.settings.cleaning().is_some()) {
+                warnings.push(format!(
+                    "the compaction of topic {topic} removes each scheduled job of queue {queue} that has a later record with its key; set its cleanup.policy to delete"
+                ));
+            }
+        }
+        warnings
     }
 
     async fn gather_schedules(&self, call: GetSchedules) -> Vec<ScheduleStatus> {
@@ -136,14 +199,17 @@ impl Queues {
         removals: Vec<(TopicPartition, Removal)>,
         only: Option<&str>,
     ) -> Result<JobsAtRisk, Error> {
+        // Outdated metadata may lack a queue.
+        self.cluster.check_caught_up()?;
         let image = self.router.image();
+        let can_schedule = image.has_level(QUEUE_EXTENSIONS_LEVEL);
         only.map(|name| image.queue(name)).transpose()?;
         let mut calls = Vec::new();
         for (at, removal) in removals {
             let target = self.router.partition(&at.topic, at.partition)?;
             let topic = image.topic(&at.topic)?.id;
             for queue in image.queues().filter(|queue| queue.topics.contains_key(&topic)) {
-                if image.has_level(JOB_CONTROL_LEVEL) && only.is_none_or(|it| it == queue.name) {
+                if can_schedule && only.is_none_or(|it| it == queue.name) {
                     calls
                         .push((target.clone(), CountAtRisk { queue: queue.name.clone(), removal }));
                 }
@@ -152,7 +218,7 @@ impl Queues {
         let deadline = Instant::now() + COUNT_TIMEOUT;
         let counts = stream::iter(calls).map(|(target, call): (Target, CountAtRisk)| async move {
             let count = Box::pin(self.router.route(self, &target, call, deadline)).await;
-            count.unwrap_or_else(|_| counted(0, false))
+            count.unwrap_or(JobsAtRisk::unknown())
         });
         let counts: Vec<_> = counts.buffer_unordered(CALLS_IN_FLIGHT_MAX).collect().await;
         Ok(counts.into_iter().sum())
@@ -267,6 +333,16 @@ fn search_ranges(leader: &QueueLeader) -> (Vec<TimedRange>, TimedRange) {
     let latest_ms = leader.wall_ms().saturating_add_unsigned(SCHEDULE_MS_MAX);
     leader.update(|dispatcher, end| {
         (dispatcher.scheduled_ranges().collect(), (dispatcher.unread(end).offsets, latest_ms))
+    })
+}
+
+/// Fails unless `count` is safe. `command` makes the same change after showing the loss.
+fn require_none(count: JobsAtRisk, change: &str, command: &str) -> Result<(), Error> {
+    count.verdict(change).require_safe().map_err(|reason| {
+        Error::new(
+            ErrorKind::PolicyViolation,
+            format!("{reason}; to make it anyway, use {command}"),
+        )
     })
 }
 

@@ -64,5 +64,5 @@ pub(super) async fn alter(
     let deadline = state.deadline(query.timeout_ms)?;
     state.broker.cluster().alter_topic(&topic, changes, deadline).await.map_err(as_body_error)?;
     let config = state.broker.cluster().settings(&topic)?;
-    Ok(Json(Settings { config, scheduled_lost: at_risk.unwrap_or_default() }))
+    Ok(Json(Settings { config, scheduled_lost: at_risk.unwrap_or(JobsAtRisk::unknown()) }))
 }

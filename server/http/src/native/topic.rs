@@ -110,6 +110,9 @@ pub(super) async fn create(
 }
 
 /// Changes a topic's settings, partition count or replication factor.
+///
+/// Settings that may remove scheduled jobs are refused with 409. `PATCH /v1/topics/{topic}/config`
+/// applies them, and reports the loss.
 #[utoipa::path(
     patch, path = "/v1/topics/{topic}", tag = "topics",
     params(TopicPath, TimeParams),
@@ -127,6 +130,8 @@ pub(super) async fn alter(
     if !change.config.is_empty() {
         principal.check_topics(Operation::AlterConfigs, [&name])?;
         let changes = settings_as_strings(change.config);
+        let guard = state.broker.queues().check_settings_keep_jobs(&name, &changes).await;
+        guard.map_err(as_body_error)?;
         state
             .broker
             .cluster()

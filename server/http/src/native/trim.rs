@@ -67,5 +67,6 @@ pub(super) async fn trim(
     let at_risk = state.broker.queues().at_risk_below(below, None).await;
     let deadline = state.deadline(query.timeout_ms)?;
     let tail = state.broker.replicas().trim(&topic, partition, offset, deadline).await?;
-    Ok(Json(Ends { scheduled_lost: at_risk.unwrap_or_default(), ..Ends::from_log_ends(tail) }))
+    let scheduled_lost = at_risk.unwrap_or(JobsAtRisk::unknown());
+    Ok(Json(Ends { scheduled_lost, ..Ends::from_log_ends(tail) }))
 }

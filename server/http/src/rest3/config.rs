@@ -172,7 +172,16 @@ async fn alter_setting(
         find_setting(state, &topic, name)?;
     }
     let changes = BTreeMap::from([(name.to_owned(), value)]);
-    state.broker.cluster().alter_topic(&topic, changes, state.deadline(None)?).await?;
+    apply(state, &topic, changes).await
+}
+
+async fn apply(
+    state: &HttpState,
+    topic: &TopicName,
+    changes: BTreeMap<String, Option<String>>,
+) -> Result<StatusCode, Error> {
+    state.broker.queues().check_settings_keep_jobs(topic, &changes).await?;
+    state.broker.cluster().alter_topic(topic, changes, state.deadline(None)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -211,11 +220,5 @@ pub(super) async fn alter(
             return Err(Error::new(ErrorKind::InvalidSettings, message));
         }
     }
-    state
-        .broker
-        .cluster()
-        .alter_topic(&topic, changes, state.deadline(None)?)
-        .await
-        .map_err(as_body_error)?;
-    Ok(StatusCode::NO_CONTENT)
+    apply(&state, &topic, changes).await.map_err(as_body_error)
 }

@@ -186,16 +186,8 @@ async fn apply_changes(
     let name = authorized_topic(client, name, Operation::AlterConfigs)?;
     // Kafka lets a client reset a setting that does not exist.
     changes.retain(|name, value| value.is_some() || Setting::named(name).is_ok());
-    // Kafka's response has no field for a warning. Invalid changes are reported below.
-    if let Ok(at_risk) = client.broker().queues().at_risk_from_settings(&name, &changes).await
-        && at_risk.jobs > 0
-    {
-        let message = format!(
-            "the change would remove {} scheduled jobs before their time; cancel them first, or confirm the change with `ottla topic alter`",
-            at_risk.jobs
-        );
-        return Err((ErrorCode::POLICY_VIOLATION, message));
-    }
+    let guard = client.broker().queues().check_settings_keep_jobs(&name, &changes).await;
+    guard.map_err(|error| admin_error(&error))?;
     if validate_only {
         let result = client.broker().cluster().check_topic_changes(&name, &changes);
         return result.map_err(|error| admin_error(&error));

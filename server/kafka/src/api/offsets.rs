@@ -248,9 +248,8 @@ async fn trim(
     let at = TopicPartition::new(resolved.name.clone(), lookup::partition(partition));
     // Kafka's response has no field for a warning.
     let at_risk = client.broker().queues().at_risk_below([(at.clone(), offset)].into(), None).await;
-    if at_risk.map_err(|error| errors::of_partition(&error))?.jobs > 0 {
-        return Err(ErrorCode::POLICY_VIOLATION);
-    }
+    let verdict = at_risk.map_err(|error| errors::of_partition(&error))?.verdict("the trim");
+    verdict.require_safe().map_err(|_no_message_field| ErrorCode::POLICY_VIOLATION)?;
     let TopicPartition { topic, partition } = at;
     let bounds = replicas.trim(&topic, partition, offset, deadline).await;
     bounds

@@ -235,14 +235,8 @@ pub(super) async fn alter(
     Ok(Json(ChangedQueue { view, scheduled_lost }))
 }
 
-/// Counts the scheduled jobs in the topics that an edit removes, and before the offsets to which it
-/// resets the queue. The edit itself reports an invalid request.
+/// Counts the scheduled jobs that an edit removes. The edit itself reports an invalid request.
 async fn lost_by(state: &HttpState, name: &str, edit: &QueueEdit) -> JobsAtRisk {
-    let queues = state.broker.queues();
-    let offsets = edit.reset.iter().filter_map(|(at, from)| {
-        if let FetchFrom::Offset(offset) = from { Some((at.clone(), *offset)) } else { None }
-    });
-    let skipped = Box::pin(queues.at_risk_below(offsets.collect(), Some(name))).await;
-    let removed = Box::pin(queues.at_risk_in_topics(&edit.unsubscribe, Some(name))).await;
-    [skipped, removed].into_iter().flatten().sum()
+    let count = Box::pin(state.broker.queues().at_risk_from_edit(name, edit)).await;
+    count.unwrap_or(JobsAtRisk::unknown())
 }

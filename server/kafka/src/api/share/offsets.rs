@@ -190,7 +190,9 @@ async fn try_delete(
 }
 
 async fn apply(client: &Client, name: &GroupName, edit: QueueEdit) -> Result<(), ShareError> {
-    let edit = client.broker().queues().edit_share_group(name, edit, Instant::now() + EDIT_TIMEOUT);
+    let queues = client.broker().queues();
+    queues.check_edit_keeps_jobs(name.as_str(), &edit).await.map_err(coordinator_error)?;
+    let edit = queues.edit_share_group(name, edit, Instant::now() + EDIT_TIMEOUT);
     Box::pin(edit).await.map(drop).map_err(coordinator_error)
 }
 

@@ -16,8 +16,6 @@ export async function jobsAtRisk(topic, config) {
         return risk.jobs === 0 && risk.is_complete ? null : risk;
     } catch (error) {
         const { status, message } = /** @type {{ status?: number, message: string }} */ (error);
-        // An older node lacks the route.
-        if (status === 404 || status === 405) return null;
         if (status === 400 || status === 422) throw error;
         // Settings must stay changeable during a failure, such as a full disk.
         return { jobs: 0, is_complete: false, reason: message };
