@@ -114,6 +114,7 @@ async fn requests_with_offsets_of_the_old_topic_are_refused() {
     for (line, body) in [
         (&*format!("GET {PARTITION}?offset=4&topic_id={id}"), Value::Null),
         (&format!("GET /v1/topics/t/records?topic_id={id}"), Value::Null),
+        ("POST /v1/topics/t/partitions/0/trim", json!({ "offset": 4, "topic_id": id })),
         ("PUT /v1/groups/other/offsets", json!({ "offsets": bound })),
         ("POST /v1/transactions", json!({ "group": "other", "offsets": bound })),
         ("POST /v1/groups/g/members/m/offsets", json!({ "offsets": plain })),

@@ -3,6 +3,7 @@
 use super::topic::TimeParams;
 use crate::extract::document::JsonBody;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
+use crate::records::Incarnation;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use server_broker::LogEnds;
 use server_core::error::Error;
 use utoipa::ToSchema;
+use uuid::Uuid;
 
 /// A request to trim a partition.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -19,6 +21,11 @@ use utoipa::ToSchema;
 pub(super) struct Trim {
     /// The first offset to keep.
     offset: u64,
+    /// The id of the topic that the offset came from. The request fails with 404 if the topic was
+    /// recreated since.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    topic_id: Option<Uuid>,
 }
 
 /// The start and end offsets of a partition.
@@ -60,12 +67,13 @@ pub(super) async fn trim(
     State(state): State<HttpState>,
     PartitionPath(topic, partition): PartitionPath,
     QueryParams(query): QueryParams<TimeParams>,
-    JsonBody(Trim { offset }): JsonBody<Trim>,
+    JsonBody(Trim { offset, topic_id }): JsonBody<Trim>,
 ) -> Result<Json<Ends>, Error> {
     let below = [(TopicPartition::new(topic.clone(), partition), offset)].into();
     // The trim itself reports an invalid request.
     let at_risk = state.broker.queues().at_risk_below(below, None).await;
     let deadline = state.deadline(query.timeout_ms)?;
+    Incarnation::check(&state, &topic, topic_id)?;
     let tail = state.broker.replicas().trim(&topic, partition, offset, deadline).await?;
     let scheduled_lost = at_risk.unwrap_or(JobsAtRisk::unknown());
     Ok(Json(Ends { scheduled_lost, ..Ends::from_log_ends(tail) }))

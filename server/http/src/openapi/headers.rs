@@ -46,11 +46,11 @@ const RAW_RECORD: &[Header] = &[
     text("Record-Key", "For a raw value: the key. Each record header is in `Record-Header-NAME`"),
     text("Record-Key-Encoding", "`base64` if `Record-Key` is encoded"),
     text("Record-Tombstone", "`true` if the raw value is null"),
-    number("Record-Headers-Left-Out", "The number of record headers that are not valid in HTTP"),
     number(
-        "Record-Headers-Omitted",
-        "The number of record headers that exceed a response's limits",
+        "Record-Headers-Left-Out",
+        "The number of record headers that are not valid in HTTP or do not fit",
     ),
+    text("Record-Key-Left-Out", "`true` if the key does not fit"),
 ];
 const TAIL: &[Header] = &[
     number("Next-Offset", "The offset at which a fetch from `latest` starts"),
@@ -100,7 +100,7 @@ fn of_response(route: &str, status: &str) -> Headers {
     match (route, status) {
         (_, "307") => &[REDIRECT, LEADER],
         (FETCH, _) => &[PAGE, TOPIC, LOG_RANGE, STABLE_END, LEADER, NEGOTIATED, RAW_RECORD, STREAM],
-        (PRODUCE_TO_TOPIC | PRODUCE_TO_PARTITION, _) => &[DURABILITY, DUPLICATE, LEADER],
+        (PRODUCE_TO_TOPIC | PRODUCE_TO_PARTITION, _) => &[DURABILITY, DUPLICATE, TOPIC, LEADER],
         ("HEAD /v1/topics/{topic}/partitions/{partition}", _) => {
             &[TAIL, TOPIC, LOG_RANGE, STABLE_END, LEADER]
         }
