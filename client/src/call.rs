@@ -282,9 +282,13 @@ impl CallResponse {
         Self { status, headers, body, tls: None, is_retry: false }
     }
 
-    /// Attaches the TLS details of the connection that carried the response.
-    pub(super) fn with_tls(self, tls: Option<TlsInfo>) -> Self {
-        Self { tls, ..self }
+    /// Reads the whole response of `broker`.
+    pub(super) async fn read(broker: &str, response: reqwest::Response) -> Result<Self, Error> {
+        let status = response.status();
+        let headers = response.headers().clone();
+        let tls = response.extensions().get().cloned();
+        let body = response.bytes().await.map_err(|error| Error::from_reqwest(broker, &error))?;
+        Ok(Self { tls, ..Self::new(status, headers, body) })
     }
 
     pub(super) fn status(&self) -> StatusCode {

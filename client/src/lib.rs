@@ -40,6 +40,7 @@
 //!     ├── transaction  writes records to several topics and commits offsets, atomically
 //!     ├── call         one request, and whether it can be retried if its response is lost
 //!     ├── error        why a call failed, and the outcome of a write: not appended, or unknown
+//!     ├── identity     which addresses belong to the cluster that answered first
 //!     ├── pending      the calls that have not completed yet, for progress reports
 //!     └── leaders      a cache of each topic's partitions and their leaders
 //! ```
@@ -60,6 +61,7 @@ mod counts;
 mod error;
 mod group_admin;
 mod groups;
+mod identity;
 mod json_record;
 mod leaders;
 mod pending;
@@ -100,6 +102,7 @@ pub use users::{AccessDecision, AccessRule, QuotaEntry, UserUpdate};
 pub use compat::root::*;
 
 use bootstrap::Bootstrap;
+use identity::ClusterIdentity;
 use parking_lot::RwLock;
 use pending::Attempt;
 use reqwest::Url;
@@ -123,6 +126,8 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from
 
 /// A client for a cluster, with a method for each API call. Clones share their connections and
 /// their list of brokers.
+///
+/// A client stays in the first cluster that answers it, and skips any address of another.
 #[derive(Debug, Clone)]
 pub struct Client {
     http: reqwest::Client,
@@ -130,6 +135,7 @@ pub struct Client {
     brokers: Arc<RwLock<Vec<String>>>,
     /// The addresses as the user specified them, for error messages.
     bootstrap_servers: String,
+    identity: Arc<ClusterIdentity>,
     timeout: Duration,
     security: Security,
     /// `http` or `https`.
@@ -191,9 +197,11 @@ impl Client {
         let http = http.map_err(|error| Error::NotSent(format!("certificates: {error}").into()))?;
         // An invalid address is reported when the client first tries to use it.
         let normalize = |server: &String| address(server).unwrap_or_else(|_invalid| server.clone());
+        let brokers: Vec<String> = servers.iter().map(normalize).collect();
         Ok(Self {
             http,
-            brokers: Arc::new(RwLock::new(servers.iter().map(normalize).collect())),
+            identity: ClusterIdentity::new(&brokers),
+            brokers: Arc::new(RwLock::new(brokers)),
             bootstrap_servers: servers.join(", "),
             timeout,
             security: security.clone(),
@@ -229,10 +237,12 @@ impl Client {
         &self.security
     }
 
-    /// Returns a copy of this client that uses `brokers` and `timeout`.
+    /// Returns a copy of this client that uses `brokers`, which may be of another cluster, and
+    /// `timeout`.
     pub fn with_brokers(&self, brokers: &[String], timeout: Duration) -> Self {
+        let identity = ClusterIdentity::new(brokers);
         let brokers = Arc::new(RwLock::new(brokers.to_vec()));
-        Self { brokers, timeout, ..self.clone() }
+        Self { brokers, identity, timeout, ..self.clone() }
     }
 
     /// Returns a client with another timeout, which shares its list of brokers with this one.
@@ -361,6 +371,9 @@ impl Client {
                 let error = match result {
                     Ok(mut response) => {
                         self.prefer(&broker);
+                        if self.brokers.read().len() > 1 {
+                            self.learn_cluster(deadline).await;
+                        }
                         response.is_retry = is_retry;
                         return Ok(response);
                     }
@@ -395,7 +408,7 @@ impl Client {
             // If the broker has no usable URL, the call has already failed and moved to the next
             // broker.
             let Ok(url) = self.url(broker, "/livez") else { return };
-            let probe = self.http.get(url).send();
+            let probe = self.http.execute(self.anonymous_get(url));
             if timeout(self.probe_timeout, probe).await.is_err() {
                 return;
             }
@@ -410,20 +423,18 @@ impl Client {
         call: &Call,
         deadline: Instant,
     ) -> Result<CallResponse, Error> {
+        self.admit(broker, deadline).await?;
         let remaining = deadline.saturating_duration_since(Instant::now());
         let url = self.url(broker, &call.target(remaining)).map_err(Error::NotSent)?;
         let request = async {
-            let response = self.http.execute(call.build_request(url)).await?;
-            let status = response.status();
-            let headers = response.headers().clone();
-            let tls = response.extensions().get().cloned();
-            Ok(CallResponse::new(status, headers, response.bytes().await?).with_tls(tls))
+            let response = self.execute(broker, call.build_request(url)).await?;
+            CallResponse::read(broker, response).await
         };
         match timeout_at(deadline, request).await {
             Err(_elapsed) => {
                 Err(Error::Lost(NoResponse::timed_out(format!("{broker} did not respond in time"))))
             }
-            Ok(Err(error)) => Err(Error::from_reqwest(broker, &error)),
+            Ok(Err(error)) => Err(error),
             Ok(Ok(response)) if response.status().is_success() => Ok(response),
             Ok(Ok(response)) => Err(response.to_error(broker, call)),
         }

@@ -238,13 +238,10 @@ impl Search {
         let target = format!("/v1/topics/{}/search?{}{isolation}", self.topic, query.join("&"));
         let url = self.client.url(broker, &target).map_err(Error::NotSent)?;
         let call = Call::get(target).accept("application/x-ndjson");
-        let lost = |error| Error::from_reqwest(broker, &error);
-        let response = self.client.http.execute(call.build_request(url)).await.map_err(lost)?;
+        self.client.admit(broker, tokio::time::Instant::now() + self.client.timeout).await?;
+        let response = self.client.execute(broker, call.build_request(url)).await?;
         if !response.status().is_success() {
-            let status = response.status();
-            let headers = response.headers().clone();
-            let body = response.bytes().await.map_err(lost)?;
-            return Err(CallResponse::new(status, headers, body).to_error(broker, &call));
+            return Err(CallResponse::read(broker, response).await?.to_error(broker, &call));
         }
         let body =
             StreamReader::new(response.bytes_stream().map(|it| it.map_err(io::Error::other)));

@@ -178,13 +178,14 @@ impl Client {
     }
 
     /// Lists all brokers and adds their addresses to the client, so that it can fail over to any of
-    /// them.
+    /// them. It uses an address only if the same cluster answers there.
     pub async fn discover(&self) -> Result<Vec<BrokerView>, Error> {
         #[derive(Deserialize)]
         struct BrokersResponse {
             brokers: Vec<BrokerView>,
         }
         let BrokersResponse { brokers } = self.call(&Call::get("/v1/brokers")).await?.json()?;
+        self.learn_cluster(Instant::now() + self.timeout).await;
         self.add_brokers(brokers.iter().map(|broker| broker.http.clone()));
         Ok(brokers)
     }

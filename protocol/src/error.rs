@@ -152,7 +152,7 @@ rows! {
     UnsupportedType    = 415 41501 INVALID_REQUEST final NotAppended;
     /// The offset is outside the valid range, which the message and the response headers specify.
     OffsetOutOfRange   = 416 41601 OFFSET_OUT_OF_RANGE final NotAppended;
-    /// The host specified in the request is not this node.
+    /// The host or the cluster specified in the request is not this node's.
     WrongHost          = 421 42101 INVALID_REQUEST final NotAppended;
     /// A value is not valid in its declared format, such as base64 or JSON.
     NotConvertible     = 422 42203 INVALID_RECORD final NotAppended;

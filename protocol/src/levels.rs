@@ -66,3 +66,6 @@ pub const TIER_MANIFESTS_LEVEL: u32 = 6;
 pub const COMPUTED_GUIDS_LEVEL: u32 = 6;
 /// Cancelled and hastened jobs, the order of a key's scheduled jobs, and the calls that list them.
 pub const JOB_CONTROL_LEVEL: u32 = 6;
+
+/// The `cluster_id` parameter in the URL of a redirect.
+pub const REDIRECT_CLUSTER_LEVEL: u32 = 7;

@@ -34,7 +34,7 @@ pub(crate) async fn write(path: &Path, findings: Value, client: &Client) -> io::
     let brokers = client.cluster().await.map(|view| view.brokers).unwrap_or_default();
     let per_broker = brokers.into_iter().map(async |broker| {
         let responses =
-            fetch_paths(&client.with_brokers(&[broker.http], REQUEST_TIMEOUT), BROKER_PATHS).await;
+            fetch_paths(&client.at_broker(&broker.http, REQUEST_TIMEOUT), BROKER_PATHS).await;
         json!({ "id": broker.id, "answers": responses })
     });
     let (cluster, brokers) = tokio::join!(fetch_paths(client, CLUSTER_PATHS), join_all(per_broker));

@@ -2,6 +2,7 @@
 //! each one.
 
 mod access;
+mod addresses;
 mod checklist;
 mod memory;
 
@@ -24,8 +25,6 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use storage::disk::{Disk, RealDisk, file_system_name};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 /// The recommended minimum limit on open files. Each partition needs at least one file descriptor.
 const OPEN_FILES_MIN: u64 = 65_536;
@@ -260,7 +259,7 @@ async fn check_cluster(client: &Client, is_optional: bool) -> Vec<Finding> {
     findings.extend(checklist::check(client, &view).await);
     findings.extend(access::check(client).await);
     findings.extend(check_events(client).await);
-    findings.extend(check_addresses(&view).await);
+    findings.extend(addresses::check(client, &view).await);
     findings.extend(check_handshakes(&view, client).await);
     findings
 }
@@ -320,43 +319,13 @@ fn check_versions(view: &ClusterView) -> Finding {
     finding
 }
 
-/// Checks that this machine can connect to every address that the live brokers advertise to
-/// clients.
-async fn check_addresses(view: &ClusterView) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for broker in view.brokers.iter().filter(|broker| broker.alive) {
-        let advertised = [("http", &broker.http)].into_iter();
-        let advertised = advertised.chain(broker.kafka.values().map(|address| ("kafka", address)));
-        for (kind, address) in advertised {
-            let reason = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address.as_str())).await
-            {
-                Ok(Ok(_)) => continue,
-                Ok(Err(error)) => error.to_string(),
-                Err(_elapsed) => "timed out".to_owned(),
-            };
-            let found = format!("broker {} advertises {address}: {reason}", broker.id);
-            let advice = format!(
-                "start the broker with --advertise-{kind} HOST:PORT, using an address that clients can reach"
-            );
-            findings.push(Finding::new("addresses", found).with_advice(Level::Problem, advice));
-        }
-    }
-    if findings.is_empty() {
-        findings.push(Finding::new(
-            "addresses",
-            "the advertised addresses of all live brokers are reachable from this machine",
-        ));
-    }
-    findings
-}
-
 /// Checks each live broker for clock skew, and reports the certificate that expires first.
 async fn check_handshakes(view: &ClusterView, client: &Client) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut earliest_expiry = None;
     for broker in view.brokers.iter().filter(|broker| broker.alive) {
         // Another broker must not respond in its place.
-        let client = client.with_brokers(std::slice::from_ref(&broker.http), CONNECT_TIMEOUT);
+        let client = client.at_broker(&broker.http, CONNECT_TIMEOUT);
         let handshake = match client.handshake(&broker.http).await {
             Ok(handshake) => handshake,
             Err(error) => {

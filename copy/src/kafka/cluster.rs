@@ -57,7 +57,7 @@ impl KafkaCluster {
         let pool = Pool::new(config, timeout);
         let (address, layout) = first_layout(&pool, &bootstrap).await?;
         Ok(Self {
-            pool,
+            pool: pool.within_cluster(layout.cluster_name.clone()),
             bootstrap,
             cluster_id: derive_id(&layout.cluster_name),
             layout: Mutex::new(Arc::new(layout)),

@@ -17,9 +17,9 @@ pub(in crate::bench) async fn counters<const N: usize>(
 ) -> Option<[u64; N]> {
     let mut sums = [0; N];
     for broker in &target.http.brokers {
-        let call =
-            Call::get("/metrics").accept("text/plain, */*").prefer_broker(Some(broker.to_owned()));
-        let response = target.client.call(&call).await.ok()?;
+        let call = Call::get("/metrics").accept("text/plain, */*");
+        let response =
+            target.client.at_broker(broker, target.client.timeout()).call(&call).await.ok()?;
         let text = String::from_utf8_lossy(response.body()).into_owned();
         for (sum, name) in sums.iter_mut().zip(names) {
             *sum += counter(&text, name)?;

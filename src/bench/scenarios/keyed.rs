@@ -66,6 +66,7 @@ pub(in crate::bench) async fn run(
         let topic = target::unique_name();
         target::create(client, &topic, &load).await?;
         let target = Arc::new(Target::open(client, topic).await?);
+        target.check_kafka_addresses().await?;
         cases.push(Box::pin(measure(args, &load, &target, nodes, output)).await?);
         client.delete(&target.topic).await?;
     }

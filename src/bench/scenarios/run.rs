@@ -117,6 +117,9 @@ pub(in crate::bench) async fn run(
 ) -> Result<Report, Failure> {
     let load = Arc::new(job.load.clone());
     let target = Arc::new(Target::open(env.client, topic).await?);
+    if load.path == WritePath::Kafka {
+        target.check_kafka_addresses().await?;
+    }
     if load.path == WritePath::Kafka && target.kafka.is_none() {
         let reason = "--path kafka: not every broker has a Kafka protocol listener";
         return Err(

@@ -73,6 +73,7 @@ pub(in crate::bench) async fn run(
         let topic = target::unique_name();
         target::create(client, &topic, load).await?;
         let target = Arc::new(Target::open(client, topic).await?);
+        target.check_kafka_addresses().await?;
         let workers = start_workers(&target, load, pattern).await?;
         let start = Instant::now() + args.span.warm_up;
         let duration = args.span.duration;

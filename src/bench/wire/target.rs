@@ -10,6 +10,7 @@ use super::login::Login;
 use crate::bench::options::{Load, WritePath};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use crate::cli::kafka_identity;
 use crate::cli::stop::ShutdownSignals;
 use client::{Client, Error, NewTopic};
 use protocol::TopicName;
@@ -90,10 +91,22 @@ pub(in crate::bench) async fn delete(
     })
 }
 
+fn other_cluster(address: &str) -> Failure {
+    let reason = format!("a broker advertises {address}, where another cluster answers");
+    Failure::new(Exit::Failed, reason)
+        .hint("the benchmark needs the advertised addresses; ottla doctor checks them")
+}
+
 impl Target {
     /// Waits until each partition of the topic has its leader and all replicas are in sync.
     pub(in crate::bench) async fn open(client: &Client, topic: TopicName) -> Result<Self, Failure> {
         let brokers = client.discover().await?;
+        // The load has its own connections, and would measure something else through one broker.
+        for broker in brokers.iter().filter(|broker| broker.alive) {
+            if client.is_other_cluster(&broker.http).await? {
+                return Err(other_cluster(&broker.http));
+            }
+        }
         let login = Login::from_client(client)?;
         let start = Instant::now();
         let mut ticker = interval(POLL_INTERVAL);
@@ -131,6 +144,19 @@ impl Target {
                 return Err(Failure::new(Exit::Unavailable, reason));
             }
         }
+    }
+
+    /// Fails if an advertised Kafka address leads to another cluster. With TLS, the certificate of
+    /// a listener identifies it.
+    pub(in crate::bench) async fn check_kafka_addresses(&self) -> Result<(), Failure> {
+        let Some(kafka) = &self.kafka else { return Ok(()) };
+        let cluster_id = self.client.cluster().await?.cluster_id;
+        for address in &kafka.brokers {
+            if kafka_identity::is_other_cluster(address, cluster_id).await == Some(true) {
+                return Err(other_cluster(address));
+            }
+        }
+        Ok(())
     }
 
     /// Connects to a broker. A Kafka protocol connection authenticates here, whereas each HTTP

@@ -146,7 +146,7 @@ impl Watcher {
         path: &str,
         timeout: Duration,
     ) -> Result<T, Error> {
-        let client = self.client.with_brokers(&[broker.to_owned()], timeout);
+        let client = self.client.at_broker(broker, timeout);
         client.send(&Call::get(path), Instant::now() + timeout).await?.json()
     }
 }

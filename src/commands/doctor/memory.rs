@@ -1,6 +1,6 @@
 //! Checks the memory limit that a node would have here, and the use of that of each broker.
 
-use super::{CONNECT_TIMEOUT, Finding, Level};
+use super::{Finding, Level};
 use crate::cli::size::Size;
 use client::{Call, Client};
 use futures::future::join_all;
@@ -31,17 +31,34 @@ pub(super) fn check_machine() -> Finding {
     }
 }
 
-/// Reports the broker that is closest to its limit. Brokers without these metrics are left out:
-/// other checks report those that are unreachable or of an earlier release.
-pub(super) async fn check_brokers(client: &Client, view: &ClusterView) -> Option<Finding> {
-    let queries = view.brokers.iter().map(async |broker| {
-        let client = client.with_brokers(std::slice::from_ref(&broker.http), CONNECT_TIMEOUT);
+/// Reports the live broker that is closest to its limit, and each one that could not be checked.
+pub(super) async fn check_brokers(client: &Client, view: &ClusterView) -> Vec<Finding> {
+    let queries = view.brokers.iter().filter(|broker| broker.alive).map(async |broker| {
         let call = Call::get("/metrics").accept("*/*");
-        let response = client.call_within(&call, CONNECT_TIMEOUT).await.ok()?;
-        judge(broker.id, &String::from_utf8_lossy(response.body()))
+        (broker.id, client.at_broker(&broker.http, client.timeout()).call(&call).await)
     });
-    let judged = join_all(queries).await.into_iter().flatten();
-    judged.max_by_key(|(percent, _)| *percent).map(|(_, finding)| finding)
+    let mut judged = Vec::new();
+    let mut findings = Vec::new();
+    for (broker, response) in join_all(queries).await {
+        let (level, reason, advice) = match response {
+            Ok(response) => {
+                if let Some(usage) = judge(broker, &String::from_utf8_lossy(response.body())) {
+                    judged.push(usage);
+                    continue;
+                }
+                let advice = "brokers report their memory from version 0.5 on";
+                (Level::Note, "its metrics do not include its memory".to_owned(), advice)
+            }
+            Err(error) => {
+                let advice = "this user must be able to read /metrics at the advertised address";
+                (Level::Unknown, error.to_string(), advice)
+            }
+        };
+        let found = format!("not checked for broker {broker}: {reason}");
+        findings.push(Finding::new("memory", found).with_advice(level, advice));
+    }
+    let fullest = judged.into_iter().max_by_key(|(percent, _)| *percent);
+    fullest.map(|(_, finding)| finding).into_iter().chain(findings).collect()
 }
 
 /// Returns the use of a broker's limit in percent, with its finding.

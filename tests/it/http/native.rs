@@ -532,7 +532,8 @@ async fn any_node_serves_a_request_and_reports_the_leader() {
                 assert_eq!(response.status(), StatusCode::OK);
             } else {
                 assert_eq!(response.status(), StatusCode::TEMPORARY_REDIRECT);
-                assert_eq!(header(&response, "location"), format!("{url}{path}"));
+                let location = header(&response, "location");
+                assert!(location.starts_with(&format!("{url}{path}?cluster_id=")), "{location}");
                 assert_eq!(header(&response, "preference-applied"), "redirect");
             }
         }

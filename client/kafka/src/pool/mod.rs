@@ -26,6 +26,8 @@ const CONNECTIONS_PER_BROKER_MAX: usize = 24;
 /// How long an idle connection is reused. Load balancers forget idle connections silently after a
 /// few minutes.
 const IDLE_MAX: Duration = Duration::from_mins(2);
+/// The versions of `Metadata` with which a broker is asked for its cluster.
+const METADATA_VERSIONS: RangeInclusive<i16> = 4..=12;
 
 const READ_ONLY_APIS: &[i16] = &[
     kafka::fetch::Request::KEY,
@@ -58,6 +60,8 @@ pub struct Pool {
     /// Whether any broker has answered a call. From then on, a closed connection is not blamed on
     /// the settings.
     has_succeeded: AtomicBool,
+    /// The cluster to which every broker must belong.
+    cluster_id: Option<String>,
 }
 
 struct Broker {
@@ -70,13 +74,28 @@ struct Session {
     connection: Connection,
     used_at: Instant,
     retire_at: Option<Instant>,
+    /// Whether the broker has shown that it is in the pool's cluster.
+    is_verified: bool,
 }
 
 impl Pool {
     /// Creates an empty pool. A call fails when its broker is silent for `timeout`, which must
     /// therefore exceed the `max_wait_ms` of a fetch.
     pub fn new(config: Config, timeout: Duration) -> Self {
-        Self { config, timeout, brokers: Mutex::default(), has_succeeded: AtomicBool::new(false) }
+        Self {
+            config,
+            timeout,
+            brokers: Mutex::default(),
+            has_succeeded: AtomicBool::new(false),
+            cluster_id: None,
+        }
+    }
+
+    /// Refuses brokers of any other cluster, to which an advertised address may lead. `Metadata` is
+    /// exempt, because its response shows the cluster to the caller.
+    #[must_use]
+    pub fn within_cluster(self, cluster_id: String) -> Self {
+        Self { cluster_id: Some(cluster_id), ..self }
     }
 
     /// Returns the highest version in `versions` that both this crate and the broker support.
@@ -138,7 +157,7 @@ impl Pool {
                 Some(session) => session,
                 None => Box::pin(self.connect(address)).await?,
             };
-            match session.connection.send(call).await {
+            match self.send_on(&mut session, call).await {
                 Ok(reply) => {
                     self.has_succeeded.store(true, Ordering::Relaxed);
                     broker.idle.lock().push(Session { used_at: Instant::now(), ..session });
@@ -159,6 +178,31 @@ impl Pool {
             }
         }
         Err(Box::pin(self.explain_closed_call(address, call.api)).await)
+    }
+
+    async fn send_on(&self, session: &mut Session, call: &Call<'_>) -> Result<Reply, Failure> {
+        if let Some(expected) = &self.cluster_id
+            && !session.is_verified
+            && call.api.key != kafka::metadata::Request::KEY
+        {
+            let request =
+                kafka::metadata::Request { topics: Some(Vec::new()), ..Default::default() };
+            let response = Box::pin(session.connection.call(METADATA_VERSIONS, &request)).await?;
+            let found = response.cluster_id.unwrap_or_default();
+            if found != *expected {
+                // A broker that has just started responds before it knows the cluster.
+                let kind = if response.brokers.is_empty() {
+                    ErrorKind::Unavailable
+                } else {
+                    ErrorKind::Config
+                };
+                let message = format!("the broker is in cluster {found:?}, not in {expected:?}");
+                let hint = "check where the advertised listeners lead from this machine";
+                return Err(Error::new(kind, message).with_hint(hint).into());
+            }
+            session.is_verified = true;
+        }
+        session.connection.send(call).await
     }
 
     fn broker(&self, address: &str) -> Arc<Broker> {
@@ -188,7 +232,7 @@ impl Pool {
                 Err(Failure::Other(error)) => return Err(error),
             },
         };
-        Ok(Session { connection, used_at: Instant::now(), retire_at })
+        Ok(Session { connection, used_at: Instant::now(), retire_at, is_verified: false })
     }
 
     /// Distinguishes a broker that is stopping from a plaintext listener, which closes a TLS

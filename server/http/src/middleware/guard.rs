@@ -4,6 +4,7 @@
 
 use super::admission;
 use super::body_drain::BodyReadTracker;
+use super::cluster_id::NamedCluster;
 use super::event_source::EventSource;
 use super::measure::RequestMeasurement;
 use crate::auth;
@@ -65,8 +66,9 @@ async fn handle_request(
     let is_console = request.headers().contains_key(console::CONSOLE_HEADER);
     let event_source = EventSource::from_request(&request);
     let is_tls = request.extensions().get::<ConnectionInfo>().is_some_and(|it| it.is_tls);
-    let (request, body_tracker) = BodyReadTracker::watch(request);
-    let admitted = admit(state, &browser, &request);
+    let (mut request, body_tracker) = BodyReadTracker::watch(request);
+    let cluster = NamedCluster::take(&mut request, || state.broker.cluster().metadata().cluster());
+    let admitted = cluster.check().and_then(|()| admit(state, &browser, &request));
     let early_response = match &admitted {
         Err(error) => Some(error.clone().into_response()),
         Ok(_permits) => browser
@@ -114,6 +116,7 @@ async fn handle_request(
     if is_tls {
         state.upgrade_leader_url(response.headers_mut());
     }
+    cluster.add_header(response.headers_mut(), user.is_some());
     browser.add_headers(response.headers_mut());
     body_tracker.drain_or_close(&mut response).await;
     if has_bare_lf {

@@ -2,6 +2,7 @@
 
 pub(super) mod admission;
 pub(super) mod body_drain;
+mod cluster_id;
 pub(super) mod event_source;
 pub(super) mod guard;
 pub(super) mod measure;

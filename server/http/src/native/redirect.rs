@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
+use protocol::levels::REDIRECT_CLUSTER_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
 use server_broker::{Fetch, Freshness};
@@ -62,7 +63,15 @@ fn to_broker(state: &HttpState, parts: &Parts, node: NodeId) -> Option<Response>
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
     let is_tls = parts.extensions.get::<ConnectionInfo>().is_some_and(|it| it.is_tls);
     let scheme = if is_tls { "https" } else { "http" };
-    let location = HeaderValue::from_str(&format!("{scheme}://{address}{path}")).ok()?;
+    let image = state.broker.cluster().metadata();
+    // From the client's machine, the address may lead to another cluster, which then refuses.
+    let cluster = if image.has_level(REDIRECT_CLUSTER_LEVEL) {
+        let separator = if parts.uri.query().is_some() { '&' } else { '?' };
+        format!("{separator}cluster_id={}", image.cluster())
+    } else {
+        String::new()
+    };
+    let location = HeaderValue::from_str(&format!("{scheme}://{address}{path}{cluster}")).ok()?;
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
     let headers = response.headers_mut();
