@@ -73,7 +73,7 @@ def rules():
     subprocess.run(["promtool", "test", "rules", cases], check=True, stdout=subprocess.DEVNULL)
     text = re.sub(r"for: \d+[sm]", "for: 1s", text)
     text = re.sub(r"\[(5m|1h)\]", "[15s]", text)
-    text = text.replace("ottla_group_lag_seconds > 600", "ottla_group_lag_seconds > 2")
+    text = text.replace("ottla_group_lag_seconds[1m])) > 600", "ottla_group_lag_seconds[5s])) > 2")
     text = text.replace("(ottla_queue_oldest_ready_age_seconds) > 600", "(ottla_queue_oldest_ready_age_seconds) > 2")
     with open(path, "w") as file:
         file.write(text)

@@ -87,6 +87,17 @@ tests:
           - { labels: '{alertname="OttlaMirrorBehind",topic="bad"}', value: 1 }
           - { labels: '{alertname="OttlaMirrorDown",topic="bad"}', value: 1 }
           - { labels: '{alertname="OttlaMirrorMissedRecords",topic="bad"}', value: 1 }
+  - name: a group stays behind while its coordinator moves
+    interval: 30s
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x40 }
+      - { series: 'ottla_group_lag_seconds{job="ottla",instance="n1",group="g",topic="t"}', values: 700+30x15 stale }
+      - { series: 'ottla_group_lag_seconds{job="ottla",instance="n2",group="g",topic="t"}', values: _x17 1210+30x20 }
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="OttlaGroupBehind",group="g"}', value: 1 }
   - name: only an old transaction that withholds offsets fires, once for its topic
     interval: 1m
     input_series:

@@ -119,8 +119,8 @@ pub struct LagView {
     pub log_start: Option<u64>,
     /// The high watermark: the offset after the last committed record.
     pub log_end: Option<u64>,
-    /// The number of records that a committed read returns from `committed`, or from `log_start`
-    /// without an offset.
+    /// The number of records that a committed read returns from `committed`. Without an offset,
+    /// they count from where the member starts, if the group means to read them.
     pub lag: Option<u64>,
     /// The id of the member that consumes the partition.
     pub member_id: Option<String>,

@@ -13,12 +13,14 @@ use super::groups::{
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
     GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
+use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
 use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
+use super::replicas::FindOldest;
 use super::replicas::{
     AppendBatch, AppendLetter, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords,
     EndCopied, FetchBatches, GetHeldBack, GetHistory, GetStableEnds, GetTail,
@@ -71,6 +73,9 @@ pub const CALLS: &[Row] = &[
     codec::<GetEvents>(),
     codec::<GetInSync>(),
     codec::<GetLagHistory>(),
+    codec::<GetFirstReads>(),
+    codec::<ShareReadStarts>(),
+    codec::<FindOldest>(),
     codec::<GetLeaders>(),
     codec::<GetLimits>(),
     codec::<GetPositions>(),

@@ -10,6 +10,7 @@
 //!     ├── read     ── fetches from several partitions, and topic search
 //!     ├── cluster  ── topics, brokers, health; changes of the metadata; membership
 //!     ├── access   ── authentication and authorization
+//!     ├── lag      ── what counts as the lag of a consumer group
 //!     ├── groups   ── consumer groups and their coordinators
 //!     ├── transactions ── transactions and their coordinators
 //!     ├── queues   ── work queues, which Kafka clients know as share groups
@@ -36,6 +37,7 @@ mod copies;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod groups;
+mod lag;
 mod limits;
 mod maintenance;
 mod memory;
@@ -72,6 +74,7 @@ pub use groups::{
     PolledPartition, Receipt, ResetOffsets, ResetTo, SeekTo,
 };
 pub use groups::{FIRST_EPOCH, member_host};
+pub use lag::{ConnectionReads, ReadStarts};
 pub use limits::LimitUse;
 pub use metrics::Metrics;
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};

@@ -15,12 +15,14 @@ use super::groups::{
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
     GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
+use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
 use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
+use super::replicas::FindOldest;
 use super::replicas::{
     AppendBatch, AppendLetter, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords,
     EndCopied, FetchBatches, GetHeldBack, GetHistory, GetRevision, GetStableEnds, GetTail,
@@ -164,6 +166,9 @@ impl PeerService {
             Probe::KIND => raw.serve::<Probe>(cluster).await,
             GetActivity::KIND => raw.serve::<GetActivity>(&*components.monitor).await,
             GetLagHistory::KIND => raw.serve::<GetLagHistory>(&*components.monitor).await,
+            GetFirstReads::KIND => raw.serve::<GetFirstReads>(groups.read_starts()).await,
+            ShareReadStarts::KIND => raw.serve::<ShareReadStarts>(groups.read_starts()).await,
+            FindOldest::KIND => raw.serve::<FindOldest>(replicas).await,
             GetLimits::KIND => raw.serve::<GetLimits>(&*components).await,
             GetEvents::KIND => raw.serve::<GetEvents>(&*components.monitor).await,
             AwaitReconciliation::KIND => raw.serve::<AwaitReconciliation>(cluster).await,

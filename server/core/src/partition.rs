@@ -36,6 +36,7 @@ mod lookup;
 mod machine;
 mod plan;
 mod read;
+mod record_time;
 mod remote_reads;
 mod state;
 mod tiering;

@@ -10,7 +10,7 @@ use super::share_sessions::{SessionTable, ShareSessions};
 use super::shared_lookups::SharedLookups;
 use parking_lot::Mutex;
 use protocol::kafka::ErrorCode;
-use server_broker::{Broker, Connection};
+use server_broker::{Broker, Connection, ConnectionReads};
 use server_core::client_limits::{Budget, Caller, CallerLimits, Callers};
 use std::net::IpAddr;
 use std::ops::Deref;
@@ -106,6 +106,7 @@ pub(super) struct Client {
     /// The idempotent batches that failed on this connection and that the client will send again.
     pub(super) retries: PendingRetries,
     pub(super) fetch_session: Mutex<Option<FetchSession>>,
+    pub(super) reads: ConnectionReads,
     pub(super) share_sessions: ShareSessions,
     /// The client id from the connection's first request.
     pub(super) first_client_id: OnceLock<String>,

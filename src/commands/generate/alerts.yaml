@@ -128,7 +128,8 @@ groups:
         annotations:
           summary: The limit {{ $labels.limit }} is used to {{ $value | humanizePercentage }}. `ottla cluster health` says what to do.
       - alert: OttlaGroupBehind
-        expr: ottla_group_lag_seconds > 600
+        # The series moves with the group's coordinator, which must not restart the alert.
+        expr: max by (job, cluster, namespace, group, topic) (max_over_time(ottla_group_lag_seconds[1m])) > 600
         for: 5m
         labels: { severity: warning }
         annotations:

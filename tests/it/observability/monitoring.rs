@@ -97,12 +97,13 @@ async fn traffic_lag_and_events_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_assigned_partition_without_a_commit_is_reported_apart_from_lag() {
+async fn a_partition_that_its_member_does_not_read_is_reported_apart_from_lag() {
     let cluster = Cluster::start(Options::with_nodes(1)).await;
     let node = cluster.http(0);
     node.create_topic("changelog", json!({"partitions": 1})).await;
     node.produce("changelog", &["a", "b"]).await;
-    let member = json!({"topics": ["changelog"], "auto_offset_reset": "earliest", "session_timeout_ms": 600_000});
+    let member =
+        json!({"topics": ["changelog"], "delivery": "client", "session_timeout_ms": 600_000});
     node.call("POST /v1/groups/app/members", &member).await;
     node.wait_for_metrics(&[
         "ottla_group_uncommitted_offsets{group=\"app\",topic=\"changelog\"} 2",

@@ -5,14 +5,12 @@
 
 use super::ConsumerGroups;
 use super::classic::ClassicGroups;
-use super::describe::classic_assignments;
 use crate::routing::{NotServed, Target};
 use futures::StreamExt;
 use futures::future::try_join_all;
 use futures::stream;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
-use protocol::TopicPartition;
 use protocol::levels::{FENCING_LEVEL, LARGE_COORDINATORS_LEVEL, UNSUBSCRIBED_EXPIRY_LEVEL};
 use raft::{Group, GroupId, GroupSpec, Ordered, Proposal, Role};
 use server_core::coordinator::clock::CONFIRM_INTERVAL;
@@ -188,18 +186,6 @@ impl Coordinator {
             }
         }
     }
-}
-
-/// The progress of a consumer group.
-pub(crate) struct GroupProgress {
-    /// The name of the consumer group.
-    pub(crate) name: GroupName,
-    /// The number of members.
-    pub(crate) members: usize,
-    /// The next offset to consume in each partition that has a committed offset.
-    pub(crate) next_offsets: Vec<(TopicPartition, u64)>,
-    /// The partitions that are assigned to a member, and have no committed offset.
-    pub(crate) uncommitted: Vec<TopicPartition>,
 }
 
 /// Returns the current time in milliseconds since the Unix epoch.
@@ -421,31 +407,6 @@ impl ConsumerGroups {
             .sum();
         let limit = coordinators.len() * (GROUPS_BYTES_MAX + SHARE_MEMBERS_BYTES_MAX);
         [MemoryPart::new("consumer_groups", bytes, limit), self.receipts.memory()]
-    }
-
-    /// Returns the member count and the committed offsets of each group that this node coordinates.
-    pub(crate) fn local_progress(&self) -> Vec<GroupProgress> {
-        let coordinators: Vec<Arc<Coordinator>> =
-            self.coordinators.lock().values().cloned().collect();
-        let led = coordinators.iter().filter(|open| open.term().is_some());
-        let progress = |groups: &Groups| {
-            let rows = groups.iter().map(|(name, group, offsets)| {
-                let classic = groups.classic(name).ok();
-                let assigned =
-                    group.members().flat_map(|(_, member)| member.target().iter().cloned());
-                let assigned = assigned
-                    .chain(classic.into_iter().flat_map(|group| classic_assignments(group)));
-                let next_offsets = offsets.iter().map(|(tp, it)| (tp.clone(), it.offset.get()));
-                GroupProgress {
-                    name: name.clone(),
-                    members: group.members().len() + classic.map_or(0, |it| it.members.len()),
-                    next_offsets: next_offsets.collect(),
-                    uncommitted: assigned.filter(|tp| offsets.get(tp).is_none()).collect(),
-                }
-            });
-            rows.collect::<Vec<_>>()
-        };
-        led.flat_map(|open| open.groups.with_groups(progress)).collect()
     }
 
     /// Runs a coordinator's timers while this node leads it. Runs for the lifetime of the replica.

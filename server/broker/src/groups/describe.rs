@@ -4,22 +4,24 @@
 use super::ConsumerGroups;
 use super::classic::{CurrentGroup, member_topics};
 use super::origin::{is_origin, member_host};
+use super::progress::{GroupProgress, HostedMember, partition_owners};
+use crate::lag::ReadStarts;
 use crate::replicas::Counted;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream;
+use protocol::TopicPartition;
 use protocol::api::{GroupSummary, GroupView, LagView, MemberView, PlaceView};
 use protocol::kafka::consumer::assigned_partitions;
-use protocol::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::classic::CONSUMER;
 use server_core::coordinator::{
-    ClassicGroup, ClassicMember, ClassicState, Committed, Delivery, GroupName, GroupState, Groups,
-    Member, MemberId, Offsets, Partitions, Subscription,
+    ClassicGroup, ClassicMember, ClassicState, Committed, Delivery, Group, GroupName, GroupState,
+    Groups, Member, MemberId, Offsets, Partitions, Subscription,
 };
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Image;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The maximum number of partitions whose log offsets are queried concurrently.
 const LOOKUPS_IN_FLIGHT_MAX: usize = 16;
@@ -104,51 +106,27 @@ impl GroupSnapshot {
     }
 
     /// Returns each member with the address from which it joined, if that was recorded.
-    pub(super) fn members_with_hosts(&self) -> Vec<(MemberView, Option<String>)> {
-        let hosts: Vec<Option<String>> = match &self.now {
-            CurrentGroup::Native(group) => {
-                let hosts = group.members().map(|(_, member)| member_host(member.spec()));
-                hosts.map(|host| host.map(|host| host.to_string())).collect()
-            }
-            CurrentGroup::Classic { group, .. } => {
-                // A classic member's host is stored in the format of Java's `InetAddress`.
-                let hosts = group.members.values().map(|member| &member.client_host);
-                hosts.map(|host| host.strip_prefix('/').map(str::to_owned)).collect()
-            }
-        };
-        self.members().into_iter().zip(hosts).collect()
-    }
-
-    fn members(&self) -> Vec<MemberView> {
+    pub(super) fn members_with_hosts(&self) -> Vec<HostedMember> {
         match &self.now {
-            CurrentGroup::Native(group) => {
-                group.members().map(|(_, member)| member_view(member)).collect()
-            }
-            CurrentGroup::Classic { group, .. } => {
-                let view =
-                    |(id, member): (&String, &ClassicMember)| classic_view(id, member, group);
-                group.members.iter().map(view).collect()
-            }
+            CurrentGroup::Native(group) => native_members(group),
+            CurrentGroup::Classic { group, .. } => classic_members(group),
         }
     }
 }
 
-/// Maps each partition to its owner, or to the member that it is being assigned to if it has no
-/// owner.
-fn partition_owners(members: &[MemberView]) -> BTreeMap<TopicPartition, &str> {
-    let mut owners = BTreeMap::new();
-    let targets = members.iter().map(|member| (member, &member.target));
-    let owned = members.iter().map(|member| (member, &member.assigned));
-    for (member, partitions) in targets.chain(owned) {
-        let id = member.member_id.as_str();
-        owners.extend(partitions.iter().filter_map(|view| Some((to_topic_partition(view)?, id))));
-    }
-    owners
+fn native_members(group: &Group) -> Vec<HostedMember> {
+    let host = |member: &Member| member_host(member.spec()).map(|host| host.to_string());
+    group.members().map(|(_, member)| (member_view(member), host(member))).collect()
 }
 
-fn to_topic_partition(view: &PlaceView) -> Option<TopicPartition> {
-    let topic = TopicName::new(&view.topic).ok()?;
-    Some(TopicPartition { topic, partition: PartitionId(view.partition) })
+fn classic_members(group: &ClassicGroup) -> Vec<HostedMember> {
+    // A classic member's host is stored in the format of Java's `InetAddress`.
+    let host = |member: &ClassicMember| member.client_host.strip_prefix('/').map(str::to_owned);
+    group
+        .members
+        .iter()
+        .map(|(id, member)| (classic_view(id, member, group), host(member)))
+        .collect()
 }
 
 fn classic_generation(group: &ClassicGroup) -> u32 {
@@ -186,15 +164,6 @@ fn classic_view(id: &str, member: &ClassicMember, group: &ClassicGroup) -> Membe
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         settings: BTreeMap::new(),
     }
-}
-
-/// Returns the partitions that are assigned to the members of a classic group.
-pub(super) fn classic_assignments(group: &ClassicGroup) -> Vec<TopicPartition> {
-    let views = group.members.iter().map(|(id, member)| classic_view(id, member, group));
-    views
-        .flat_map(|view| view.assigned)
-        .filter_map(|partition| to_topic_partition(&partition))
-        .collect()
 }
 
 fn member_view(member: &Member) -> MemberView {
@@ -261,6 +230,32 @@ fn lag_view(
 }
 
 impl ConsumerGroups {
+    /// Returns the record of where members without a commit have started.
+    #[doc(hidden)]
+    pub fn read_starts(&self) -> &ReadStarts {
+        &self.read_starts
+    }
+
+    /// Returns the progress of each group that this node coordinates.
+    pub(crate) fn local_progress(&self) -> Vec<GroupProgress> {
+        let image = self.router.image();
+        let coordinators: Vec<_> = self.coordinators.lock().values().cloned().collect();
+        let progress = |groups: &Groups| -> Vec<GroupProgress> {
+            let rows = groups.iter().map(|(name, group, offsets)| {
+                let mut members = native_members(group);
+                if let Ok(classic) = groups.classic(name) {
+                    members.extend(classic_members(classic));
+                }
+                let stored =
+                    offsets.iter().filter(|(tp, stored)| is_current_offset(&image, tp, stored));
+                GroupProgress::new(&image, name, &members, &stored.collect())
+            });
+            rows.collect()
+        };
+        let led = coordinators.iter().filter(|open| open.term().is_some());
+        led.flat_map(|open| open.groups.with_groups(progress)).collect()
+    }
+
     /// Describes a group, with the log offsets and the lag of every partition that is assigned or
     /// has a committed offset.
     pub(super) async fn view(&self, snapshot: &GroupSnapshot, coordinator: u64) -> GroupView {
@@ -272,17 +267,21 @@ impl ConsumerGroups {
             .filter(|(tp, stored)| is_current_offset(&image, tp, stored))
             .map(|(tp, stored)| (tp, stored))
             .collect();
-        let members = snapshot.members();
-        let owners = partition_owners(&members);
-        let partitions: BTreeSet<&TopicPartition> =
-            stored.keys().copied().chain(owners.keys()).collect();
-        let start = |tp: &TopicPartition| stored.get(tp).map_or(0, |stored| stored.offset.get());
-        let starts = partitions.iter().map(|tp| ((*tp).clone(), start(tp))).collect();
+        let members = snapshot.members_with_hosts();
+        let progress = GroupProgress::new(&image, &snapshot.row.name, &members, &stored);
+        Box::pin(self.read_starts.find(progress.readers())).await;
+        let starts = progress
+            .partitions
+            .iter()
+            .map(|row| (row.at.clone(), row.lag_start(&self.read_starts).offset()))
+            .collect();
         let counts = self.count_unread(starts).await;
-        let row = |tp: &TopicPartition| {
-            lag_view(tp, stored.get(tp).copied(), counts.get(tp), owners.get(tp).copied())
+        let owners = partition_owners(&members);
+        let view = |tp: &TopicPartition| {
+            let owner = owners.get(tp).map(|(owner, _)| owner.member_id.as_str());
+            lag_view(tp, stored.get(tp).copied(), counts.get(tp), owner)
         };
-        let offsets: Vec<LagView> = partitions.into_iter().map(row).collect();
+        let offsets: Vec<LagView> = progress.partitions.iter().map(|row| view(&row.at)).collect();
         let GroupSummary { group, state, generation, assignor, coordinator, .. } =
             snapshot.row.clone().summary(coordinator);
         GroupView {
@@ -293,7 +292,7 @@ impl ConsumerGroups {
             coordinator,
             lag: offsets.iter().filter_map(|row| row.lag).sum(),
             offsets,
-            members,
+            members: members.into_iter().map(|(member, _)| member).collect(),
         }
     }
 

@@ -29,6 +29,7 @@ mod describe;
 mod origin;
 mod pending;
 mod poll;
+mod progress;
 mod receipts;
 mod request;
 mod reset;
@@ -47,6 +48,7 @@ pub use classic_requests::FIRST_EPOCH;
 pub use classic_requests::{ClassicError, ClassicSession};
 pub use origin::member_host;
 pub(super) use pending::TransactionOffsets;
+pub(crate) use progress::GroupProgress;
 pub use receipts::Receipt;
 pub use request::{
     AUTO_COMMIT, AUTO_OFFSET_RESET, CommitOffsets, Delivered, Heartbeat, JoinGroup, Joined,
@@ -55,10 +57,10 @@ pub use request::{
 
 use super::access::Access;
 use super::cluster::{Change, Cluster};
+use super::lag::ReadStarts;
 use super::replicas::{READ_TIMEOUT, Replicas};
 use super::routing::{Call, Router, Serve, Target};
 use coordinator::Coordinator;
-pub(crate) use coordinator::GroupProgress;
 use describe::is_current_offset;
 use futures::future::try_join_all;
 use origin::MemberAcls;
@@ -97,6 +99,7 @@ pub struct ConsumerGroups {
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
     acls: MemberAcls,
+    read_starts: ReadStarts,
     live: LiveConfig,
     /// The coordinators whose replicas are open on this node.
     coordinators: Mutex<BTreeMap<GroupId, Arc<Coordinator>>>,
@@ -119,6 +122,7 @@ impl ConsumerGroups {
         tasks: Tasks,
     ) -> Self {
         Self {
+            read_starts: ReadStarts::new(Arc::clone(&router), replicas.store().state().clone()),
             router,
             replicas,
             cluster,

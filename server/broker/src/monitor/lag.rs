@@ -1,48 +1,33 @@
 //! Consumer group lag, in records and in time. Each node reports only the groups that it
 //! coordinates, so every group is reported once across the cluster.
 //!
-//! Lag in time is not read from the log. The ends of partitions are sampled: the oldest sample
-//! whose end lies beyond the group's committed offset gives the time since which the group has had
-//! records to read.
-//!
-//! A partition that is assigned and has no committed offset is reported separately, and is not lag.
-//! Stream processors are assigned changelog topics in which they never commit.
+//! [`crate::lag`] defines which records count.
 
+use super::backlogs::{Backlogs, Wanted};
 use crate::cluster::Cluster;
 use crate::groups::{ConsumerGroups, GroupProgress};
+use crate::lag::{MemberKeys, Position, ReadStart, ReadStarts};
 use crate::replicas::Replicas;
-use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use protocol::TopicPartition;
 use protocol::api::{GroupLagView, LagSample};
 use raft::GroupId;
-use server_core::metadata::Image;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
 
 /// The maximum number of group and topic pairs that are exported as metric series. Those with the
-/// largest lag are chosen.
+/// oldest unread records are chosen, because the alert reads their age.
 pub const LAG_SERIES_MAX: usize = 1000;
-/// The maximum number of high watermark samples per partition. Beyond it, every second sample is
-/// dropped.
-const WATERMARK_SAMPLES_MAX: usize = 32;
 /// The number of lag samples kept per group, which covers ten minutes.
 const HISTORY_MAX: usize = 60;
-/// The time that one sample spends on counting records.
-const COUNTS_TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum number of partitions that are counted concurrently.
-const COUNTS_IN_FLIGHT_MAX: usize = 16;
 
-/// The current lags, and the samples from which they are computed.
+/// The current lags, and their history.
 #[derive(Debug, Default)]
 pub(super) struct Lags {
     current: Mutex<Arc<Vec<GroupLagView>>>,
     /// The offsets that are retained in partitions without a commit, as `lag_records`.
     uncommitted: Mutex<Arc<Vec<GroupLagView>>>,
-    watermarks: Mutex<BTreeMap<GroupId, HighWatermarkSamples>>,
     history: Mutex<LagHistory>,
 }
 
@@ -74,32 +59,6 @@ impl LagHistory {
     }
 }
 
-/// The high watermark samples of a partition, oldest first.
-#[derive(Debug, Default)]
-struct HighWatermarkSamples(VecDeque<(Instant, u64)>);
-
-impl HighWatermarkSamples {
-    fn record(&mut self, now: Instant, end: u64) {
-        // Only the first time at which an offset was seen matters.
-        if self.0.back().is_some_and(|(_, last)| *last == end) {
-            return;
-        }
-        self.0.push_back((now, end));
-        if self.0.len() > WATERMARK_SAMPLES_MAX {
-            let mut keep = false;
-            self.0.retain(|_| {
-                keep = !keep;
-                keep
-            });
-        }
-    }
-
-    /// Returns the time of the first sample whose high watermark exceeds `offset`.
-    fn first_beyond(&self, offset: u64) -> Option<Instant> {
-        self.0.iter().find(|(_, end)| *end > offset).map(|(at, _)| *at)
-    }
-}
-
 impl Lags {
     pub(super) fn current(&self) -> Arc<Vec<GroupLagView>> {
         Arc::clone(&self.current.lock())
@@ -115,73 +74,56 @@ impl Lags {
         self.history.lock().0.get(group).into_iter().flatten().copied().collect()
     }
 
-    /// Samples the high watermarks of all partitions that this node's groups consume, and
-    /// recomputes the lags.
+    /// Measures the lag of the groups that this node coordinates.
     pub(super) async fn sample(
         &self,
-        image: &Image,
+        backlogs: &mut Backlogs,
         cluster: &Cluster,
         groups: &ConsumerGroups,
         replicas: &Replicas,
     ) {
         let progress = groups.local_progress();
-        let placed = |tp: &TopicPartition| {
-            image.partition(&tp.topic, tp.partition).ok().map(|(_, placed)| placed.group)
-        };
-        let consumed: BTreeSet<GroupId> = progress
-            .iter()
-            .flat_map(|group| group.next_offsets.iter().map(|(tp, _)| tp).chain(&group.uncommitted))
-            .filter_map(placed)
-            .collect();
+        let consumed =
+            progress.iter().flat_map(|group| &group.partitions).map(|row| row.log).collect();
         let ranges = cluster.offset_ranges(&consumed).await;
-        let mut behind: BTreeMap<TopicPartition, BTreeSet<u64>> = BTreeMap::new();
-        for (tp, offset) in progress.iter().flat_map(|group| &group.next_offsets) {
-            if placed(tp).and_then(|group| ranges.get(&group)).is_some_and(|(_, end)| offset < end)
-            {
-                behind.entry(tp.clone()).or_default().insert(*offset);
-            }
-        }
-        let counts = count_unread(replicas, behind).await;
-        let now = Instant::now();
-        let mut watermarks = self.watermarks.lock();
-        watermarks.retain(|group, _| consumed.contains(group));
-        for (group, (_, end)) in &ranges {
-            watermarks.entry(*group).or_default().record(now, *end);
-        }
-        let mut lags: BTreeMap<(&str, &str), GroupLagView> = BTreeMap::new();
-        let mut uncommitted: BTreeMap<(&str, &str), GroupLagView> = BTreeMap::new();
+        let starts = groups.read_starts();
+        let readers = progress.iter().flat_map(GroupProgress::readers).collect();
+        starts.find(readers).await;
+        starts.confirm(starts_in_use(&progress, starts, &ranges)).await;
+
+        let mut rows = Vec::new();
+        let mut wanted = BTreeMap::new();
         for group in &progress {
-            for tp in &group.uncommitted {
-                let Some((start, end)) = placed(tp).and_then(|group| ranges.get(&group)) else {
-                    continue;
-                };
-                let key = (group.name.as_str(), tp.topic.as_str());
-                lags.entry(key).or_insert_with(|| without_lag(group, tp));
-                let unread = uncommitted.entry(key).or_insert_with(|| without_lag(group, tp));
-                unread.lag_records += end.saturating_sub(*start);
+            for row in &group.partitions {
+                let start = row.lag_start(starts).offset();
+                let range = ranges.get(&row.log).copied();
+                let new = || Wanted { at: row.at.clone(), range, starts: BTreeSet::new() };
+                wanted.entry(row.log).or_insert_with(new).starts.insert(start);
+                rows.push((group, row, start));
             }
-            for (tp, offset) in &group.next_offsets {
-                let Some((partition, (start, end))) =
-                    placed(tp).and_then(|group| Some((group, *ranges.get(&group)?)))
-                else {
-                    continue;
-                };
-                // Records that were deleted before they were read do not count as lag.
-                let next = (*offset).max(start);
-                let counted = counts.get(tp).and_then(|counts| counts.get(offset));
-                // If no replica has counted in time, the offsets are an upper bound.
-                let records = counted.copied().unwrap_or(end.saturating_sub(next));
-                let samples = watermarks.get(&partition).filter(|_| records > 0);
-                let since = samples.and_then(|samples| samples.first_beyond(next));
-                let lag_seconds = since.map_or(0, |since| now.duration_since(since).as_secs());
-                let key = (group.name.as_str(), tp.topic.as_str());
-                let lag = lags.entry(key).or_insert_with(|| without_lag(group, tp));
-                lag.lag_records += records;
-                lag.lag_seconds = lag.lag_seconds.max(lag_seconds);
+        }
+        let now_ms = Timestamp::now().as_millisecond();
+        backlogs.measure(replicas, wanted, now_ms).await;
+
+        let mut lags = BTreeMap::new();
+        let mut uncommitted = BTreeMap::new();
+        for (group, row, start) in rows {
+            let key = (group.name.as_str(), row.at.topic.as_str());
+            if let Some(backlog) = backlogs.get(row.log, start) {
+                let lag = lags.entry(key).or_insert_with(|| without_lag(group, &row.at));
+                lag.lag_records += backlog.records;
+                lag.lag_seconds = lag.lag_seconds.max(backlog.age_seconds(now_ms));
+            }
+            if let (Position::Uncommitted(..), Some((start, end))) =
+                (row.position, ranges.get(&row.log))
+            {
+                let retained =
+                    uncommitted.entry(key).or_insert_with(|| without_lag(group, &row.at));
+                retained.lag_records += end.saturating_sub(*start);
             }
         }
         let lags = largest_first(lags);
-        self.history.lock().record(Timestamp::now().as_millisecond(), &lags);
+        self.history.lock().record(now_ms, &lags);
         *self.current.lock() = Arc::new(lags);
         *self.uncommitted.lock() = Arc::new(largest_first(uncommitted));
     }
@@ -198,24 +140,25 @@ fn without_lag(group: &GroupProgress, tp: &TopicPartition) -> GroupLagView {
 
 fn largest_first(lags: BTreeMap<(&str, &str), GroupLagView>) -> Vec<GroupLagView> {
     let mut lags: Vec<GroupLagView> = lags.into_values().collect();
-    lags.sort_by_key(|lag| std::cmp::Reverse(lag.lag_records));
+    lags.sort_by_key(|lag| std::cmp::Reverse((lag.lag_seconds, lag.lag_records)));
     lags
 }
 
-/// Returns the number of records from each of the given offsets on, for the partitions that respond
-/// in time.
-async fn count_unread(
-    replicas: &Replicas,
-    starts: BTreeMap<TopicPartition, BTreeSet<u64>>,
-) -> BTreeMap<TopicPartition, BTreeMap<u64, u64>> {
-    let deadline = Instant::now() + COUNTS_TIMEOUT;
-    let counts = stream::iter(starts).map(|(tp, starts)| async move {
-        let counts =
-            replicas.sample_counts(&tp, starts.iter().copied().collect(), deadline).await?;
-        Some((tp, starts.into_iter().zip(counts).collect()))
-    });
-    let counts = counts.buffer_unordered(COUNTS_IN_FLIGHT_MAX).take_until(sleep_until(deadline));
-    counts.filter_map(std::future::ready).collect().await
+/// Returns the start offsets on which the lags depend. A member that was not seen fetching gets the
+/// current end of the log, because it must read what follows wherever it starts.
+fn starts_in_use(
+    progress: &[GroupProgress],
+    starts: &ReadStarts,
+    ranges: &BTreeMap<GroupId, (u64, u64)>,
+) -> Vec<(MemberKeys, ReadStart)> {
+    let rows = progress.iter().flat_map(|group| &group.partitions);
+    rows.filter_map(|row| {
+        let reader = row.reader?;
+        let assigned = ranges.get(&row.log).map(|(_, end)| ReadStart::Assigned(*end));
+        let start = starts.get(reader).or(assigned)?;
+        row.position.uses(start).then_some((reader, start))
+    })
+    .collect()
 }
 
 #[cfg(test)]
@@ -244,24 +187,5 @@ mod tests {
             (0..2 * LAG_SERIES_MAX).map(|index| lag(&index.to_string(), "t", 1)).collect();
         history.record(count + 1, &many);
         assert_eq!(history.0.len(), LAG_SERIES_MAX);
-    }
-
-    #[test]
-    fn time_lag_starts_when_the_log_end_passes_the_group_offset() {
-        let mut ends = HighWatermarkSamples::default();
-        let start = Instant::now();
-        let at = |seconds| start + Duration::from_secs(seconds);
-        for (second, end) in [(0, 10), (10, 10), (20, 15), (30, 40)] {
-            ends.record(at(second), end);
-        }
-        assert_eq!(ends.first_beyond(9), Some(at(0)));
-        assert_eq!(ends.first_beyond(10), Some(at(20)));
-        assert_eq!(ends.first_beyond(15), Some(at(30)));
-        assert_eq!(ends.first_beyond(40), None);
-        for second in 0..1000 {
-            ends.record(at(40 + second), 41 + second);
-        }
-        assert!(ends.0.len() <= WATERMARK_SAMPLES_MAX);
-        assert!(ends.first_beyond(0) == Some(at(0)), "the oldest sample is kept");
     }
 }

@@ -9,8 +9,10 @@
 //!     ├── slow ── slow requests, and what they waited for
 //!     ├── traces ── request spans, exported to an OpenTelemetry collector
 //!     └── lag ── the lag of the consumer groups that this node coordinates
+//!           └── backlogs ── the number and the age of the records after an offset
 //! ```
 
+mod backlogs;
 mod calls;
 mod events;
 mod lag;
@@ -27,6 +29,7 @@ use super::cluster::{BLOCKING_AGE_MS, Cluster};
 use super::groups::ConsumerGroups;
 use super::replicas::{Replicas, TopicTraffic};
 use super::routing::{Call, Router, Serve};
+use backlogs::Backlogs;
 use events::{EVENTS_MAX, EventLog};
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -169,7 +172,7 @@ impl Monitor {
         self.health.lock().clone()
     }
 
-    /// Returns the lag of the groups that this node coordinates, largest first.
+    /// Returns the lag of the groups that this node coordinates, furthest behind in time first.
     pub fn lags(&self) -> Arc<Vec<GroupLagView>> {
         self.lags.current()
     }
@@ -280,6 +283,7 @@ impl Monitor {
         let mut ticker = interval(SURVEY_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut sizes_due = Instant::now();
+        let mut backlogs = Backlogs::default();
         loop {
             ticker.tick().await;
             let started_at = Instant::now();
@@ -289,9 +293,7 @@ impl Monitor {
                 let pause = started_at.elapsed() * SIZES_PAUSE_FACTOR;
                 sizes_due = started_at + pause.min(SIZES_PAUSE_MAX);
             }
-            self.lags
-                .sample(&self.router.image(), &self.cluster, &self.groups, &self.replicas)
-                .await;
+            self.lags.sample(&mut backlogs, &self.cluster, &self.groups, &self.replicas).await;
             let is_controller = self.cluster.controller() == Some(self.router.id());
             // Without a controller, every remaining node must report the cluster's health.
             let reports_health = is_controller || self.cluster.view().controller.is_none();

@@ -47,6 +47,7 @@ mod letters;
 mod local_fetch;
 mod nearest;
 mod normalize;
+mod oldest;
 mod request;
 mod schema_ids;
 mod schema_log;
@@ -74,6 +75,7 @@ pub use idempotence::Idempotence;
 pub use leader_append::{LocalAppendResult, StartedAppend};
 pub use leader_local::{LocalPartition, LocalProduce, LocalRead, ReadLimits};
 pub(super) use letters::AppendLetter;
+pub(super) use oldest::{FindOldest, OLDEST_STARTS_MAX, TimedRecord};
 
 pub use request::ReadSource;
 pub use request::{Durability, Fetch, Fetched, Produce, Produced};

@@ -249,6 +249,9 @@ fn validate_partition(
         return Err((ErrorCode::OFFSET_OUT_OF_RANGE, None));
     };
     let bytes_max = usize::try_from(partition.partition_max_bytes).unwrap_or(0);
+    let starts = client.broker().groups().read_starts();
+    let reader = (client.client_id(), client.host.as_str());
+    starts.record_fetch(reader, &client.reads, handle.placement().group, offset);
     Ok(LocalRead { at: handle, offset, bytes_max })
 }
 

@@ -94,6 +94,7 @@ async fn resolve_offset(
     )?;
     let replicas = client.broker().replicas();
     let to_code = |error: NotServed| errors::of_not_served(&error);
+    client.reads.restart(handle.placement().group);
     let since = match requested.timestamp {
         EARLIEST_LOCAL if version < 8 => return Err(ErrorCode::UNSUPPORTED_VERSION),
         MAX_TIMESTAMP if version < 7 => return Err(ErrorCode::UNSUPPORTED_VERSION),

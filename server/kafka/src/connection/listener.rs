@@ -8,7 +8,7 @@ use crate::share_sessions::ShareSessions;
 use crate::state::{Client, KafkaState};
 use parking_lot::Mutex;
 use raft::transport::{Endpoint, Secured, Socket, begins_with_tls};
-use server_broker::{Connection, Identity, LoginPolicy};
+use server_broker::{Connection, ConnectionReads, Identity, LoginPolicy};
 use server_core::client_limits::Caller;
 use server_core::security::tls::until_invalid;
 use std::io;
@@ -143,6 +143,7 @@ async fn serve_caller(
         connection,
         retries: PendingRetries::default(),
         fetch_session: Mutex::default(),
+        reads: ConnectionReads::default(),
         share_sessions: ShareSessions::new(&state.share_sessions),
         first_client_id: OnceLock::new(),
         software: OnceLock::new(),

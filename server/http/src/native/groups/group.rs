@@ -128,7 +128,7 @@ pub(super) async fn lag(
 #[utoipa::path(
     get, path = "/v1/groups/{group}/lag/history", tag = "groups",
     params(("group" = String, Path, description = "The group")),
-    responses((status = 200, description = "The group's lag over time; empty if the group is unknown or has offsets in a topic that the caller may not describe", body = LagHistory))
+    responses((status = 200, description = "The group's lag over time; empty if the group is unknown or reads a topic that the caller may not describe", body = LagHistory))
 )]
 pub(super) async fn lag_history(
     State(state): State<HttpState>,
@@ -141,7 +141,13 @@ pub(super) async fn lag_history(
     let image = state.broker.cluster().metadata();
     if !samples.is_empty() && image.topics().any(|(topic, _)| is_hidden(topic.as_str())) {
         let offsets = state.broker.groups().committed_offsets(&group, None).await?;
-        if offsets.iter().any(|offset| is_hidden(&offset.topic)) {
+        let members = state.broker.groups().members_with_hosts(&group).await;
+        let may_own_hidden = members.map_or(true, |members| {
+            let mut owned =
+                members.iter().flat_map(|(member, _)| member.assigned.iter().chain(&member.target));
+            owned.any(|partition| is_hidden(&partition.topic))
+        });
+        if may_own_hidden || offsets.iter().any(|offset| is_hidden(&offset.topic)) {
             samples.clear();
         }
     }

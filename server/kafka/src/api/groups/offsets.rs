@@ -228,6 +228,16 @@ async fn fetch_group_offsets(
                 let partitions = numbers.iter().map(|number| {
                     let key = (name.clone(), u32::try_from(*number).unwrap_or(u32::MAX));
                     let row = partition_result(*number, committed.remove(&key));
+                    if is_authorized && error == ErrorCode::NONE && row.committed_offset < 0 {
+                        let starts = client.broker().groups().read_starts();
+                        let reader = (client.client_id(), client.host.as_str());
+                        starts.record_lookup(
+                            reader,
+                            &query.group,
+                            name,
+                            lookup::partition(*number),
+                        );
+                    }
                     let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
                     let error_code = if is_authorized { row.error_code } else { denied };
                     offset_fetch::ResponsePartitions { error_code, ..row }

@@ -1,0 +1,117 @@
+//! Consumer lag: all views agree, also before the first commit and after restarts.
+
+use crate::harness::cli::ottla_json;
+use crate::harness::http::metric_value;
+use crate::harness::{Cluster, Options, eventually};
+use crate::kafka::{Connection, FETCH, fetch_request};
+use jiff::Timestamp;
+use protocol::kafka::{consumer_group_heartbeat, offset_fetch};
+use serde_json::{Value, json};
+
+const HOUR_SECONDS: u64 = 3600;
+
+/// Creates the topic `t`, with records that are four, three, two and one hour old.
+async fn start_with_old_records(nodes: usize) -> Cluster {
+    let cluster = Cluster::start(Options::with_nodes(nodes).with_stable_leaders()).await;
+    cluster.http(0).create_topic("t", json!({"partitions": 1, "replication_factor": nodes})).await;
+    let now_ms = Timestamp::now().as_millisecond();
+    let records =
+        [4, 3, 2, 1].map(|hours| json!({"value": "v", "timestamp": now_ms - hours * 3_600_000}));
+    cluster.http(0).produce_records("t", &records).await;
+    cluster
+}
+
+/// Waits until every view shows that `group` has the last `records` records to read. The oldest of
+/// them is as many hours old. Returns the index of the coordinator.
+async fn wait_for_lag(cluster: &Cluster, node: usize, group: &str, records: u64) -> usize {
+    eventually(&format!("all views show a lag of {records} for {group}"), async || {
+        let history = cluster.get(node, &format!("/v1/groups/{group}/lag/history")).await?;
+        let sample =
+            history["samples"].as_array()?.last().filter(|it| it["lag_records"] == records)?;
+        let view = cluster.get(node, &format!("/v1/groups/{group}")).await?;
+        let id = cluster.get(node, "/v1/cluster").await?["cluster_id"].as_str()?.to_owned();
+        let summary = format!("/v3/clusters/{id}/consumer-groups/{group}/lag-summary");
+        let summary = cluster.get(node, &summary).await?;
+        let top = ottla_json(cluster, node, &["top", "--once", "--interval", "10ms"]).await;
+        let top = top["groups"].as_array()?.iter().find(|row| row["group"] == group)?;
+        let coordinator = usize::try_from(view["coordinator"].as_u64()? - 1).ok()?;
+        let metrics = cluster.http(coordinator).metrics().await;
+        let metric = |unit: &str| {
+            let name = format!("ottla_group_lag_{unit}{{group=\"{group}\",topic=\"t\"}}");
+            json!(metrics.contains(&name).then(|| metric_value(&metrics, &name)))
+        };
+        let counts = [&view["lag"], &summary["total_lag"], &top["lag_records"], &metric("records")];
+        let ages = [&sample["lag_seconds"], &top["lag_seconds"], &metric("seconds")];
+        let is_right = |age: &Value| age.as_u64().is_some_and(|age| age / HOUR_SECONDS == records);
+        (counts.into_iter().all(|count| *count == records) && ages.into_iter().all(is_right))
+            .then_some(coordinator)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lag_counts_from_the_oldest_record_that_a_group_means_to_read() {
+    let cluster = start_with_old_records(1).await;
+    let node = cluster.http(0);
+    for reset in ["earliest", "latest"] {
+        let member =
+            json!({"topics": ["t"], "auto_offset_reset": reset, "session_timeout_ms": 600_000});
+        node.call(&format!("POST /v1/groups/{reset}/members"), &member).await;
+    }
+    let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 2}]});
+    node.call("PUT /v1/groups/committed/offsets", &offsets).await;
+    node.call("POST /v1/topics/t/partitions/0/trim", &json!({"offset": 1})).await;
+    for (group, records) in [("earliest", 3), ("committed", 2), ("latest", 0)] {
+        wait_for_lag(&cluster, 0, group, records).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kafka_consumer_without_a_commit_lags_from_its_first_fetch_after_all_nodes_restart() {
+    let mut cluster = start_with_old_records(3).await;
+    let join = consumer_group_heartbeat::Request {
+        group_id: "g".to_owned(),
+        member_id: "m".to_owned(),
+        rebalance_timeout_ms: 600_000,
+        subscribed_topic_names: Some(vec!["t".to_owned()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let topic = offset_fetch::RequestTopic { name: "t".to_owned(), partition_indexes: vec![0] };
+    let lookup = offset_fetch::Request {
+        group_id: "g".to_owned(),
+        topics: Some(vec![topic]),
+        ..Default::default()
+    };
+    // Joining again keeps the member's session alive, wherever its coordinator is.
+    let join_group = async |cluster: &Cluster| {
+        eventually("the member has joined", async || {
+            for node in (0..3).filter(|node| cluster.is_running(*node)) {
+                cluster.get(node, "/readyz").await?;
+                let mut connection = Connection::connect(&cluster.nodes[node].kafka).await;
+                if connection.call(1, &join).await.error_code == 0
+                    && connection.call(7, &lookup).await.error_code == 0
+                {
+                    return Some(());
+                }
+            }
+            None
+        })
+        .await;
+    };
+    join_group(&cluster).await;
+    let leader = cluster.leader("t", 0).await;
+    let mut connection = Connection::connect(&cluster.nodes[leader].kafka).await;
+    for offset in [1, 4] {
+        connection.call(FETCH, &fetch_request(offset, 0)).await;
+    }
+    let coordinator = wait_for_lag(&cluster, 0, "g", 3).await;
+
+    (0..3).for_each(|node| cluster.kill(node));
+    let others = [(coordinator + 1) % 3, (coordinator + 2) % 3];
+    for node in others {
+        cluster.start_node(node);
+    }
+    join_group(&cluster).await;
+    wait_for_lag(&cluster, others[0], "g", 3).await;
+}
