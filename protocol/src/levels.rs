@@ -75,3 +75,5 @@ pub const REQUEST_KEYS_LEVEL: u32 = 7;
 pub const TOPIC_IDS_LEVEL: u32 = 7;
 /// Stream tickets, which every node must accept.
 pub const TICKETS_LEVEL: u32 = 7;
+/// The `cluster_id` parameter in the URL of a redirect.
+pub const REDIRECT_CLUSTER_LEVEL: u32 = 7;
