@@ -71,7 +71,7 @@ pub const JOB_CONTROL_LEVEL: u32 = 6;
 pub const PERMITS_LEVEL: u32 = 7;
 /// Idempotency keys that are bound to a user, a content and a partition count.
 pub const REQUEST_KEYS_LEVEL: u32 = 7;
-/// Topic ids in event ids, entity tags and responses, which clients send back to any node.
+/// Topic ids in event ids and responses, which clients send back to any node.
 pub const TOPIC_IDS_LEVEL: u32 = 7;
 /// Stream tickets, which every node must accept.
 pub const TICKETS_LEVEL: u32 = 7;

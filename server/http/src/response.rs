@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::http::{
     HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header,
 };
+use axum::response::IntoResponse;
 use serde::Serialize;
 use server_core::error::{Error, ErrorKind, ErrorProperties, ExpectedProducerState, WriteOutcome};
 use std::time::Duration;
@@ -111,6 +112,13 @@ const fn outcome_of(kind: ErrorKind, has_key: bool) -> WriteOutcome {
     if has_key && may_hide_attempt { WriteOutcome::Unknown } else { row.outcome }
 }
 
+/// Responds with an error although an earlier attempt of the request may have taken effect.
+pub(super) fn with_unknown_outcome(error: Error) -> axum::response::Response {
+    let mut response = error.into_response();
+    response.extensions_mut().insert(WriteOutcome::Unknown);
+    response
+}
+
 /// An error response in the problem details format of RFC 9457.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Problem<'a> {
@@ -167,7 +175,8 @@ impl ErrorRenderContext {
             Some(ExpectedProducerState::Epoch(epoch)) => (None, Some(epoch)),
             None => (None, None),
         };
-        let mut outcome = outcome_of(error.kind, self.has_key);
+        let stated = response.extensions_mut().remove::<WriteOutcome>();
+        let mut outcome = stated.unwrap_or(outcome_of(error.kind, self.has_key));
         if planted!(UnknownAsFailed) {
             outcome = WriteOutcome::NotAppended;
         }

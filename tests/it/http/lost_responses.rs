@@ -35,10 +35,16 @@ async fn following_next_repeats_a_lost_delivery_and_confirms_a_received_one() {
     }
 
     client.produce("t", &["lost"]).await;
-    client.json(&targets[0]).await;
-    let delivery = targets[0].rsplit('&').next().unwrap();
-    client.call(&format!("POST /v1/groups/g/members/m/offsets?{delivery}"), &Value::Null).await;
-    assert_eq!(client.json("/v1/groups/g/offsets").await["offsets"][0]["offset"], 3);
+    for (target, group) in targets.iter().zip(["g", "v2"]) {
+        client.json(target).await;
+        let (member, _) = target.split_once("/records").unwrap();
+        let delivery = target.rsplit('&').next().unwrap();
+        client.call(&format!("POST {member}/offsets?{delivery}"), &Value::Null).await;
+        assert_eq!(
+            client.json(&format!("/v1/groups/{group}/offsets")).await["offsets"][0]["offset"],
+            3
+        );
+    }
     cluster.stop().await;
 }
 

@@ -225,8 +225,7 @@ async fn an_append_can_depend_on_the_end_of_the_log() {
     let path = "/v1/topics/t/partitions/0/records";
     let tail = || client.request(Method::HEAD, "/v1/topics/t/partitions/0").send();
     let mut etag = header(&tail().await.unwrap(), "etag");
-    let tag = header(&tail().await.unwrap(), "topic-id")[..8].to_owned();
-    assert_eq!(etag, format!("\"-1@{tag}\""));
+    assert_eq!(etag, "\"-1\"");
     for offset in 0..3_u64 {
         let append = || {
             let request = client.post(path, "application/octet-stream", "x");
@@ -237,7 +236,7 @@ async fn an_append_can_depend_on_the_end_of_the_log() {
         assert_eq!(repeated.status(), StatusCode::PRECONDITION_FAILED);
         assert_eq!(header(&repeated, "high-watermark"), (offset + 1).to_string());
         etag = header(&tail().await.unwrap(), "etag");
-        assert_eq!(etag, format!("\"{offset}@{tag}\""));
+        assert_eq!(etag, format!("\"{offset}\""));
     }
     cluster.stop().await;
 }

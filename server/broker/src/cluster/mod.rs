@@ -321,12 +321,6 @@ impl Cluster {
         self.image().has_level(protocol::levels::TOPIC_IDS_LEVEL)
     }
 
-    /// Returns the id of the topic that a mirror or a restore has copied to this one.
-    #[doc(hidden)]
-    pub fn source_of(&self, topic: Uuid) -> Option<Uuid> {
-        self.image().origins().get(topic).map(|origin| origin.source_topic)
-    }
-
     /// Returns a retriable error to send in place of the not-found `error` if this node has not
     /// caught up with the metadata since it started, because the object may exist after all.
     pub fn stale_metadata_error(&self, error: &Error) -> Option<Error> {

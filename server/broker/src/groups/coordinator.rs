@@ -11,6 +11,7 @@ use futures::future::try_join_all;
 use futures::stream;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
+use protocol::TopicPartition;
 use protocol::levels::{FENCING_LEVEL, LARGE_COORDINATORS_LEVEL, UNSUBSCRIBED_EXPIRY_LEVEL};
 use raft::{Group, GroupId, GroupSpec, Ordered, Proposal, Role};
 use server_core::coordinator::clock::CONFIRM_INTERVAL;

@@ -668,7 +668,9 @@ impl GroupCallContext<'_> {
         let (term, group) = self.check_server_delivery(member).await?;
         check_owned(&group, member, to.iter().map(|(tp, _)| tp))?;
         let spec = group.member(member)?.spec();
+        let topics = self.topic_ids(group.member(member)?.owned());
         self.with_reader(term, spec, |reader| {
+            reader.deliveries.update_topic_ids(topics);
             reader.deliveries.seek(to.iter().cloned());
         });
         Ok(())

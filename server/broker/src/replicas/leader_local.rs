@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
 use raft::{Acks, GroupHealth, ProposalObserver, Role};
-use server_core::error::Error;
+use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Placement, Topic};
 use server_core::partition::{
     Enlistment, EpochEnd, FetchFrom, Freshness, LogEnds, Partition, PartitionRead, ReadView,
@@ -135,6 +135,13 @@ impl Replicas {
         let batch = validate_batch(&target.name, records, enlistment.is_some(), bytes_max).await?;
         super::check_acks(&batch, acks)?;
         let append = AppendBatch { batch, acks, expected_end: None };
+        if append.is_one_shot() {
+            let message = format!(
+                "{}: the batch's producer id is reserved for idempotency keys",
+                target.name
+            );
+            return Err(Error::new(ErrorKind::InvalidRecord, message).into());
+        }
         let submitter = match observer {
             None if is_in_order => Submitter::IN_ORDER,
             observer => Submitter::observed_by(observer),

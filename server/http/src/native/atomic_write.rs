@@ -79,10 +79,17 @@ struct NewTransaction<'a> {
     offsets: Option<&'a RawValue>,
 }
 
-/// The records of a request, by topic.
-struct TopicAppends<'a, 'p> {
-    state: &'a HttpState,
+/// The sender of a request.
+struct Caller<'p> {
     principal: &'p RequestPrincipal,
+    /// Whether it may use one of the request's resources. Nobody else reaches a coordinator.
+    has_permission: bool,
+}
+
+/// The records of a request, by topic.
+struct TopicAppends<'a, 'c, 'p> {
+    state: &'a HttpState,
+    caller: &'c mut Caller<'p>,
     compression: Compression,
     appends: BTreeMap<String, Append<'a>>,
     records: usize,
@@ -122,8 +129,11 @@ pub(super) async fn write(
     let bytes = received.bytes.len();
     let user = principal.identity.user.as_str();
     let key = key.map(|key| block_if_large(bytes, || request_key(user, &key, &received.bytes)));
+    let mut caller = Caller { principal: &principal, has_permission: false };
     let parsed = Encoder::new(&state, &principal, received.reservation().budget(), deadline)
-        .run(bytes, |encoder| parse(&state, &principal, encoder, compression, key, &received.bytes))
+        .run(bytes, |encoder| {
+            parse(&state, &mut caller, encoder, compression, key, &received.bytes)
+        })
         .await;
     drop(received);
     let transactions = state.broker.transactions();
@@ -135,7 +145,7 @@ pub(super) async fn write(
         Err(error) => Err(error),
     };
     let receipt = match (result, key) {
-        (Err(error), Some(key)) if may_have_been_valid(error.kind) => {
+        (Err(error), Some(key)) if caller.has_permission && may_have_been_valid(error.kind) => {
             Box::pin(transactions.find_receipt(key, deadline)).await?.ok_or(error)?
         }
         (result, _) => result?,
@@ -168,7 +178,7 @@ const fn may_have_been_valid(kind: ErrorKind) -> bool {
 /// Parses and authorizes a body. Returns the write and the number of its records.
 fn parse<'a>(
     state: &'a HttpState,
-    principal: &RequestPrincipal,
+    caller: &mut Caller<'_>,
     encoder: &mut Encoder<'_>,
     compression: Compression,
     key: Option<RequestKey>,
@@ -178,9 +188,9 @@ fn parse<'a>(
     let document: NewTransaction<'_> = strict_json::from_slice(text).map_err(|error| {
         Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}"))
     })?;
-    let offsets = document.commit(state, principal)?;
+    let offsets = document.commit(state, caller)?;
     let mut topics =
-        TopicAppends { state, principal, compression, appends: BTreeMap::new(), records: 0 };
+        TopicAppends { state, caller, compression, appends: BTreeMap::new(), records: 0 };
     if document.records.is_some() {
         let push = |record: IncomingRecord<'_>| topics.push(encoder, &record);
         RecordParser::new(JsonRecordFormat::Native, state.limits.json_depth_max, push)
@@ -199,7 +209,7 @@ impl NewTransaction<'_> {
     fn commit(
         &self,
         state: &HttpState,
-        principal: &RequestPrincipal,
+        caller: &mut Caller<'_>,
     ) -> Result<Option<CommitOffsets>, Error> {
         let text = self.offsets.map_or("[]", RawValue::get);
         let bytes_max = state.limits.document_bytes_max;
@@ -220,13 +230,18 @@ impl NewTransaction<'_> {
             }
             return Err(invalid("offsets and member_id need a group"));
         };
-        principal.check_group(Operation::Read, group)?;
+        caller.principal.check_group(Operation::Read, group)?;
+        caller.has_permission = true;
         let group = GroupName::new(group)?;
-        Ok(Some(CommitOffsets { group, by, offsets: validate_offsets(state, principal, offsets)? }))
+        Ok(Some(CommitOffsets {
+            group,
+            by,
+            offsets: validate_offsets(state, caller.principal, offsets)?,
+        }))
     }
 }
 
-impl TopicAppends<'_, '_> {
+impl TopicAppends<'_, '_, '_> {
     /// Adds a record, if the caller may write to its topic.
     fn push(
         &mut self,
@@ -249,7 +264,8 @@ impl TopicAppends<'_, '_> {
             Entry::Vacant(_) if is_full => return too_many(TOPICS_MAX, "topics"),
             Entry::Vacant(entry) => {
                 let topic = TopicName::new(entry.key().as_str())?;
-                self.principal.check_topic(Operation::Write, topic.as_str())?;
+                self.caller.principal.check_topic(Operation::Write, topic.as_str())?;
+                self.caller.has_permission = true;
                 let replicas = self.state.broker.replicas();
                 entry.insert(replicas.append(topic, None, self.compression, Idempotence::None)?)
             }

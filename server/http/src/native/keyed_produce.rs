@@ -17,6 +17,13 @@ use server_core::error::{Error, ErrorKind};
 /// The results of an append, the record count of each pre-built batch, and the response's memory.
 type Sent = (AppendResult, Vec<u32>, MemoryReservation);
 
+/// The result of a request that the key's home has accepted.
+pub(super) enum Keyed {
+    Sent(Sent),
+    /// An earlier attempt may have stored records, but this one cannot find their offsets.
+    Unrepeatable(Error),
+}
+
 /// A request whose body has arrived.
 pub(super) struct KeyedProduce<'a> {
     pub(super) state: &'a HttpState,
@@ -29,11 +36,11 @@ pub(super) struct KeyedProduce<'a> {
 }
 
 impl KeyedProduce<'_> {
-    pub(super) async fn send(self, request: KeyedRequest) -> Result<Sent, Error> {
+    pub(super) async fn send(self, request: KeyedRequest) -> Result<Keyed, Error> {
         let refusal = match self.try_as(request.clone()).await {
             Ok(sent) => match sent.0.common_error() {
-                Some(error) if error.kind == ErrorKind::KeyReused => error.clone(),
-                Some(_) | None => return Ok(sent),
+                Some(error) if !error.row().retriable => error.clone(),
+                Some(_) | None => return Ok(Keyed::Sent(sent)),
             },
             Err(error) if error.row().retriable || error.kind == ErrorKind::MalformedJson => {
                 return Err(error);
@@ -41,13 +48,15 @@ impl KeyedProduce<'_> {
             Err(error) => error,
         };
         let earlier = request.resume(self.state.broker.replicas(), self.terms.deadline).await?;
-        self.try_as(earlier.ok_or(refusal)?).await.map_err(|error| {
-            if !matches!(error.kind, ErrorKind::InvalidRecord | ErrorKind::NotConvertible) {
-                return error;
-            }
-            let message =
-                format!("an earlier attempt was accepted, but cannot be repeated: {error}");
-            Error::new(ErrorKind::OutcomeUnknown, message)
+        Ok(match self.try_as(earlier.ok_or(refusal)?).await {
+            Ok(sent) => match sent.0.common_error() {
+                // The home had forgotten the key, or the first attempt was unstamped.
+                Some(error) if error.kind == ErrorKind::KeyReused => {
+                    Keyed::Unrepeatable(error.clone())
+                }
+                Some(_) | None => Keyed::Sent(sent),
+            },
+            Err(error) => Keyed::Unrepeatable(error),
         })
     }
 

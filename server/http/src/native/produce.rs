@@ -13,7 +13,7 @@
 //! error, and otherwise 207 with a result per record. A request that cannot be parsed completely
 //! appends nothing.
 
-use super::keyed_produce::KeyedProduce;
+use super::keyed_produce::{Keyed, KeyedProduce};
 use super::redirect;
 use crate::auth::RequestPrincipal;
 use crate::codec::idempotence;
@@ -22,9 +22,9 @@ use crate::codec::record::shape::{Binary, Offsets, Records, V2Records};
 use crate::extract::body;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::records::{
-    Encoder, Incarnation, Tag, fingerprint, hold_results, read_records, recreated, reserve_results,
+    Encoder, Incarnation, fingerprint, hold_results, read_records, recreated, reserve_results,
 };
-use crate::response::{RecordError, json};
+use crate::response::{RecordError, json, with_unknown_outcome};
 use crate::state::HttpState;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
@@ -39,6 +39,7 @@ use server_broker::{AppendOptions, AppendResult, RecordResult};
 use server_core::error::{Error, ErrorKind};
 use std::io::Write;
 use utoipa::IntoParams;
+use uuid::Uuid;
 
 /// The response header that marks the response to a repeated request.
 pub(super) const DUPLICATE: HeaderName = HeaderName::from_static("duplicate");
@@ -81,6 +82,10 @@ pub(crate) struct ProduceParams {
     pub(crate) compression: Option<String>,
     /// The target partition, if the path does not specify one.
     pub(crate) partition: Option<u32>,
+    /// The `Topic-Id` of the response that `If-Match` came from. The request fails with 404 if the
+    /// topic was recreated since.
+    #[param(value_type = Option<String>, format = "uuid")]
+    pub(crate) topic_id: Option<Uuid>,
 }
 
 /// Appends records to a topic.
@@ -134,7 +139,8 @@ pub(super) async fn to_topic(
 /// Appends records to a partition.
 ///
 /// With `If-Match: "N"`, the records are appended only if N is the offset of the partition's last
-/// record ("-1" if it has never had one). The partition's `ETag` also requires the same topic id.
+/// record ("-1" if it has never had one). Pass `topic_id` with it, because a recreated topic
+/// can reach the same offset.
 ///
 /// `Producer-Id` and `Producer-Seq` identify an idempotent producer, which numbers its records in
 /// each partition from 0. Any of its last five batches may be retried, and gets the original
@@ -206,7 +212,7 @@ async fn produce(
     let Parts { headers, .. } = &parts;
     let media = MediaType::from_content_type(headers, target.content_types)?;
     let acks = parse_acks(query.acks.as_deref())?;
-    let (expected_end, expected_tag) = parse_condition(headers)?;
+    let expected_end = expected_end(headers)?;
     if expected_end.is_some() && target.partition.is_none() {
         let message = "If-Match needs a partition: POST to …/partitions/{partition}/records";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
@@ -227,8 +233,8 @@ async fn produce(
         idempotence,
     )?;
     let topic = Incarnation::with_id(state, append.topic_id());
-    if !topic.accepts(expected_tag) {
-        return Err(Error { kind: ErrorKind::EndMoved, ..recreated(append.topic_name()) });
+    if query.topic_id.is_some_and(|id| id != topic.id) {
+        return Err(recreated(append.topic_name()));
     }
     let received = body::receive(state, &parts, body).await?;
     let principal = RequestPrincipal::of(&parts)?;
@@ -236,7 +242,10 @@ async fn produce(
     let keyed = append.identify(user, || fingerprint(media, headers, &received.bytes));
     let (result, counts, memory) = if let Some(request) = keyed {
         let produce = KeyedProduce { state, parts: &parts, media, received, append, terms };
-        Box::pin(produce.send(request)).await?
+        match Box::pin(produce.send(request)).await? {
+            Keyed::Sent(sent) => sent,
+            Keyed::Unrepeatable(error) => return Ok(with_unknown_outcome(error)),
+        }
     } else {
         let mut encoder =
             Encoder::new(state, principal, received.reservation().budget(), terms.deadline);
@@ -339,23 +348,19 @@ pub(super) fn parse_compression(name: Option<&str>) -> Result<Compression, Error
 }
 
 /// Parses `If-Match` into the expected end offset. `If-Match: "41"` appends only if the next record
-/// gets offset 42, and `"41@67777b55"` only in the topic with that tag.
-fn parse_condition(headers: &HeaderMap) -> Result<(Option<Offset>, Option<Tag>), Error> {
-    let value = headers.get(header::IF_MATCH);
-    let text = value.map_or("*", |value| value.to_str().unwrap_or("").trim());
+/// gets offset 42.
+fn expected_end(headers: &HeaderMap) -> Result<Option<Offset>, Error> {
+    let Some(value) = headers.get(header::IF_MATCH) else { return Ok(None) };
+    let text = value.to_str().unwrap_or("").trim();
     if text == "*" {
-        return Ok((None, None));
+        return Ok(None);
     }
-    let parse = || {
-        let quoted = text.strip_prefix('"')?.strip_suffix('"')?;
-        let (last, tag) = match quoted.split_once('@') {
-            Some((last, tag)) => (last, Some(Tag::parse(tag)?)),
-            None => (quoted, None),
-        };
-        let end = u64::try_from(last.parse::<i64>().ok()?.checked_add(1)?).ok()?;
-        Some((Some(Offset::new(end)), tag))
-    };
-    parse().ok_or_else(|| {
+    let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+    let last: Option<i64> = quoted.and_then(|text| text.parse().ok());
+    last.and_then(|last| last.checked_add(1))
+        .and_then(|end| u64::try_from(end).ok())
+        .map(|end| Some(Offset::new(end)))
+        .ok_or_else(|| {
             let message = format!(
                 "If-Match {text:?}: expected the last record's offset in quotes (\"-1\" if there is none)"
             );
@@ -369,9 +374,7 @@ mod tests {
 
     #[test]
     fn if_match_specifies_the_expected_last_offset() {
-        let cases: [(&'static str, Option<Option<u64>>); 11] = [
-            ("\"41@0000002a\"", Some(Some(42))),
-            ("\"41@2a\"", None),
+        let cases: [(&'static str, Option<Option<u64>>); 9] = [
             ("\"41\"", Some(Some(42))),
             ("\"-1\"", Some(Some(0))),
             ("\"0\"", Some(Some(1))),
@@ -385,7 +388,7 @@ mod tests {
         for (text, expected) in cases {
             let mut headers = HeaderMap::new();
             headers.insert(header::IF_MATCH, HeaderValue::from_static(text));
-            let actual = parse_condition(&headers).ok().map(|(end, _)| end.map(Offset::get));
+            let actual = expected_end(&headers).ok().map(|end| end.map(Offset::get));
             assert_eq!(actual, expected, "{text}");
         }
     }

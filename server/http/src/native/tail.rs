@@ -30,8 +30,7 @@ pub(super) struct TailParams {
 
 /// Returns a partition's log start offset, last stable offset and high watermark.
 ///
-/// `ETag` has the last record's offset (-1 if there has never been one), and after `@` the first
-/// eight digits of the topic's id. Send it as
+/// `ETag` is the last record's offset in quotes ("-1" if there has never been one). Send it as
 /// `If-Match` in a produce request to append only if no other record has been appended since. Here,
 /// the records of open and aborted transactions count, and so does the marker that ends a
 /// transaction.
@@ -67,8 +66,8 @@ pub(super) async fn tail(
     headers.insert("next-offset", stable.end(query.isolation.unwrap_or_default()).into());
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     incarnation.add_header(headers);
-    let tag = incarnation.tag().map(|tag| format!("@{tag}")).unwrap_or_default();
-    let etag = format!("\"{}{tag}\"", i128::from(tail.high_watermark) - 1);
+    let last = tail.high_watermark.checked_sub(1);
+    let etag = last.map_or("\"-1\"".to_owned(), |last| format!("\"{last}\""));
     if let Ok(etag) = HeaderValue::from_str(&etag) {
         headers.insert(header::ETAG, etag);
     }

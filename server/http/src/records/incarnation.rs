@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 const TOPIC_ID: HeaderName = HeaderName::from_static("topic-id");
 
-/// The first eight digits of a topic id, which stand for it in event ids and entity tags.
+/// The first eight digits of a topic id, which stand for it in event ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tag(u32);
 
@@ -18,8 +18,6 @@ pub(crate) struct Tag(u32);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Incarnation {
     pub(crate) id: Uuid,
-    /// The topic that this one is a copy of. A copy keeps the offsets, so positions carry over.
-    source: Option<Uuid>,
     is_published: bool,
 }
 
@@ -46,19 +44,17 @@ impl Incarnation {
     }
 
     pub(crate) fn with_id(state: &HttpState, id: Uuid) -> Self {
-        let cluster = state.broker.cluster();
-        Self { id, source: cluster.source_of(id), is_published: cluster.has_topic_ids() }
+        Self { id, is_published: state.broker.cluster().has_topic_ids() }
     }
 
-    /// Fails if a request names a topic id, and offsets in that topic do not apply to `topic`.
+    /// Fails if a request names another id than that of `topic`. The id of a copy's source is no
+    /// exception, because the two logs differ from the end of the copy on.
     pub(crate) fn check(
         state: &HttpState,
         topic: &TopicName,
         expected: Option<Uuid>,
     ) -> Result<(), Error> {
-        let Some(expected) = expected else { return Ok(()) };
-        let current = Self::of(state, topic)?;
-        if current.ids().any(|id| id == expected) { Ok(()) } else { Err(recreated(topic)) }
+        expected.map_or(Ok(()), |id| Self::with_id(state, id).confirm(state, topic))
     }
 
     /// Fails if the topic was replaced meanwhile. A read finds its partition by name, so only a
@@ -73,7 +69,7 @@ impl Incarnation {
 
     /// Returns whether a position with this tag applies. One without a tag is taken on trust.
     pub(crate) fn accepts(self, tag: Option<Tag>) -> bool {
-        tag.is_none_or(|tag| self.ids().any(|id| Tag::of(id) == tag))
+        tag.is_none_or(|tag| Tag::of(self.id) == tag)
     }
 
     /// Returns the id for responses, unless an older node might get it back.
@@ -88,10 +84,6 @@ impl Incarnation {
     pub(crate) fn add_header(self, headers: &mut HeaderMap) {
         let value = self.published_id().and_then(|id| HeaderValue::try_from(id.to_string()).ok());
         headers.extend(value.map(|value| (TOPIC_ID, value)));
-    }
-
-    fn ids(self) -> impl Iterator<Item = Uuid> {
-        std::iter::once(self.id).chain(self.source)
     }
 }
 

@@ -59,10 +59,7 @@ fn relate(attempt: Stamp, earlier: KeyUse, homes: u32) -> Relation {
         u32::try_from(stamp.layout).ok().filter(|_| stamp.layout != Stamp::FIXED_PARTITION)
     };
     match earlier {
-        KeyUse::Stamped(first)
-            if first.fingerprint == attempt.fingerprint
-                && layout_of(first).is_some() == layout_of(attempt).is_some() =>
-        {
+        KeyUse::Stamped(first) if first.fingerprint == attempt.fingerprint => {
             Relation::Retry(layout_of(first))
         }
         // The topic had as many partitions as homes when stamps began.
@@ -88,7 +85,7 @@ impl KeyedRequest {
         let homes = image.key_homes(topic).min(topic.partition_count());
         let home = partition.unwrap_or_else(|| Murmur2.partition(key, homes));
         // Neither a user name nor a header has a NUL, so no other pair or bare key has this id.
-        let mut scoped = [user.as_bytes(), b"\0", key].concat();
+        let mut scoped = [user.as_bytes(), &[0, u8::from(partition.is_some())], key].concat();
         if planted!(RetryRepartitioned) && partition.is_none() {
             scoped.extend(topic.partition_count().to_le_bytes());
         }
@@ -187,8 +184,6 @@ mod tests {
             (5, stamped(5, 7), Relation::Retry(Some(5))),
             (5, stamped(3, 7), Relation::Retry(Some(3))),
             (5, stamped(5, 8), Relation::Unrelated),
-            (5, stamped(FIXED, 7), Relation::Unrelated),
-            (FIXED, stamped(5, 7), Relation::Unrelated),
             (FIXED, stamped(FIXED, 7), Relation::Retry(None)),
             (5, KeyUse::Unstamped, Relation::Retry(Some(2))),
             (2, KeyUse::Unstamped, Relation::Unrelated),

@@ -72,6 +72,9 @@ pub(super) struct CommitParams {
     #[serde(rename = "async")]
     #[param(rename = "async")]
     _async: Option<String>,
+    /// Without offsets, the `Delivery` header of the last response that the client received. The
+    /// records of a later response are not committed.
+    delivery: Option<u64>,
 }
 
 /// The committed offsets of a group.
@@ -137,7 +140,7 @@ pub(super) async fn commit(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     InstancePath { group, member }: InstancePath,
-    _async: QueryParams<CommitParams>,
+    QueryParams(query): QueryParams<CommitParams>,
     headers: HeaderMap,
     JsonBody(Commit { offsets, partitions }): JsonBody<Commit>,
 ) -> Result<Response, Error> {
@@ -146,7 +149,11 @@ pub(super) async fn commit(
     let (offsets, response) = match (offsets, partitions) {
         (None, None) => {
             principal.check_member(&state, &group, &member).await.map_err(v2_error)?;
-            let result = state.broker.groups().commit_received(&group, &member, deadline).await;
+            let result = state
+                .broker
+                .groups()
+                .commit_delivery(&group, &member, query.delivery, deadline)
+                .await;
             return result.map(|()| response).map_err(v2_error);
         }
         (Some(offsets), None) => {
