@@ -9,7 +9,8 @@ export const covered = new Set()
 /** @type {string[]} */
 export const violations = []
 
-const GENERIC_HEADERS = /^(connection|content-(length|type)|cross-origin-resource-policy|date|transfer-encoding|x-content-type-options)$/
+/** The document leaves out the headers that concern the connection or a browser's security. */
+const GENERIC_HEADERS = /^(connection|content-(length|type)|date|transfer-encoding|.+-policy|x-.+-options)$/
 const ajv = new Ajv2020({ strict: false, validateFormats: false, validateSchema: false, allErrors: true, code: { optimize: false } })
 
 /** @param {any} value @returns {any} */
