@@ -21,6 +21,7 @@ const fn number(name: &'static str, description: &'static str) -> Header {
 const EVERY_RESPONSE: &[Header] = &[
     text("Request-Id", "The client's id of the request, or a generated one"),
     text("Cache-Control", "Whether the response may be cached"),
+    text("Cluster-Id", "The id of the cluster, if the request has this header with the id or `*`"),
 ];
 const LOG_RANGE: &[Header] = &[
     number("Log-Start-Offset", "The first offset that can be read"),
