@@ -25,9 +25,10 @@ const SERVER_TIMEOUT_MS = 10_000
 const SILENCE_MS = 15_000
 const LEAVE_MS = 5000
 const REASON_BYTES = 256
+const UNKNOWN_TOPIC = 40401
 const FENCED = 40906
-// The session expired, the group rebalanced, a partition moved, or a topic was recreated.
-const REJOIN = [40403, 40905, 40907, 40911]
+// The session expired, the group rebalanced, or a partition moved.
+const REJOIN = [40403, 40905, 40907]
 
 const debug = debuglog('ottla')
 
@@ -189,6 +190,7 @@ export class Client {
     const rejoin = instanceId ? REJOIN : [...REJOIN, FENCED]
     const members = `/v1/groups/${encodeURIComponent(group)}/members`
     let member
+    let lastCode = 0
     try {
       while (!signal?.aborted) {
         const joined = await this.request('POST', members, join)
@@ -203,9 +205,14 @@ export class Client {
             if (page.records.length === 0) continue
             const action = () => process(page.records.map(decode), commitOf(joined.member_id, page))
             await this.#renewing(`${member}/heartbeat`, {}, joined.session_timeout_ms, action)
+            lastCode = 0
           }
         } catch (error) {
-          if (!(error instanceof OttlaError && rejoin.includes(error.code))) throw error
+          if (!(error instanceof OttlaError)) throw error
+          // A recreated input topic fails one commit. A missing output topic fails all.
+          const mayBeRecreated = error.code === UNKNOWN_TOPIC && lastCode !== UNKNOWN_TOPIC
+          if (!rejoin.includes(error.code) && !mayBeRecreated) throw error
+          lastCode = error.code
           this.#options.warn(`rejoining ${group} at its committed offsets: ${error.message}`)
         }
       }

@@ -31,9 +31,10 @@ SERVER_TIMEOUT_MS = 10_000
 SILENCE_SECONDS = 15
 LEAVE_SECONDS = 5
 REASON_BYTES = 256
+UNKNOWN_TOPIC = 40401
 FENCED = 40906
-# The session expired, the group rebalanced, a partition moved, or a topic was recreated.
-REJOIN = {40403, 40905, 40907, 40911}
+# The session expired, the group rebalanced, or a partition moved.
+REJOIN = {40403, 40905, 40907}
 
 log = logging.getLogger("ottla")
 Outcome = Literal["not_appended", "partial", "unknown"]
@@ -204,6 +205,7 @@ class Client:
         # Only a delayed join of this loop can fence an id that no other process knows.
         rejoin = REJOIN if "instance_id" in options else REJOIN | {FENCED}
         members, member = f"/v1/groups/{quote(group, safe='')}/members", None
+        last_code = 0
         try:
             while not stop.is_set():
                 joined = self.request("POST", members, {**join, "auto_commit": False})
@@ -219,9 +221,13 @@ class Client:
                         if page["records"]:
                             with self._renewing(f"{member}/heartbeat", {}, joined["session_timeout_ms"]):
                                 process(list(map(_decode, page["records"])), _commit(joined["member_id"], page))
+                            last_code = 0
                 except OttlaError as error:
-                    if error.code not in rejoin:
+                    # A recreated input topic fails one commit. A missing output topic fails all.
+                    may_be_recreated = error.code == UNKNOWN_TOPIC and last_code != UNKNOWN_TOPIC
+                    if error.code not in rejoin and not may_be_recreated:
                         raise
+                    last_code = error.code
                     log.warning("rejoining %s at its committed offsets: %s", group, error)
         finally:
             if member:
@@ -375,7 +381,7 @@ def _next_poll(response: Mapping[str, str]) -> str:
 def _commit(member_id: str, page: Any) -> dict[str, object]:
     """Returns the fields that commit a poll, unless its partitions or topics have been replaced."""
     offsets = [
-        {"topic": p["topic"], "topic_id": p["topic_id"], "partition": p["partition"], "offset": p["next_offset"]}
+        {"topic": p["topic"], "topic_id": p.get("topic_id"), "partition": p["partition"], "offset": p["next_offset"]}
         for p in page["partitions"]
     ]
     return {"member_id": member_id, "generation": page["generation"], "offsets": offsets}

@@ -71,12 +71,12 @@ def each_message_is_stored_and_shown_once(cluster, page):
 
 
 def permanent_errors_are_shown(cluster, page):
-    cases = [("missing", None)] + ([(cluster.new_topic(), "ottla_wrong")] if IS_SECURE else [])
-    for topic, token in cases:
+    cases = [("missing", None, "Not stored")] + ([(cluster.new_topic(), "ottla_wrong", "Possibly stored")] if IS_SECURE else [])
+    for topic, token, outcome in cases:
         page.connect(topic, token)
         page.await_status("reading", "Stopped")
         page.do("send", "a")
-        page.await_status("writing", "Not stored")
+        page.await_status("writing", outcome)
 
 
 with (

@@ -145,6 +145,8 @@ def errors_state_the_outcome(cluster):
 
     app = App(cluster.urls, "produce", name).finish([record, {"value": "x" * 2_000_000}, record], [41302, "not_appended"])
     assert_equal((app.events("counts"), cluster.values(name)), ([[1, 2]], ["a"]))
+    # The output topic does not exist, which no rejoin can change.
+    App(cluster.urls, "transform", name).finish(error=[40401, "not_appended"])
 
     def delete_and_hang_up(exchange):
         status, body = exchange.forward(cluster)
@@ -281,7 +283,7 @@ def each_login_works_over_tls(_):
     }
     for method, login in logins.items():
         App(cluster.urls, "produce", name, ca=folder / "ca.crt", **login).finish(keyed([method]))
-    App(cluster.urls, "produce", name, ca=folder / "ca.crt").finish(keyed(["anonymous"]), [40101, "not_appended"])
+    App(cluster.urls, "produce", name, ca=folder / "ca.crt").finish(keyed(["anonymous"]), [40101, "unknown"])
     App(cluster.urls, "produce", name, **logins["token"]).finish(keyed(["untrusted"]), [0, "not_appended"])
     assert_equal(cluster.values(name), list(logins))
 
