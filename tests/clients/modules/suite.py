@@ -300,6 +300,9 @@ def applications_survive_the_loss_of_each_node(cluster):
 
         def feed():
             while not fed.wait(0.2):
+                # The worker is the slowest application, and must catch up on a slow machine too.
+                if len(values) > len(worker.events("seen")) + 30:
+                    continue
                 values.extend(f"{len(values):06}" for _ in range(3))
                 producer.write(keyed(values[-3:]))
 
