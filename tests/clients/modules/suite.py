@@ -182,21 +182,29 @@ def a_rejected_record_fails_its_batch(cluster):
 
 
 def a_partial_batch_is_completed(cluster):
-    cluster.create("partial", 2, replica_assignment=[[node["id"]] for node in cluster.nodes[:2]])
-    statuses, done = [], Event()
+    cluster.create("partial", 2, replica_assignment=[[node["id"]] for node in cluster.nodes[1:]])
+    attempts, responses, restarted, done = [], [], Event(), Event()
 
     def forward(exchange):
-        status, body = exchange.forward(cluster)
-        statuses.append(status)
-        return status, body
+        if b"first" not in exchange.body and not restarted.is_set():
+            return attempts.append(exchange)
+        return responses.pop() if responses else exchange.forward(cluster)
 
     def produce():
         produce_as_one_batch(cluster, "partial", [{"partition": n, "value": str(n)} for n in (0, 1)], forward=forward)
         done.set()
 
-    with cluster.killed(cluster.nodes[1]):
-        Thread(target=produce, daemon=True).start()
-        until("a response is partial", lambda: 207 in statuses)
+    Thread(target=produce, daemon=True).start()
+    until("the batch is sent", lambda: attempts)
+    # The request fails as a whole without the partition that remembers its key, which is either.
+    for node in cluster.nodes[1:]:
+        with cluster.killed(node):
+            status, body = attempts[0].forward(cluster)
+        if status == 207:
+            break
+    assert_equal(status, 207)
+    responses.append((status, body))
+    restarted.set()
     until("the producer has finished", done.is_set)
     assert_equal(cluster.values("partial"), ["first", "0", "1"])
 
