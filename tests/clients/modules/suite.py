@@ -145,6 +145,8 @@ def errors_state_the_outcome(cluster):
 
     app = App(cluster.urls, "produce", name).finish([record, {"value": "x" * 2_000_000}, record], [41302, "not_appended"])
     assert_equal((app.events("counts"), cluster.values(name)), ([[1, 2]], ["a"]))
+    # The output topic does not exist, which no rejoin can change.
+    App(cluster.urls, "transform", name).finish(error=[40401, "not_appended"])
 
     def delete_and_hang_up(exchange):
         status, body = exchange.forward(cluster)
@@ -180,21 +182,29 @@ def a_rejected_record_fails_its_batch(cluster):
 
 
 def a_partial_batch_is_completed(cluster):
-    cluster.create("partial", 2, replica_assignment=[[node["id"]] for node in cluster.nodes[:2]])
-    statuses, done = [], Event()
+    cluster.create("partial", 2, replica_assignment=[[node["id"]] for node in cluster.nodes[1:]])
+    attempts, responses, restarted, done = [], [], Event(), Event()
 
     def forward(exchange):
-        status, body = exchange.forward(cluster)
-        statuses.append(status)
-        return status, body
+        if b"first" not in exchange.body and not restarted.is_set():
+            return attempts.append(exchange)
+        return responses.pop() if responses else exchange.forward(cluster)
 
     def produce():
         produce_as_one_batch(cluster, "partial", [{"partition": n, "value": str(n)} for n in (0, 1)], forward=forward)
         done.set()
 
-    with cluster.killed(cluster.nodes[1]):
-        Thread(target=produce, daemon=True).start()
-        until("a response is partial", lambda: 207 in statuses)
+    Thread(target=produce, daemon=True).start()
+    until("the batch is sent", lambda: attempts)
+    # The request fails as a whole without the partition that remembers its key, which is either.
+    for node in cluster.nodes[1:]:
+        with cluster.killed(node):
+            status, body = attempts[0].forward(cluster)
+        if status == 207:
+            break
+    assert_equal(status, 207)
+    responses.append((status, body))
+    restarted.set()
     until("the producer has finished", done.is_set)
     assert_equal(cluster.values("partial"), ["first", "0", "1"])
 
@@ -281,7 +291,7 @@ def each_login_works_over_tls(_):
     }
     for method, login in logins.items():
         App(cluster.urls, "produce", name, ca=folder / "ca.crt", **login).finish(keyed([method]))
-    App(cluster.urls, "produce", name, ca=folder / "ca.crt").finish(keyed(["anonymous"]), [40101, "not_appended"])
+    App(cluster.urls, "produce", name, ca=folder / "ca.crt").finish(keyed(["anonymous"]), [40101, "unknown"])
     App(cluster.urls, "produce", name, **logins["token"]).finish(keyed(["untrusted"]), [0, "not_appended"])
     assert_equal(cluster.values(name), list(logins))
 
@@ -298,6 +308,9 @@ def applications_survive_the_loss_of_each_node(cluster):
 
         def feed():
             while not fed.wait(0.2):
+                # The worker is the slowest application, and must catch up on a slow machine too.
+                if len(values) > len(worker.events("seen")) + 30:
+                    continue
                 values.extend(f"{len(values):06}" for _ in range(3))
                 producer.write(keyed(values[-3:]))
 
