@@ -71,7 +71,7 @@ fn relate(attempt: Stamp, earlier: KeyUse, homes: u32) -> Relation {
 }
 
 impl KeyedRequest {
-    /// Returns `None` if the feature level allows no stamps. `partition` must be one of the topic's.
+    /// Returns `None` if the feature level allows no stamps. `partition` must exist.
     pub(super) fn new(
         image: &Image,
         (name, topic): (&TopicName, &Topic),

@@ -394,7 +394,7 @@ impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
 
 /// Returns the top-level fields of a produce request that are ignored.
 fn ignored_fields(format: JsonRecordFormat) -> &'static [&'static str] {
-    const PAGE_FIELDS: [&str; 9] = [
+    const PAGE_FIELDS: [&str; 10] = [
         "held_back",
         "next_offset",
         "high_watermark",
@@ -403,6 +403,7 @@ fn ignored_fields(format: JsonRecordFormat) -> &'static [&'static str] {
         "partitions",
         "generation",
         "delivery",
+        "next",
         "acks",
     ];
     const SCHEMA_FIELDS: [&str; 4] =
