@@ -84,7 +84,8 @@ export async function consume() {
   const records = '/v1/groups/{group}/members/{member}/records'
   const poll = await bodyOf(GET(records, { params: { ...params, query: { wait_ms: 30000 } } }))
   assert.equal(poll.records[0].topic, 'clicks')
-  const offsets = poll.partitions.map(({ topic, partition, next_offset }) => ({ topic, partition, offset: next_offset }))
+  assert.ok(poll.next.endsWith(`delivery=${poll.delivery}`))
+  const offsets = poll.partitions.map(({ topic, topic_id, partition, next_offset }) => ({ topic, topic_id, partition, offset: next_offset }))
   await done(POST('/v1/groups/{group}/members/{member}/offsets', { params }))
   await done(POST('/v1/groups/{group}/members/{member}/offsets', { params, body: { offsets } }))
   await done(POST('/v1/transactions', { body: { group: 'billing', member_id, generation: poll.generation, offsets } }))

@@ -92,26 +92,24 @@ async fn a_poll_with_unconfirmed_delivery_does_not_advance_the_position() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_takes_effect_even_if_its_response_is_lost() {
-    let (cluster, proxies) = start_with_proxies().await;
+    const DELETE_GROUP_KIND: u8 = 39;
+    let (cluster, late) = LateCall::start_cluster().await;
+    create_topic(cluster.broker(0), "t", 1).await;
     Member::join(cluster.broker(0), join_request("g", topics(&["t"]))).await.leave().await;
-    let coordinator = coordinator(&cluster, 0, "g").await;
-    let other = cluster.broker((coordinator + 1) % 3).clone();
-    proxies.drop_responses_from(coordinator);
-    let deletion =
-        tokio::spawn(async move { other.groups().delete(&group("g"), deadline()).await });
-    let groups = cluster.broker(coordinator).groups();
-    eventually("the group is gone", async || {
-        let error = groups.describe(&group("g")).await.err()?;
-        (error.kind == ErrorKind::UnknownGroup).then_some(())
-    })
-    .await;
-    proxies.heal(coordinator);
-    deletion.await.unwrap().unwrap();
+    let groups = cluster.broker((coordinator(&cluster, 0, "g").await + 1) % 3).groups();
+    groups.describe(&group("g")).await.unwrap();
+
+    // The header of a message has its kind and then its group.
+    let id = cluster.broker(0).cluster().metadata().coordinator_of("g").unwrap().1.group;
+    late.lose_response(&[&[DELETE_GROUP_KIND][..], &id.get().to_le_bytes()].concat());
+    groups.delete(&group("g"), deadline()).await.unwrap();
+    late.await_response().await;
+    assert_eq!(groups.describe(&group("g")).await.unwrap_err().kind, ErrorKind::UnknownGroup);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_that_arrives_after_its_retry_was_not_reported_as_refused() {
+async fn a_commit_that_arrives_after_its_retry_was_refused_has_no_effect() {
     const MARKER: &str = "the late commit";
     let (cluster, late) = LateCall::start_cluster().await;
     create_topic(cluster.broker(0), "t", 1).await;
@@ -131,12 +129,10 @@ async fn a_commit_that_arrives_after_its_retry_was_not_reported_as_refused() {
     let status = commit().send().await.unwrap().status();
     member.leave().await;
     late.deliver();
-    eventually("the commit takes effect", async || {
-        let view = cluster.client(coordinator).json("/v1/groups/g/offsets").await;
-        (view["offsets"][0]["metadata"] == MARKER).then_some(())
-    })
-    .await;
-    assert_eq!(status, 504);
+    late.await_response().await;
+    let view = cluster.client(coordinator).json("/v1/groups/g/offsets").await;
+    assert_ne!(view["offsets"][0]["metadata"], MARKER);
+    assert_eq!(status, 409);
     cluster.stop().await;
 }
 

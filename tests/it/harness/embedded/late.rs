@@ -55,6 +55,12 @@ impl LateCall {
         self.state.marker.set(marker.to_vec()).unwrap();
     }
 
+    /// Like [`Self::hold`], but the request is served before its caller loses the connection.
+    pub fn lose_response(&self, marker: &[u8]) {
+        self.state.delivery.cancel();
+        self.hold(marker);
+    }
+
     /// Lets the held request arrive.
     pub fn deliver(&self) {
         assert!(self.state.broken.get().is_some(), "no request had the marker");
@@ -79,10 +85,11 @@ async fn forward(
         held = forward_until_marker(client_reader, server_writer, target, &state) => held?,
         end = io::copy(&mut server_reader, &mut client_writer) => return end.map(drop),
     };
-    drop(client);
+    let client = state.delivery.is_cancelled().then_some(client);
     state.delivery.cancelled().await;
     server.write_all(&held).await?;
     server.read_u8().await?;
+    drop(client);
     state.response.cancel();
     io::copy(&mut server, &mut io::sink()).await.map(drop)
 }
