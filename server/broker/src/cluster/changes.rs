@@ -195,6 +195,7 @@ impl Cluster {
                 |node| self.liveness.descriptors(node).unwrap_or_else(capacity::descriptor_limit);
             capacity::check(&image, &command, descriptors)?;
             Box::pin(super::tier_probe::prepare_location(self, &command, deadline)).await?;
+            self.defer_balancing(&command);
             let deleted = affected_groups(&image, &command);
             match self.propose(&command, deadline).await? {
                 Ok(revision) => {

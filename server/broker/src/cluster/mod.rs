@@ -175,6 +175,8 @@ pub(super) struct ControllerPlanning {
     pub(super) live: LiveConfig,
     /// Held while a change is planned and proposed.
     change_lock: Semaphore,
+    /// The start of the current interval between balance checks.
+    balanced_at: Mutex<Instant>,
 }
 
 /// This node's membership state.
@@ -193,7 +195,8 @@ struct NodeMembershipState {
 
 impl ControllerPlanning {
     pub(super) fn new(replicas_max: usize, coordinators: u32, live: LiveConfig) -> Self {
-        Self { replicas_max, coordinators, live, change_lock: Semaphore::new(1) }
+        let balanced_at = Instant::now().into();
+        Self { replicas_max, coordinators, live, change_lock: Semaphore::new(1), balanced_at }
     }
 }
 

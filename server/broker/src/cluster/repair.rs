@@ -6,7 +6,7 @@ use super::blocked::BLOCKING_AGE_MS;
 use super::calls::Change;
 use super::relocation::MoveRequest;
 use raft::{NodeId, Role};
-use server_core::metadata::{BrokerState, Image, MoveCause};
+use server_core::metadata::{BrokerState, Command, Image, MoveCause};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -31,7 +31,7 @@ impl Cluster {
         let mut ticker = interval(CHECK_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut warned_at: Option<Instant> = None;
-        let mut balanced_at = Instant::now();
+
         loop {
             ticker.tick().await;
             if !matches!(self.metadata.role(), Role::Leading { .. }) {
@@ -46,7 +46,7 @@ impl Cluster {
             let removed = image.removed().filter(|broker| !has_no_replicas(&image, *broker));
             let lost: Vec<NodeId> = brokers().filter(is_lost).chain(removed).collect();
             self.replicate_coordinators(&image).await;
-            if lost.is_empty() && leaving.is_empty() && self.is_time_to_balance(&mut balanced_at) {
+            if lost.is_empty() && leaving.is_empty() && self.is_time_to_balance() {
                 self.balance_if_healthy(&self.image()).await;
             }
             let mut failure = None;
@@ -72,7 +72,16 @@ impl Cluster {
         }
     }
 
-    fn is_time_to_balance(&self, last: &mut Instant) -> bool {
+    /// Restarts the interval after an operator's move, so that the balancer does not undo it at
+    /// once.
+    pub(super) fn defer_balancing(&self, command: &Command) {
+        if matches!(command, Command::MoveReplicas { cause: MoveCause::Operator, .. }) {
+            *self.planning.balanced_at.lock() = Instant::now();
+        }
+    }
+
+    fn is_time_to_balance(&self) -> bool {
+        let mut last = self.planning.balanced_at.lock();
         let period = self.planning.live.current().balance_every;
         let is_due = !period.is_zero() && last.elapsed() >= period;
         if is_due {
