@@ -417,7 +417,7 @@ impl GroupStream {
         let new_offset = |(at, offset)| NewOffset {
             at,
             offset,
-            metadata: commit_metadata(self.opened_ms),
+            metadata: commit_metadata(offset, self.opened_ms),
             leader_epoch: None,
         };
         let commit = CommitOffsets {

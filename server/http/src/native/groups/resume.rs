@@ -13,23 +13,25 @@ use server_core::error::{Error, ErrorKind};
 use server_core::security::ResourceKind;
 use std::collections::BTreeMap;
 
-/// Precedes the start time of a stream in the metadata of its own commits.
-const COMMIT_PREFIX: &str = "stream opened at ";
-
 /// The next offset to deliver in each partition.
 pub(super) type Positions = BTreeMap<TopicPartition, u64>;
 /// The topics that positions belong to.
 pub(super) type Topics = BTreeMap<TopicName, Incarnation>;
 
-/// Returns the metadata of the commits that a stream makes by itself.
-pub(super) fn commit_metadata(opened_ms: i64) -> String {
-    format!("{COMMIT_PREFIX}{opened_ms}")
+/// Returns the metadata of a commit that a stream makes by itself.
+pub(super) fn commit_metadata(offset: u64, opened_ms: i64) -> String {
+    format!("{}{opened_ms}", metadata_prefix(offset))
+}
+
+/// The metadata names its offset, because a tool that rewinds a group may keep the metadata.
+fn metadata_prefix(offset: u64) -> String {
+    format!("offset {offset} of a stream opened at ")
 }
 
 /// Returns whether a commit overrules an event. A stream's own commits trail its events, so they
 /// count from the time when it was opened.
-fn overrules(committed_ms: Option<i64>, metadata: &str, sent_ms: i64) -> bool {
-    let opened_ms = metadata.strip_prefix(COMMIT_PREFIX).and_then(|ms| ms.parse().ok());
+fn overrules(offset: u64, committed_ms: Option<i64>, metadata: &str, sent_ms: i64) -> bool {
+    let opened_ms = metadata.strip_prefix(&metadata_prefix(offset)).and_then(|ms| ms.parse().ok());
     opened_ms.or(committed_ms).is_some_and(|decided_ms| decided_ms > sent_ms)
 }
 
@@ -77,7 +79,9 @@ pub(super) async fn drop_overruled(
     let rows =
         state.broker.groups().offsets_with_stability(group, Some(partitions.clone())).await?;
     for (at, (row, _)) in partitions.iter().zip(rows) {
-        if overrules(row.committed_at_ms, &row.metadata, sent_ms) {
+        if let Some(offset) = row.offset
+            && overrules(offset, row.committed_at_ms, &row.metadata, sent_ms)
+        {
             positions.remove(at);
         }
     }
@@ -110,11 +114,11 @@ mod tests {
             (None, "", false),
             (Some(90), "", false),
             (Some(110), "", true),
-            (Some(110), "stream opened at 90", false),
-            (Some(110), "stream opened at 105", true),
-            (Some(110), "stream opened at noon", true),
+            (Some(110), "offset 7 of a stream opened at 90", false),
+            (Some(110), "offset 7 of a stream opened at 105", true),
+            (Some(110), "offset 9 of a stream opened at 90", true),
         ] {
-            assert_eq!(overrules(committed_ms, metadata, 100), expected, "{metadata}");
+            assert_eq!(overrules(7, committed_ms, metadata, 100), expected, "{metadata}");
         }
     }
 }
