@@ -91,3 +91,17 @@ async fn batches_that_share_rounds_and_waves_keep_the_order_of_their_requests() 
     assert!(!cluster.client(0).metrics().await.contains("ottla_raft_proposals_paced_total 0"));
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kafka_producer_cannot_take_the_id_of_an_idempotency_key() {
+    let cluster = Cluster::start(1).await;
+    let mut producer = KeyedProducer::start(&cluster, 3).await;
+    producer.id = server::producers::ProducerId::one_shot(b"order-17").get();
+    let request = producer.request(1);
+    let response = producer.connection.call(VERSION, &request).await;
+    assert_eq!(
+        ErrorCode(response.responses[0].partition_responses[0].error_code),
+        ErrorCode::INVALID_RECORD
+    );
+    cluster.stop().await;
+}

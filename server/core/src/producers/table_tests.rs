@@ -211,7 +211,10 @@ fn an_invalid_producer_table_is_not_restored() {
         (vec![(key, 0, vec![committed])], vec![]),
         (vec![], vec![(PRODUCER, 1, Offset::ZERO)]),
     ] {
-        assert!(Table::from_checkpoint(ProducerCheckpoint { producers, keys }).is_err());
+        assert!(
+            Table::from_checkpoint(ProducerCheckpoint { stamps: Vec::new(), producers, keys })
+                .is_err()
+        );
     }
 }
 
