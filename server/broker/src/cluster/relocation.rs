@@ -550,10 +550,15 @@ mod tests {
         image.apply(Command::MoveReplicas { placed_at: image.revision(), moves, cause }).unwrap();
         let broker = NodeId(3);
         for partitions in [vec![(topic(), PartitionId(0))], Vec::new()] {
+            let is_for_all = partitions.is_empty();
             let request = MoveRequest::CallOff(partitions);
             image.apply(Command::SetBrokerState { broker, state: BrokerState::Leaving }).unwrap();
-            let error = plan(&image, &capacity, &request).unwrap_err();
-            assert!(error.message.contains("ottla broker recommission 3"), "{error}");
+            if is_for_all {
+                assert!(plan(&image, &capacity, &request).unwrap().is_empty());
+            } else {
+                let error = plan(&image, &capacity, &request).unwrap_err();
+                assert!(error.message.contains("ottla broker recommission 3"), "{error}");
+            }
             image.apply(Command::SetBrokerState { broker, state: BrokerState::Active }).unwrap();
             assert_eq!(replicas(&plan(&image, &capacity, &request).unwrap()), [nodes(&[1, 2, 3])]);
         }

@@ -282,7 +282,8 @@ impl Model {
         }
         let (newest, _) = *history.last().unwrap();
         if one_shot {
-            return if newest.records() == batch.records() {
+            let is_unstamped = newest.epoch == 0 && batch.epoch == 0;
+            return if newest == *batch || (is_unstamped && newest.records() == batch.records()) {
                 SequenceVerdict::Duplicate(Offset::new(history.last().unwrap().1))
             } else {
                 SequenceVerdict::Rejected(SequenceRejection::OtherRequest {
