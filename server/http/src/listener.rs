@@ -24,6 +24,7 @@ use server_core::security::tls::{Chain, until_invalid};
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -207,11 +208,16 @@ async fn serve_requests(
         }
     });
     let builder = connection_builder(limits);
-    let connection = builder.serve_connection(TokioIo::new(socket), service).into_owned();
+    let socket = Arc::new(tokio::sync::Mutex::new(socket));
+    let lent = Pin::new(Arc::clone(&socket).lock_owned().await);
+    let connection = builder.serve_connection(TokioIo::new(lent), service).into_owned();
     tokio::select! {
         biased;
-        result = watcher.watch(connection) => if let Err(error) = result {
-            tracing::debug!(%error, "a connection ended early");
+        result = watcher.watch(connection) => match result {
+            // hyper skips the shutdown, and with it the lingering close, if any request has asked
+            // for an upgrade. Java's client does so by default.
+            Ok(()) => drop(socket.lock().await.shutdown().await),
+            Err(error) => tracing::debug!(%error, "a connection ended early"),
         },
         () = stalled => tracing::debug!("closed a connection whose unread responses delay others"),
     }

@@ -1,8 +1,10 @@
-//! Responses that reach a proxy, but not its client.
+//! Responses that are lost on their way to the client.
 
 use crate::harness::embedded::{header, start_one_node};
 use crate::harness::http::offsets;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn following_next_repeats_a_lost_delivery_and_confirms_a_received_one() {
@@ -61,5 +63,24 @@ async fn a_raw_read_reports_the_headers_that_a_proxy_could_not_pass() {
     let response = read.send().await.unwrap();
     let names = ["record-key-left-out", "record-headers-left-out", "record-header-h63"];
     assert_eq!(names.map(|name| header(&response, name)), ["true", "87", "v"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_early_refusal_reaches_a_client_that_asked_for_an_upgrade() {
+    let (cluster, _) = start_one_node("t", 1).await;
+    let mut socket = TcpStream::connect(cluster.address(0)).await.unwrap();
+    let head = "POST /v1/topics/t/records HTTP/1.1\r\nHost: localhost\r\n\
+                Connection: Upgrade\r\nUpgrade: h2c\r\n\
+                Content-Type: application/octet-stream\r\nContent-Length: 70000000\r\n\r\n";
+    socket.write_all(head.as_bytes()).await.unwrap();
+    let chunk = vec![0; 100_000];
+    for _ in 0..700 {
+        socket.write_all(&chunk).await.expect("the connection is not reset");
+    }
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 413"), "{response}");
+    drop(socket);
     cluster.stop().await;
 }
