@@ -10,10 +10,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::cluster::name_of;
-use crate::history::queue::{Action, Delivery, QueueNote, QueueStep};
+use crate::history::queue::{Action, Delivery, QueueStep};
 use crate::history::schema::SchemaStep;
 use crate::history::transaction::Step;
-use crate::history::{Detail, Event, Header, Key, Kind, Micro, Operation, Process, Writer};
+use crate::history::{Detail, Event, Header, Key, Kind, Micro, Note, Operation, Process, Writer};
 use crate::index::OpKind;
 
 /// Records the history of a run in progress.
@@ -139,8 +139,8 @@ impl Recorder {
         self.record(Process::Observer, Kind::Info, Operation::Queue(step), Detail::default());
     }
 
-    /// Writes one note of the `queues` workload.
-    pub(crate) fn record_queue_note(&self, note: &QueueNote) {
+    /// Writes one note.
+    pub(crate) fn record_note(&self, note: &Note) {
         let mut inner = self.lock();
         let written = inner.writer.as_mut().map(|writer| writer.append_note(self.time(), note));
         if let Some(Err(error)) = written {

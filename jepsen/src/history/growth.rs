@@ -7,7 +7,7 @@ pub(crate) type Placed = (u64, u32, u64);
 
 /// What the client was told about a topic's records, and what the topic held in the end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Growth {
+pub(crate) struct Growth {
     /// The acknowledgements of all attempts.
     pub(crate) acknowledged: Vec<Placed>,
     /// The values that an attempt reported as `not_appended`.

@@ -11,17 +11,29 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::event::{Attempt, Detail, Event, Kind, Process, ProducerStamp, ReadMode};
+use super::growth::Growth;
 use super::queue::QueueNote;
 use super::{Fault, InvalidRecord, Key, Operation};
 
 /// The field `f` of a [`QueueNote`].
 const QUEUE_NOTE: &str = "queue-note";
 
+/// The field `f` of a [`Growth`].
+const GROWTH_NOTE: &str = "growth";
+
+/// An observation that only the index reads. [`Operation`] is exhaustive, so it cannot hold these.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum Note {
+    Queue(QueueNote),
+    Growth(Growth),
+}
+
 /// The contents of a line after the header.
 #[expect(clippy::large_enum_variant, reason = "almost all entries are events")]
 pub(crate) enum Entry {
     Event(Event),
-    Note { index: u64, time: u64, note: QueueNote },
+    Note { index: u64, time: u64, note: Note },
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -102,13 +114,17 @@ pub(super) fn to_line(event: &Event) -> serde_json::Result<Vec<u8>> {
 }
 
 /// Serializes a note, without a trailing newline.
-pub(super) fn note_to_line(index: u64, time: u64, note: &QueueNote) -> serde_json::Result<Vec<u8>> {
+pub(super) fn note_to_line(index: u64, time: u64, note: &Note) -> serde_json::Result<Vec<u8>> {
+    let name = match note {
+        Note::Queue(_) => QUEUE_NOTE,
+        Note::Growth(_) => GROWTH_NOTE,
+    };
     serde_json::to_vec(&serde_json::json!({
         "i": index,
         "t": time,
         "p": Process::Observer,
         "type": Kind::Info,
-        "f": QUEUE_NOTE,
+        "f": name,
         "v": note,
     }))
 }
@@ -116,8 +132,13 @@ pub(super) fn note_to_line(index: u64, time: u64, note: &QueueNote) -> serde_jso
 /// Parses one line.
 pub(super) fn from_line(text: &str) -> serde_json::Result<Entry> {
     let line: Line<'_> = serde_json::from_str(text)?;
-    if line.p == Process::Observer && line.f == QUEUE_NOTE {
-        return Ok(Entry::Note { index: line.i, time: line.t, note: parse(line.v)? });
+    let note = match (line.p, line.f.as_ref()) {
+        (Process::Observer, QUEUE_NOTE) => Some(Note::Queue(parse(line.v)?)),
+        (Process::Observer, GROWTH_NOTE) => Some(Note::Growth(parse(line.v)?)),
+        _ => None,
+    };
+    if let Some(note) = note {
+        return Ok(Entry::Note { index: line.i, time: line.t, note });
     }
     let operation = operation_of(line.p, &line.f, line.v)?;
     Ok(Entry::Event(Event {
@@ -172,7 +193,6 @@ fn value_of(operation: &Operation) -> serde_json::Result<Option<Box<RawValue>>> 
         Operation::Transaction(step) => to_raw_value(step),
         Operation::Queue(step) => to_raw_value(step),
         Operation::Schema(step) => to_raw_value(step),
-        Operation::Growth(growth) => to_raw_value(growth),
     }
     .map(Some)
 }
@@ -188,7 +208,6 @@ fn operation_of(process: Process, f: &str, v: Option<&RawValue>) -> serde_json::
         (Process::Observer, "transaction") => Operation::Transaction(parse(v)?),
         (Process::Observer, "queue") => Operation::Queue(parse(v)?),
         (Process::Observer, "schema") => Operation::Schema(parse(v)?),
-        (Process::Observer, "growth") => Operation::Growth(parse(v)?),
         (_, "assign") => Operation::Assign(parse(v)?),
         (_, "subscribe") => Operation::Subscribe(parse(v)?),
         (_, "send") => Operation::Send(parse_micros(v)?),

@@ -16,7 +16,7 @@
 pub mod edn;
 mod event;
 mod group;
-pub mod growth;
+pub(crate) mod growth;
 mod header;
 mod line;
 mod micro;
@@ -32,7 +32,7 @@ mod writer;
 pub use event::{Attempt, Detail, Event, Kind, Outcome, Process, ProducerStamp, ReadMode};
 pub use group::{Commit, Committed, GroupView, Membership};
 pub use header::{GroupProtocol, Header, Partition, RetentionMode, SubscribedBy};
-pub(crate) use line::Entry;
+pub(crate) use line::{Entry, Note};
 pub use micro::{InvalidRecord, Key, Micro, Polled, ReadRecord, SentRecord};
 pub use nemesis::{Fault, FaultStage, Guarantee, Leadership, NodeState, State};
 pub use operation::{Operation, Setting, Topic};

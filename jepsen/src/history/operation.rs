@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::growth::Growth;
 use super::queue::QueueStep;
 use super::schema::SchemaStep;
 use super::transaction::Step;
@@ -89,8 +88,6 @@ pub enum Operation {
     Queue(QueueStep),
     /// `schema` of the process `observer`: a step of the `schemas` workload.
     Schema(SchemaStep),
-    /// `growth` of the process `observer`: retries across added partitions.
-    Growth(Growth),
 }
 
 impl Operation {
@@ -124,7 +121,6 @@ impl Operation {
             Operation::Transaction(_) => "transaction",
             Operation::Queue(_) => "queue",
             Operation::Schema(_) => "schema",
-            Operation::Growth(_) => "growth",
         }
     }
 

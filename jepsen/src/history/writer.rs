@@ -2,8 +2,7 @@
 
 use std::io::{self, Write};
 
-use super::line::{note_to_line, to_line};
-use super::queue::QueueNote;
+use super::line::{Note, note_to_line, to_line};
 use super::{Event, Header};
 
 /// Writes a history to `out`, which should be buffered. The data is not durable until the caller
@@ -31,7 +30,7 @@ impl<W: Write> Writer<W> {
     }
 
     /// Appends a note, which takes the next index.
-    pub(crate) fn append_note(&mut self, time: u64, note: &QueueNote) -> io::Result<()> {
+    pub(crate) fn append_note(&mut self, time: u64, note: &Note) -> io::Result<()> {
         let mut line = note_to_line(self.next, time, note)?;
         self.next += 1;
         line.push(b'\n');

@@ -8,10 +8,9 @@ use super::{
     GroupBody, GroupOp, Index, IndexedSend, Mark, MarkKind, MetadataBody, MetadataOp, Op, OpId,
     OpKind, Reading, ReplicaCopy, SendDetail, Source,
 };
-use crate::history::queue::QueueNote;
 use crate::history::{
-    Detail, Event, Header, Key, Membership, Micro, Operation, Outcome, Process, ReadMode, Replica,
-    Tail,
+    Detail, Event, Header, Key, Membership, Micro, Note, Operation, Outcome, Process, ReadMode,
+    Replica, Tail,
 };
 
 /// The first process number for final reads, which the index treats as polls.
@@ -73,16 +72,16 @@ impl Builder {
             (_, Operation::Schema(step)) => {
                 self.index.schema_steps.push((event_index(event.index), step.clone()));
             }
-            (_, Operation::Growth(growth)) => {
-                self.index.growths.push((event_index(event.index), growth.clone()));
-            }
             (Process::Client(process), _) => self.client_event(process, event),
             (Process::Nemesis | Process::Observer, _) => {}
         }
     }
 
-    pub(super) fn note(&mut self, index: u64, note: QueueNote) {
-        self.index.queue_notes.push((event_index(index), note));
+    pub(super) fn note(&mut self, index: u64, note: Note) {
+        match note {
+            Note::Queue(note) => self.index.queue_notes.push((event_index(index), note)),
+            Note::Growth(growth) => self.index.growths.push((event_index(index), growth)),
+        }
     }
 
     fn client_event(&mut self, process: u32, event: &Event) {

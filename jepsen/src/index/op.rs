@@ -73,8 +73,7 @@ impl OpKind {
             | Operation::State(_)
             | Operation::Transaction(_)
             | Operation::Queue(_)
-            | Operation::Schema(_)
-            | Operation::Growth(_) => OpKind::Other,
+            | Operation::Schema(_) => OpKind::Other,
         }
     }
 

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use super::pace::{OperationSchedule, seeded_rng};
 use crate::client::Client;
+use crate::history::Note;
 use crate::history::growth::Growth;
-use crate::history::{Detail, Kind, Operation, Process};
 use crate::recorder::Recorder;
 
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -61,12 +61,7 @@ impl Grower {
         while self.pace.next().await {
             let topic = format!("grown-{:08x}", self.rng.random::<u32>());
             if let Some(growth) = Box::pin(self.grow(&topic)).await {
-                recorder.record(
-                    Process::Observer,
-                    Kind::Info,
-                    Operation::Growth(growth),
-                    Detail::default(),
-                );
+                recorder.record_note(&Note::Growth(growth));
             }
             for node in self.http.nodes() {
                 if self.http.delete_topic(node, &topic).await.is_ok() {

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use protocol::api::{JobStatus, ReceiptStatus};
 
 use crate::client::{Client, ShareConsumer};
+use crate::history::Note;
 use crate::history::queue::{Action, Delivery, Position, QueueNote, QueueStep};
 use crate::recorder::Recorder;
 
@@ -145,7 +146,7 @@ impl QueueClient {
     }
 
     fn note(&self, note: &QueueNote) {
-        self.recorder.record_queue_note(note);
+        self.recorder.record_note(&Note::Queue(note.clone()));
     }
 }
 

@@ -32,7 +32,7 @@ fn written(parts: &[Part]) -> Vec<u8> {
                     writer.append(&mut event(Process::Observer, Operation::Queue(step))).unwrap();
                 }
             }
-            Note(note) => writer.append_note(0, &note).unwrap(),
+            Note(note) => writer.append_note(0, &crate::history::Note::Queue(note)).unwrap(),
             ClockJump => {
                 let fault = Fault { name: "clock-jump".to_owned(), ..Fault::default() };
                 writer.append(&mut event(Process::Nemesis, Operation::Fault(fault))).unwrap();
