@@ -157,7 +157,7 @@ export class Client {
         return await this.#attempt(this.#nodes[node], method, path, data, key)
       } catch (error) {
         if (!(error instanceof OttlaError)) throw error
-        // A refusal says nothing about the attempts before it.
+        // An earlier attempt may have succeeded although this one was refused.
         if (mayHaveAppended) error.outcome = 'unknown'
         mayHaveAppended = error.outcome !== 'not_appended'
         if (error.retriable) this.#current = (node + 1) % this.#nodes.length

@@ -174,7 +174,7 @@ class Client:
             try:
                 return self._attempt(node, method, path, data, key)
             except OttlaError as error:
-                if may_have_appended:  # A refusal says nothing about the attempts before it.
+                if may_have_appended:  # An earlier attempt may have succeeded although this one was refused.
                     error.outcome = "unknown"
                 may_have_appended = error.outcome != "not_appended"
                 if error.retriable:

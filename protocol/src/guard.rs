@@ -3,7 +3,7 @@
 //! Invariant: only [`Verdict::Safe`] lets the operation pass by itself. A guard that cannot check
 //! is treated like one that has found a loss, so a failure never removes a protection.
 
-/// What a guard has found, with the reason `R` to refuse.
+/// The result of a safety check. `R` is the reason for a refusal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "only a safe operation may proceed"]
 pub enum Verdict<R = String> {

@@ -180,7 +180,7 @@ pub(super) fn topic_names(snapshot: &Snapshot) -> Vec<&str> {
 }
 
 /// Verifies the files that a restore will copy, and returns a failure for each with a batch of more
-/// than `limit` bytes. `is_cut` says that the restore has `--until`.
+/// than `limit` bytes. `is_cut` is true for a restore with `--until`.
 pub(super) async fn check_missing_files(
     topics: &[(TopicPlan, Vec<SavedLog<'_>>)],
     is_cut: bool,

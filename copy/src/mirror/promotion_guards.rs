@@ -5,7 +5,7 @@ use protocol::api::{MirrorState, MirrorView};
 use protocol::guard::Verdict;
 use uuid::Uuid;
 
-/// Judges whether a comparison with the Ottla cluster `source` says anything about a copy. Another
+/// Checks that the Ottla cluster `source` is the origin of a copy, before a comparison. Another
 /// copy of the same source would pass every check, however far behind it is.
 pub(super) fn same_source(view: &MirrorView, source: Uuid) -> Verdict {
     match view.source_cluster_id {

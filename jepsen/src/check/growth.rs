@@ -1,4 +1,4 @@
-//! A request with an idempotency key stores each record once, where every attempt says it is.
+//! A request with an idempotency key stores each record once, at the acknowledged offset.
 
 use super::anomaly::{Evidence, Findings, Name};
 use crate::history::growth::Growth;

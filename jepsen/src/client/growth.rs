@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{Client, Failure, FetchBody, send};
 use crate::history::growth::Placed;
 
-/// What one attempt reports about a record.
+/// The result of one attempt for a record.
 #[derive(Clone, Default, Deserialize)]
 pub(crate) struct RecordReport {
     pub(crate) partition: u32,

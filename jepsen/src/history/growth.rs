@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// A record's value, partition and offset.
 pub(crate) type Placed = (u64, u32, u64);
 
-/// What the client was told about a topic's records, and what the topic held in the end.
+/// The results of a topic's produce requests, and the topic's final contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Growth {
     /// The acknowledgements of all attempts.

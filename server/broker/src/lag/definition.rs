@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What the coordinator knows about a group's position in a partition.
+/// The coordinator's view of a group's position in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Position {
     Committed(u64),

@@ -21,7 +21,7 @@ const CONNECTION_PARTITIONS_MAX: usize = 50_000;
 const CLIENT_ID_BYTES_MAX: usize = 100;
 /// The error in comparing the ages that two brokers report.
 const AGE_TOLERANCE: Duration = Duration::from_millis(250);
-/// First fetches that are closer together than this cannot be told apart.
+/// First fetches that are closer together than this are indistinguishable.
 const AMBIGUITY: Duration = Duration::from_secs(1);
 
 /// A digest of a partition and some names, whose size does not depend on what clients send.

@@ -1,4 +1,4 @@
-//! What counts as the lag of a consumer group. Descriptions of groups and the samples behind the
+//! The definition of a consumer group's lag. Descriptions of groups and the samples behind the
 //! metrics both take it from here.
 //!
 //! ```text

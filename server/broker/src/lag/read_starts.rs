@@ -69,7 +69,7 @@ impl ReadStarts {
         Self { router, first_reads: Mutex::default(), table: StartTable::open(state) }
     }
 
-    /// Records that a Kafka client has asked for an offset that its group has not committed.
+    /// Records a Kafka client's offset lookup that found no committed offset.
     pub fn record_lookup(
         &self,
         (client_id, host): (&str, &str),

@@ -228,7 +228,7 @@ impl Replicas {
 
     /// Fails with `rejection`, unless the batch is a retry. Its first attempt may have been
     /// appended before the topic's setting or its schemas changed, and the producer must not be
-    /// told otherwise. Returns the offset of that attempt, and the current term.
+    /// sent an error for it. Returns the offset of that attempt, and the current term.
     pub(super) async fn reject_unless_appended(
         &self,
         target: &Target,

@@ -37,7 +37,7 @@ pub(crate) struct Permit {
     pub(super) number: u64,
 }
 
-/// What an attempt has done.
+/// The outcome of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Effect {
     None,

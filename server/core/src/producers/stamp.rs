@@ -1,7 +1,7 @@
-//! What a partition remembers about the request that has used an `Idempotency-Key`.
+//! The stamp: the fingerprint and partition count that are stored with an `Idempotency-Key`.
 //!
 //! A one-shot producer has no use for an epoch or for sequence numbers, so those fields of its
-//! batch header carry the stamp. Both are 0 in an *unstamped* batch, which is what a cluster writes
+//! batch header carry the stamp. Both are 0 in an *unstamped* batch, the format that is written
 //! below feature level 7.
 
 use super::ProducerId;

@@ -94,7 +94,7 @@ struct CurrentTlsConfig {
     files: TlsFileContents,
     /// The node's certificate and its intermediate CAs.
     chain: Vec<Certificate>,
-    /// The same chain, with the node's key.
+    /// The certificate chain and the node's private key, in the form that rustls signs with.
     certified: Arc<CertifiedKey>,
     trust: TrustStore,
     /// The number of distinct entries in the revocation lists.

@@ -1,6 +1,6 @@
 //! Refuses a request that is meant for another cluster, before anything else is done with it.
 //!
-//! A client names its cluster in the `Cluster-Id` header, or asks for the id with `*`. A redirect
+//! A client names its cluster in the `Cluster-Id` header, or requests the id with `*`. A redirect
 //! cannot set a header, so its URL ends with a `cluster_id` parameter instead.
 
 use axum::extract::Request;

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 const DESCRIPTION: &str = "The native API of Ottla, with JSON bodies wherever a route has them. \
     /openapi.json also describes the other media types and APIs.";
-/// The request headers that concern raw values, or that ask for a response without a body.
+/// The request headers for raw values and empty responses, which this document omits.
 const OMITTED_HEADERS: [&str; 5] =
     ["If-None-Match", "Prefer", "Record-Key", "Record-Key-Encoding", "Record-Timestamp"];
 /// The responses to such requests.

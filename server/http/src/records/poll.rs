@@ -61,7 +61,7 @@ pub(crate) struct GroupPage {
     pub(crate) idle: Vec<TopicPartition>,
 }
 
-/// The request that confirms a delivery and asks for the next.
+/// The request that confirms a delivery and polls for the next.
 pub(crate) struct NextPoll {
     pub(crate) delivery: u64,
     /// The path and the query.

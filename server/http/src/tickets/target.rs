@@ -18,7 +18,7 @@ pub(crate) const ROUTES: [&str; 3] = [
     "/v1/groups/{group}/records",
 ];
 
-/// What a read takes its records from.
+/// The source of a read's records.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum Source {
     Topic(String),
