@@ -5,6 +5,7 @@ mod cluster;
 mod comparison;
 mod copy;
 mod counts;
+mod failures;
 mod group;
 mod health;
 mod moves;
@@ -34,6 +35,7 @@ pub use copy::{
     RefusedGroup, TokenCredential, TopicReport, UserCredentials,
 };
 pub use counts::{RecordCount, RecordCounts};
+pub use failures::{FailureReport, FailureScenario, RepairOutlook};
 pub use group::{
     CommittedOffset, GroupSummary, GroupView, LagView, MemberView, PlaceView, ResetRow,
 };
