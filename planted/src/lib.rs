@@ -151,6 +151,8 @@ bugs! {
     ExpiredUncompacted  = "expired-uncompacted"   "a tombstone expires although a replica has not compacted the values before it";
     LateCallApplied     = "late-call-applied"     "a call between brokers takes effect although its retry was answered";
     RetryRepartitioned  = "retry-repartitioned"   "a retry with an idempotency key is partitioned by the current partition count";
+    SpaceIgnored        = "space-ignored"         "the planner places replicas without checking the free space of their disks";
+    SpreadNotRestored   = "spread-not-restored"   "replicas that a repair has put in one rack stay there";
 }
 
 impl Bug {
