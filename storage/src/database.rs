@@ -41,6 +41,8 @@ pub(crate) struct Database {
     file: DataFile,
     /// The length of the data file at the last preallocation.
     preallocated_at_len: AtomicU64,
+    /// The length of the data file when it was last queried.
+    known_len: AtomicU64,
     flushes: Mutex<SharedFlushState>,
     flushed: Condvar,
     device_flushes: AtomicU64,
@@ -125,6 +127,7 @@ impl Database {
             cache_bytes,
             file,
             preallocated_at_len: AtomicU64::new(0),
+            known_len: AtomicU64::new(0),
             flushes: Mutex::default(),
             flushed: Condvar::new(),
             device_flushes: AtomicU64::new(0),
@@ -138,6 +141,7 @@ impl Database {
     /// call.
     fn preallocate(&self) {
         let Ok(len) = self.file.file.metadata().map(|metadata| metadata.len()) else { return };
+        self.known_len.store(len, Ordering::Relaxed);
         if self.preallocated_at_len.swap(len, Ordering::Relaxed) == len {
             return;
         }
@@ -208,7 +212,13 @@ impl Database {
 
     /// Returns the size of the data file, including the space that sled has freed.
     pub(crate) fn file_bytes(&self) -> u64 {
-        self.file.file.metadata().map_or(0, |metadata| metadata.len())
+        let len = self.file.file.metadata().map_or(0, |metadata| metadata.len());
+        self.known_len.store(len, Ordering::Relaxed);
+        len
+    }
+
+    pub(crate) fn known_file_bytes(&self) -> u64 {
+        self.known_len.load(Ordering::Relaxed)
     }
 
     /// Estimates the memory used by the page cache as the file size, capped at the cache capacity.
@@ -216,7 +226,7 @@ impl Database {
     pub(crate) fn memory(&self, name: &'static str) -> MemoryPart {
         MemoryPart {
             name,
-            bytes: self.file_bytes().min(self.cache_bytes),
+            bytes: self.known_file_bytes().min(self.cache_bytes),
             limit: Some(self.cache_bytes),
         }
     }

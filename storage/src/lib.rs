@@ -10,6 +10,8 @@
 //!     ├── shrink ── rewrites a state store that is mostly empty
 //!     ├── space ── tracks free disk space and keeps a reserve
 //!     └── disk ── the file system abstraction, with a seeded faulty disk for tests
+//!   progress ── evidence that the disk still completes its work
+//!   waiting ── keeps the threads of an async runtime from waiting for the disk
 //!   pack ── entries that hold the remaining records of a compacted prefix
 //!   durations ── histograms of durations
 //!   codec ── the only module that uses bincode
@@ -36,11 +38,13 @@ mod ids;
 mod log;
 mod memory;
 pub mod pack;
+mod progress;
 mod roll;
 mod shrink;
 mod space;
 mod state;
 mod store;
+mod waiting;
 
 pub use clock::Clock;
 pub use counters::Counters;
@@ -58,11 +62,15 @@ pub use memory::MemoryPart;
 #[doc(hidden)]
 pub use memory::StoreMemory;
 pub use planted::{self as sabotage, planted};
+#[doc(hidden)]
+pub use progress::CommitProgress;
 pub use protocol::batch;
 pub use roll::Roll;
 pub use space::{DiskSpace, DiskState, SpaceOptions};
 pub use state::{Change, State, Table};
 pub use store::{CommitCycles, EngineKind, Store, StoreOptions};
+#[doc(hidden)]
+pub use waiting::{set_disk_wait_hook, wait_for_disk};
 
 #[doc(hidden)]
 pub use compat::root::*;

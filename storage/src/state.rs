@@ -7,6 +7,7 @@
 //! are passed to sled.
 
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
+use crate::waiting::wait_for_disk;
 use crate::{GroupId, MemoryPart, StoreMemory};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -69,6 +70,8 @@ struct Inner {
     aborts: sled::Tree,
     database: Database,
     buffer: Mutex<BufferedRows>,
+    /// Orders the writes of buffered rows, so that `buffer` is not locked while sled waits.
+    draining: Mutex<()>,
 }
 
 /// The buffered rows of [`Table::Committed`] that have not been passed to sled yet.
@@ -99,14 +102,17 @@ impl State {
             aborts: database.tree("aborts")?,
             database,
             buffer: Mutex::default(),
+            draining: Mutex::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Returns the value of a row.
     pub fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let row = self.tree(table)?.get(key).map_err(|error| self.with_context(error))?;
-        Ok(row.map(|value| value.to_vec()))
+        wait_for_disk(|| {
+            let row = self.tree(table)?.get(key).map_err(|error| self.with_context(error))?;
+            Ok(row.map(|value| value.to_vec()))
+        })
     }
 
     /// Writes a row. It is visible immediately and durable after the next flush.
@@ -114,9 +120,11 @@ impl State {
     /// # Panics
     /// Panics if the key and value together exceed [`State::ROW_BYTES_MAX`].
     pub fn put(&self, table: Table, key: &[u8], value: &[u8]) -> io::Result<()> {
-        assert_row_size(key, value);
-        self.tree(table)?.insert(key, value).map_err(|error| self.with_context(error))?;
-        Ok(())
+        wait_for_disk(|| {
+            assert_row_size(key, value);
+            self.tree(table)?.insert(key, value).map_err(|error| self.with_context(error))?;
+            Ok(())
+        })
     }
 
     /// Writes a row of [`Table::Committed`], with the same guarantees as [`State::put`]. These rows
@@ -125,15 +133,17 @@ impl State {
         let mut buffer = self.inner.buffer.lock();
         buffer.rows.insert(key.to_vec(), value);
         buffer.writes += 1;
-        let is_due = buffer.writes >= BUFFERED_WRITES_MAX;
+        let is_due = buffer.writes == BUFFERED_WRITES_MAX;
         drop(buffer);
         if is_due { self.write_buffered_rows() } else { Ok(()) }
     }
 
     /// Removes a row.
     pub fn delete(&self, table: Table, key: &[u8]) -> io::Result<()> {
-        self.tree(table)?.remove(key).map_err(|error| self.with_context(error))?;
-        Ok(())
+        wait_for_disk(|| {
+            self.tree(table)?.remove(key).map_err(|error| self.with_context(error))?;
+            Ok(())
+        })
     }
 
     /// Atomically writes and removes rows of one table.
@@ -141,28 +151,32 @@ impl State {
     /// # Panics
     /// Panics if the key and value of a row together exceed [`State::ROW_BYTES_MAX`].
     pub fn change(&self, table: Table, changes: Vec<Change>) -> io::Result<()> {
-        let mut batch = sled::Batch::default();
-        for (key, value) in changes {
-            match value {
-                Some(value) => {
-                    assert_row_size(&key, &value);
-                    batch.insert(key, value);
+        wait_for_disk(|| {
+            let mut batch = sled::Batch::default();
+            for (key, value) in changes {
+                match value {
+                    Some(value) => {
+                        assert_row_size(&key, &value);
+                        batch.insert(key, value);
+                    }
+                    None => batch.remove(key),
                 }
-                None => batch.remove(key),
             }
-        }
-        self.tree(table)?.apply_batch(batch).map_err(|error| self.with_context(error))
+            self.tree(table)?.apply_batch(batch).map_err(|error| self.with_context(error))
+        })
     }
 
     /// Returns all rows whose key starts with `prefix`, in ascending key order.
     pub fn scan(&self, table: Table, prefix: &[u8]) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        self.tree(table)?
-            .scan_prefix(prefix)
-            .map(|row| match row {
-                Ok((key, value)) => Ok((key.to_vec(), value.to_vec())),
-                Err(error) => Err(self.with_context(error)),
-            })
-            .collect()
+        wait_for_disk(|| {
+            self.tree(table)?
+                .scan_prefix(prefix)
+                .map(|row| match row {
+                    Ok((key, value)) => Ok((key.to_vec(), value.to_vec())),
+                    Err(error) => Err(self.with_context(error)),
+                })
+                .collect()
+        })
     }
 
     /// Passes the rows with keys in `keys` to `visit` in ascending order, until it breaks or fails.
@@ -172,16 +186,18 @@ impl State {
         keys: Range<&[u8]>,
         mut visit: impl FnMut(&[u8], &[u8]) -> io::Result<ControlFlow<()>>,
     ) -> io::Result<()> {
-        if keys.is_empty() {
-            return Ok(());
-        }
-        for row in self.tree(table)?.range(keys) {
-            let (key, value) = row.map_err(|error| self.with_context(error))?;
-            if visit(&key, &value)?.is_break() {
-                break;
+        wait_for_disk(|| {
+            if keys.is_empty() {
+                return Ok(());
             }
-        }
-        Ok(())
+            for row in self.tree(table)?.range(keys) {
+                let (key, value) = row.map_err(|error| self.with_context(error))?;
+                if visit(&key, &value)?.is_break() {
+                    break;
+                }
+            }
+            Ok(())
+        })
     }
 
     /// Removes the rows with keys in `keys`, one at a time, so that their number is not limited by
@@ -193,8 +209,10 @@ impl State {
     /// Makes all earlier writes durable by flushing sled and then calling `fdatasync` on its file.
     /// Concurrent callers share one flush. After an error, all later calls fail too.
     pub fn durable_flush(&self) -> io::Result<()> {
-        self.write_buffered_rows()?;
-        self.inner.database.durable_flush()
+        wait_for_disk(|| {
+            self.write_buffered_rows()?;
+            self.inner.database.durable_flush()
+        })
     }
 
     /// Returns the number of durable flushes so far.
@@ -204,7 +222,13 @@ impl State {
 
     /// Returns the size of the database file, including the space that sled has freed.
     pub fn file_bytes(&self) -> u64 {
-        self.inner.database.file_bytes()
+        wait_for_disk(|| self.inner.database.file_bytes())
+    }
+
+    /// Returns the last known size of the database file, without querying the file system.
+    #[doc(hidden)]
+    pub fn known_file_bytes(&self) -> u64 {
+        self.inner.database.known_file_bytes()
     }
 
     /// Returns the memory used by sled's page cache.
@@ -220,12 +244,17 @@ impl State {
     }
 
     fn write_buffered_rows(&self) -> io::Result<()> {
-        let mut buffer = self.inner.buffer.lock();
-        buffer.writes = 0;
-        for (key, value) in buffer.rows.drain() {
-            self.inner.committed.insert(key, value).map_err(|error| self.with_context(error))?;
-        }
-        Ok(())
+        wait_for_disk(|| {
+            let _draining = self.inner.draining.lock();
+            let buffer = std::mem::take(&mut *self.inner.buffer.lock());
+            for (key, value) in buffer.rows {
+                self.inner
+                    .committed
+                    .insert(key, value)
+                    .map_err(|error| self.with_context(error))?;
+            }
+            Ok(())
+        })
     }
 
     /// Returns the tree of a table, after writing the table's buffered rows to it.

@@ -11,6 +11,7 @@ use crate::log::{
     LogCore, OpKind, RunPending, SharedLogResources, interrupted_removals, remove_group,
 };
 use crate::memory::StoreMemory;
+use crate::progress::{CommitProgress, probe};
 use crate::shrink::open_shrunk;
 use crate::space::{DiskSpaceMonitor, ReservedDisk};
 use crate::{
@@ -79,6 +80,7 @@ pub struct Store {
 struct Inner {
     shared: Arc<SharedLogResources<LogCore>>,
     driver: CommitDriver,
+    options: StoreOptions,
     logs: Mutex<HashMap<GroupId, Arc<OpenLogSlot>>>,
 }
 
@@ -112,13 +114,16 @@ impl Store {
     pub fn open(options: StoreOptions) -> io::Result<Self> {
         let space = SpaceOptions { reserve: Some(0), ..SpaceOptions::default() };
         // Tools use this function, and a rewrite would leave files that their user owns.
-        Self::start(open_shared(
-            options,
-            space,
-            StoreMemory::MAX,
-            HelperThreadMode::Threads,
-            |dir, _, _| State::open(dir),
-        )?)
+        Self::start(
+            options.clone(),
+            open_shared(
+                options,
+                space,
+                StoreMemory::MAX,
+                HelperThreadMode::Threads,
+                |dir, _, _| State::open(dir),
+            )?,
+        )
     }
 
     /// Opens the store with the given free space thresholds and reserve, locks its directory and
@@ -134,12 +139,15 @@ impl Store {
         space: SpaceOptions,
         memory: StoreMemory,
     ) -> io::Result<Self> {
-        Self::start(open_shared(options, space, memory, HelperThreadMode::Threads, open_shrunk)?)
+        Self::start(
+            options.clone(),
+            open_shared(options, space, memory, HelperThreadMode::Threads, open_shrunk)?,
+        )
     }
 
-    fn start(shared: Arc<SharedLogResources<LogCore>>) -> io::Result<Self> {
+    fn start(options: StoreOptions, shared: Arc<SharedLogResources<LogCore>>) -> io::Result<Self> {
         let driver = CommitDriver::Thread(CommitThread::start(Arc::clone(&shared))?);
-        Ok(Self { inner: Arc::new(Inner { shared, driver, logs: Mutex::default() }) })
+        Ok(Self { inner: Arc::new(Inner { shared, driver, options, logs: Mutex::default() }) })
     }
 
     /// Opens the store for a simulation. The store starts no threads other than sled's, and the
@@ -151,15 +159,18 @@ impl Store {
         clock: fn() -> Instant,
         on_work: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Self, CommitCycles)> {
-        let shared =
-            open_shared(options, space, StoreMemory::MAX, HelperThreadMode::None, |dir, _, _| {
-                State::open(dir)
-            })?;
+        let shared = open_shared(
+            options.clone(),
+            space,
+            StoreMemory::MAX,
+            HelperThreadMode::None,
+            |dir, _, _| State::open(dir),
+        )?;
         let manual = Arc::new(ManualCommitDriver::new(&shared, clock));
         shared.queue.set_notifier(Box::new(on_work));
         shared.manual_driver.get_or_init(|| Arc::<ManualCommitDriver>::downgrade(&manual));
         let driver = CommitDriver::Manual(Arc::clone(&manual));
-        let inner = Inner { shared, driver, logs: Mutex::default() };
+        let inner = Inner { shared, driver, options, logs: Mutex::default() };
         Ok((Self { inner: Arc::new(inner) }, CommitCycles { driver: manual }))
     }
 
@@ -252,7 +263,42 @@ impl Store {
         self.inner.shared.totals.has_faults()
     }
 
-    /// Returns a snapshot of the storage counters.
+    /// Returns the data directory.
+    #[doc(hidden)]
+    pub fn dir(&self) -> &Path {
+        &self.inner.options.dir
+    }
+
+    /// Samples the progress of the commit thread, without waiting for it.
+    #[doc(hidden)]
+    pub fn commit_progress(&self) -> CommitProgress {
+        let shared = &self.inner.shared;
+        shared.steps.sample(shared.queue.depth_and_bytes().0 > 0)
+    }
+
+    /// Returns the number of completed barriers.
+    #[doc(hidden)]
+    pub fn barriers(&self) -> u64 {
+        self.inner.shared.totals.snapshot().barriers
+    }
+
+    /// Writes and syncs a small file, so that a stall shows even while all logs are idle.
+    ///
+    /// A simulated disk stalls by delaying commit cycles. A stepped store therefore requests a
+    /// cycle instead, and [`Store::commit_progress`] shows whether it runs.
+    #[doc(hidden)]
+    pub fn probe_disk(&self) -> io::Result<()> {
+        match &self.inner.driver {
+            CommitDriver::Thread(_) => probe(&*self.inner.options.disk, self.dir()),
+            CommitDriver::Manual(_) => {
+                self.inner.shared.steps.begin_cycle();
+                self.inner.shared.queue.notify();
+                Ok(())
+            }
+        }
+    }
+
+    /// Returns a snapshot of the storage counters, without waiting for the disk.
     pub fn counters(&self) -> Counters {
         self.inner.shared.counters()
     }
@@ -276,6 +322,8 @@ impl Store {
     /// Queries the file system for its free space. If the disk is low or full, releases space that
     /// is held only as an optimization. Call it about once per second.
     pub fn survey(&self) -> io::Result<DiskSpace> {
+        // This refreshes the size that metrics report.
+        self.state().file_bytes();
         let space = self.inner.shared.space.refresh()?;
         if space.state != DiskState::Ample {
             self.inner.shared.engine.shrink();

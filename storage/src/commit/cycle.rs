@@ -67,6 +67,7 @@ impl Committer {
 
     /// Runs one commit cycle over `ops`.
     pub(super) fn run(&mut self, ops: Vec<Op<LogCore>>, now: Instant) {
+        self.shared.steps.begin_cycle();
         if !ops.is_empty() {
             self.shared.totals.record_cycle();
         }
@@ -75,9 +76,11 @@ impl Committer {
         self.finish_purges();
         for group in &touched {
             self.write_buffered(*group);
+            self.shared.steps.advance();
         }
         let remaining = self.complete_without_barrier(executed);
         self.barrier(now);
+        self.shared.steps.advance();
         self.persist_votes(&remaining);
         for executed in remaining {
             self.complete(executed);
@@ -87,6 +90,7 @@ impl Committer {
         }
         self.pending.retain(|_, pending| !pending.dirty.is_empty());
         self.evict();
+        self.shared.steps.end_cycle();
     }
 
     /// Makes the cycle's purge points durable with a single flush, then removes the segments below
@@ -110,6 +114,7 @@ impl Committer {
 
     fn execute(&mut self, op: Op<LogCore>, now: Instant) -> ExecutedOp {
         let Op { log, kind, bytes, completion } = op;
+        self.shared.steps.advance();
         let mut executed = ExecutedOp { log, bytes, completion, effect: PendingOpEffect::None };
         // An operation that follows a purge must not reach the disk before the purge does, or the
         // log would have a gap.
@@ -162,6 +167,7 @@ impl Committer {
         now: Instant,
     ) -> io::Result<()> {
         for step in steps {
+            self.shared.steps.advance();
             match step {
                 AppendStep::Create { segment, base_offset, seals } => {
                     self.roll(log, seals)?;
@@ -215,6 +221,7 @@ impl Committer {
         let group = log.group();
         let mut removed = Vec::with_capacity(cut.remove.len());
         for (first, _) in cut.remove {
+            self.shared.steps.advance();
             let segment = SegmentId { group, first };
             engine.remove(segment)?;
             self.pending_writes(log).dirty.remove(&segment);
@@ -237,9 +244,10 @@ impl Committer {
         let pending = self.pending_writes(log);
         pending.write_buffered(engine.as_ref())?;
         for first in remove {
-            let segment = SegmentId { group: pending.group(), first: *first };
+            let segment = SegmentId { group: log.group(), first: *first };
             engine.remove(segment)?;
-            pending.dirty.remove(&segment);
+            self.pending_writes(log).dirty.remove(&segment);
+            self.shared.steps.advance();
         }
         log.record_removed(remove)
     }

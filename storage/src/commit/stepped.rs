@@ -39,6 +39,9 @@ impl ManualCommitDriver {
         let ops = shared.queue.try_drain();
         if !ops.is_empty() || running.next_deadline().is_some_and(|due| due <= now) {
             running.run(ops, now);
+        } else {
+            // This completes a probe of the disk.
+            shared.steps.end_cycle();
         }
         if shared.failure().is_some() {
             *committer = None;

@@ -1,6 +1,7 @@
 //! The operating system's file system.
 
 use super::{Disk, DiskFile, FileSystemSize, platform};
+use crate::waiting::wait_for_disk;
 use crate::{fault, planted};
 use rustix::buffer::spare_capacity;
 use rustix::fs::statvfs;
@@ -22,61 +23,76 @@ pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new().read(true).write(true).create_new(true).open(path);
-        Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
+        wait_for_disk(|| {
+            let file = OpenOptions::new().read(true).write(true).create_new(true).open(path);
+            Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
+        })
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new().read(true).write(true).open(path);
-        Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
+        wait_for_disk(|| {
+            let file = OpenOptions::new().read(true).write(true).open(path);
+            Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
+        })
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to).map_err(|error| with_path(from, &error))
+        wait_for_disk(|| fs::rename(from, to).map_err(|error| with_path(from, &error)))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path).map_err(|error| with_path(path, &error))
+        wait_for_disk(|| fs::remove_file(path).map_err(|error| with_path(path, &error)))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path).map_err(|error| with_path(path, &error))
+        wait_for_disk(|| fs::create_dir_all(path).map_err(|error| with_path(path, &error)))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir(path).map_err(|error| with_path(path, &error))
+        wait_for_disk(|| fs::remove_dir(path).map_err(|error| with_path(path, &error)))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
-        let entries = fs::read_dir(dir).map_err(|error| with_path(dir, &error))?;
-        let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-        paths.sort_unstable();
-        Ok(paths)
+        wait_for_disk(|| {
+            let entries = fs::read_dir(dir).map_err(|error| with_path(dir, &error))?;
+            let mut paths =
+                entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+            paths.sort_unstable();
+            Ok(paths)
+        })
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        platform::sync_all(&File::open(dir)?).map_err(|error| with_path(dir, &error))
+        wait_for_disk(|| {
+            platform::sync_all(&File::open(dir)?).map_err(|error| with_path(dir, &error))
+        })
     }
 
     fn sync_filesystem(&self, dir: &Path) -> io::Result<()> {
-        let synced = platform::sync_filesystem(dir).map_err(|error| with_path(dir, &error));
-        if planted!(IgnoreSyncError) {
-            return Ok(());
-        }
-        synced
+        wait_for_disk(|| {
+            let synced = platform::sync_filesystem(dir).map_err(|error| with_path(dir, &error));
+            if planted!(IgnoreSyncError) {
+                return Ok(());
+            }
+            synced
+        })
     }
 
     fn is_mount(&self, dir: &Path) -> io::Result<bool> {
-        let own = fs::metadata(dir)?;
-        let parent = fs::metadata(dir.join(".."))?;
-        // The root directory is its own parent.
-        Ok(own.dev() != parent.dev() || own.ino() == parent.ino())
+        wait_for_disk(|| {
+            let own = fs::metadata(dir)?;
+            let parent = fs::metadata(dir.join(".."))?;
+            // The root directory is its own parent.
+            Ok(own.dev() != parent.dev() || own.ino() == parent.ino())
+        })
     }
 
     fn room(&self, dir: &Path) -> io::Result<FileSystemSize> {
-        let stats = statvfs(dir).map_err(|error| with_path(dir, &error.into()))?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
-        Ok(FileSystemSize { total: bytes(stats.f_blocks), free: bytes(stats.f_bavail) })
+        wait_for_disk(|| {
+            let stats = statvfs(dir).map_err(|error| with_path(dir, &error.into()))?;
+            let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+            Ok(FileSystemSize { total: bytes(stats.f_blocks), free: bytes(stats.f_bavail) })
+        })
     }
 }
 
@@ -89,92 +105,105 @@ struct RealFile(File);
 
 impl DiskFile for RealFile {
     fn write_all_at(&self, mut offset: u64, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
-        IoSlice::advance_slices(&mut slices, 0);
-        while !slices.is_empty() {
-            let batch = slices.get(..SLICES_MAX).unwrap_or(slices);
-            match pwritev(&self.0, batch, offset) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(written) => {
-                    offset = offset.saturating_add(u64::try_from(written).unwrap_or(u64::MAX));
-                    IoSlice::advance_slices(&mut slices, written);
+        wait_for_disk(|| {
+            IoSlice::advance_slices(&mut slices, 0);
+            while !slices.is_empty() {
+                let batch = slices.get(..SLICES_MAX).unwrap_or(slices);
+                match pwritev(&self.0, batch, offset) {
+                    Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                    Ok(written) => {
+                        offset = offset.saturating_add(u64::try_from(written).unwrap_or(u64::MAX));
+                        IoSlice::advance_slices(&mut slices, written);
+                    }
+                    Err(Errno::INTR) => {}
+                    Err(error) => return Err(error.into()),
                 }
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     fn read_at(&self, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<usize> {
-        let mut total = 0;
-        while !buffer.is_empty() {
-            match FileExt::read_at(&self.0, buffer, offset) {
-                Ok(0) => break,
-                Ok(read) => {
-                    total += read;
-                    offset = offset.saturating_add(u64::try_from(read).unwrap_or(u64::MAX));
-                    buffer = buffer.get_mut(read..).unwrap_or_default();
+        wait_for_disk(|| {
+            let mut total = 0;
+            while !buffer.is_empty() {
+                match FileExt::read_at(&self.0, buffer, offset) {
+                    Ok(0) => break,
+                    Ok(read) => {
+                        total += read;
+                        offset = offset.saturating_add(u64::try_from(read).unwrap_or(u64::MAX));
+                        buffer = buffer.get_mut(read..).unwrap_or_default();
+                    }
+                    Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                    Err(error) => return Err(error),
                 }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
             }
-        }
-        Ok(total)
+            Ok(total)
+        })
     }
 
     /// Reads into uninitialized capacity, because zeroing the buffer first would cost about a tenth
     /// of a fetch.
     fn read_to_vec(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        let mut buffer = Vec::with_capacity(len);
-        while buffer.len() < len {
-            let offset = offset.saturating_add(u64::try_from(buffer.len()).unwrap_or(u64::MAX));
-            match pread(&self.0, spare_capacity(&mut buffer), offset) {
-                Ok(0) => break,
-                Ok(_) | Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
+        wait_for_disk(|| {
+            let mut buffer = Vec::with_capacity(len);
+            while buffer.len() < len {
+                let offset = offset.saturating_add(u64::try_from(buffer.len()).unwrap_or(u64::MAX));
+                match pread(&self.0, spare_capacity(&mut buffer), offset) {
+                    Ok(0) => break,
+                    Ok(_) | Err(Errno::INTR) => {}
+                    Err(error) => return Err(error.into()),
+                }
             }
-        }
-        buffer.truncate(len);
-        Ok(buffer)
+            buffer.truncate(len);
+            Ok(buffer)
+        })
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let synced = platform::sync_data(&self.0);
-        if planted!(IgnoreSyncError) {
-            return Ok(());
-        }
-        synced
+        wait_for_disk(|| {
+            let synced = platform::sync_data(&self.0);
+            if planted!(IgnoreSyncError) {
+                return Ok(());
+            }
+            synced
+        })
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        wait_for_disk(|| self.0.set_len(len))
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        platform::allocate(&self.0, len)
+        wait_for_disk(|| platform::allocate(&self.0, len))
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        wait_for_disk(|| Ok(self.0.metadata()?.len()))
     }
 
     fn has_other_names(&self) -> io::Result<bool> {
-        Ok(self.0.metadata()?.nlink() > 1)
+        wait_for_disk(|| Ok(self.0.metadata()?.nlink() > 1))
     }
 
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
-        platform::next_data(&self.0, offset)
+        wait_for_disk(|| platform::next_data(&self.0, offset))
     }
 
     fn allocated(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.blocks().saturating_mul(STAT_BLOCK_BYTES))
+        wait_for_disk(|| Ok(self.0.metadata()?.blocks().saturating_mul(STAT_BLOCK_BYTES)))
     }
 
     fn written_ms(&self) -> io::Result<Option<i64>> {
-        let metadata = self.0.metadata()?;
-        Ok(Some(
-            metadata.mtime().saturating_mul(1000).saturating_add(metadata.mtime_nsec() / 1_000_000),
-        ))
+        wait_for_disk(|| {
+            let metadata = self.0.metadata()?;
+            Ok(Some(
+                metadata
+                    .mtime()
+                    .saturating_mul(1000)
+                    .saturating_add(metadata.mtime_nsec() / 1_000_000),
+            ))
+        })
     }
 }
 

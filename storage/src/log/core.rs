@@ -12,6 +12,7 @@ use super::watermarks::Watermarks;
 use crate::fault::with_log_name;
 use crate::pack::PackIndex;
 use crate::state::group_key;
+use crate::waiting::wait_for_disk;
 use crate::{
     Fault, FlushPolicy, GroupId, Index, LogState, Marker, Offset, Position, Roll, State, Table,
     codec,
@@ -122,7 +123,8 @@ impl LogCore {
     }
 
     pub(super) fn lock_writer(&self) -> MutexGuard<'_, ()> {
-        self.writer.lock()
+        // A truncation or a purge reads from the disk under this lock.
+        self.writer.try_lock().unwrap_or_else(|| wait_for_disk(|| self.writer.lock()))
     }
 
     pub(super) fn state(&self) -> LogState {

@@ -28,6 +28,7 @@ mod watermarks;
 mod write;
 
 pub(crate) use self::core::LogCore;
+use crate::waiting::wait_for_disk;
 use catalogue::ActiveSegmentMeta;
 #[cfg(fuzzing)]
 pub(crate) use catalogue::SegmentRow;
@@ -123,6 +124,17 @@ impl Log {
     /// Panics if the first index does not follow the last entry.
     pub fn append(&self, entries: Vec<Entry>, done: CompletionCallback) -> io::Result<Vec<Header>> {
         self.core.append(entries, Completion::new(done))
+    }
+    /// Returns whether an append of `bytes` payload bytes would wait for the commit queue.
+    #[doc(hidden)]
+    pub fn is_queue_full_for(&self, bytes: usize) -> bool {
+        self.core.shared.queue.is_full_for(bytes)
+    }
+    /// Returns the payload bytes in `range` without I/O. An entry that is not in memory counts with
+    /// the average size in its segment.
+    #[doc(hidden)]
+    pub fn estimate_bytes(&self, range: Range<Index>) -> u64 {
+        self.core.estimate_bytes(range)
     }
     /// Removes every entry after `last`, or all unpurged entries if it is `None`, and rewinds the
     /// next offset accordingly. The truncation is ordered before later appends.
@@ -450,7 +462,7 @@ impl Log {
     }
     /// Returns the disk space used by the log, in bytes.
     pub fn disk_bytes(&self) -> io::Result<u64> {
-        self.core.shared.engine.disk_bytes(self.group())
+        wait_for_disk(|| self.core.shared.engine.disk_bytes(self.group()))
     }
     /// Returns whether all entries would survive a power loss.
     pub fn is_durable(&self) -> bool {
@@ -514,6 +526,26 @@ impl LogCore {
         let inner = self.lock();
         let sealed = inner.catalogue.sealed.iter().map(SealedSegmentMeta::sealed_end).collect();
         (sealed, inner.catalogue.active.as_ref().and_then(ActiveSegmentMeta::sealed_end))
+    }
+
+    fn estimate_bytes(&self, range: Range<Index>) -> u64 {
+        let inner = self.lock();
+        let end = range.end.min(inner.next_index());
+        let cached_from = inner.tail.first().max(range.start).min(end);
+        let cached = (cached_from.get()..end.get()).filter_map(|it| inner.tail.get(Index::new(it)));
+        let mut bytes = cached.map(|entry| u64::from(entry.header.payload_len)).sum();
+        let active =
+            inner.catalogue.active.iter().filter_map(|it| Some((it.first, it.sealed_end()?)));
+        let sealed = inner.catalogue.sealed.iter().rev().map(|it| (it.first, it.sealed_end()));
+        for (first, segment) in active.chain(sealed) {
+            let next = segment.marker.position.index.next();
+            if next <= range.start {
+                break;
+            }
+            let count = next.min(cached_from).get().saturating_sub(first.max(range.start).get());
+            bytes += segment.bytes / (next.get() - first.get()) * count;
+        }
+        bytes
     }
 
     fn save_vote(self: &Arc<Self>, vote: Vec<u8>, completion: Completion) -> io::Result<()> {

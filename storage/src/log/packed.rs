@@ -55,14 +55,15 @@ impl LogCore {
             return Ok(());
         }
         let Some(index) = self.pack_index_at(position)? else { return Ok(()) };
-        let mut inner = self.lock();
-        if !is_usable(&index, inner.purged) {
+        // This excludes a purge, and lets readers continue while the state store waits.
+        let _writer = self.lock_writer();
+        if !is_usable(&index, self.lock().purged) {
             return Ok(());
         }
         // The state store keeps the order of writes, so this row is durable before a later
         // checkpoint or purge is.
         self.shared.state.put(Table::Node, &packs_key(self.group()), &codec::encode(&position))?;
-        inner.packs = Some(ActivePacks { position, index: Arc::new(index) });
+        self.lock().packs = Some(ActivePacks { position, index: Arc::new(index) });
         Ok(())
     }
 

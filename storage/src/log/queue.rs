@@ -72,6 +72,16 @@ impl<L> Queue<L> {
         Ok(())
     }
 
+    /// Reserves `bytes` if that is possible at once.
+    pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
+        let mut state = self.lock();
+        let has_room = !state.closed && !state.is_full_for(bytes);
+        if has_room {
+            state.bytes += bytes;
+        }
+        has_room
+    }
+
     /// Adds an operation whose bytes were reserved. On a closed queue it completes with an error.
     pub(crate) fn push(&self, op: Op<L>) {
         let mut state = self.lock();
@@ -82,6 +92,11 @@ impl<L> Queue<L> {
         }
         state.ops.push_back(op);
         drop(state);
+        self.notify();
+    }
+
+    /// Wakes the driver of the commit cycles.
+    pub(crate) fn notify(&self) {
         self.not_empty.notify_one();
         if let Some(notify) = self.notifier.get() {
             notify();

@@ -8,6 +8,7 @@
 use super::core::LogCore;
 use super::tail_cache::CachedEntry;
 use crate::engine::SegmentId;
+use crate::waiting::wait_for_disk;
 use crate::{EntryKind, Header, Index, Offset, StoredEntry, pack};
 use protocol::batch::HEADER_BYTES;
 use std::io;
@@ -114,6 +115,8 @@ impl LogCore {
                 let offsets = usize::try_from(below.get().saturating_sub(from.get()));
                 let chunk =
                     offsets.unwrap_or(usize::MAX).clamp(SHORT_SEARCH_HEADERS, SEARCH_HEADERS);
+                // The first entry holds a single offset, so nothing is read ahead for it.
+                let chunk = if offsets == Ok(1) { 1 } else { chunk };
                 let end = self.lock().next_index();
                 self.walk(start..end, LogReadMode::Headers(chunk), |entry| {
                     let header = entry.header;
@@ -244,11 +247,13 @@ impl LogCore {
         from: Index,
         mode: LogReadMode,
     ) -> io::Result<Vec<StoredEntry>> {
-        let engine = self.shared.engine.as_ref();
-        match mode {
-            LogReadMode::Payloads(bytes) => engine.read(segment, from, bytes),
-            LogReadMode::Headers(count) => engine.headers(segment, from, count),
-        }
+        wait_for_disk(|| {
+            let engine = self.shared.engine.as_ref();
+            match mode {
+                LogReadMode::Payloads(bytes) => engine.read(segment, from, bytes),
+                LogReadMode::Headers(count) => engine.headers(segment, from, count),
+            }
+        })
     }
 }
 

@@ -5,7 +5,9 @@ use super::tail_cache::TailCacheBudget;
 use crate::counters::{Counters, Totals};
 use crate::directory::Directory;
 use crate::engine::Engine;
+use crate::progress::CommitSteps;
 use crate::space::DiskSpaceMonitor;
+use crate::waiting::wait_for_disk;
 use crate::{Clock, Fault, MemoryPart, State};
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
@@ -25,6 +27,7 @@ pub(crate) struct SharedLogResources<L> {
     /// The driver that runs commit cycles when there is no commit thread.
     pub(crate) manual_driver: OnceLock<Weak<dyn RunPending>>,
     pub(crate) totals: Totals,
+    pub(crate) steps: CommitSteps,
     pub(crate) clock: Clock,
     /// The memory budget shared by the tail caches of all logs.
     pub(crate) budget: Arc<TailCacheBudget>,
@@ -55,6 +58,7 @@ impl<L> SharedLogResources<L> {
             queue: Queue::new(queue_bytes),
             manual_driver: OnceLock::new(),
             totals: Totals::default(),
+            steps: CommitSteps::default(),
             clock: Clock::default(),
             budget: Arc::new(TailCacheBudget::new(cache_bytes)),
             segment_bytes,
@@ -86,10 +90,13 @@ impl<L> SharedLogResources<L> {
 
     /// Waits until the queue has capacity for `bytes` more bytes. See [`Queue::reserve`].
     pub(crate) fn reserve(&self, bytes: usize) -> io::Result<()> {
+        if self.queue.try_reserve(bytes) {
+            return Ok(());
+        }
         if self.queue.is_full_for(bytes) {
             self.run_pending();
         }
-        self.queue.reserve(bytes)
+        wait_for_disk(|| self.queue.reserve(bytes))
     }
 
     pub(crate) fn check(&self) -> io::Result<()> {

@@ -9,6 +9,7 @@ use super::tail_cache::CachedEntry;
 use super::terms::Terms;
 use crate::engine::{Frame, SegmentId};
 use crate::fault::with_log_name;
+use crate::waiting::wait_for_disk;
 use crate::{Entry, EntryKind, FlushPolicy, Header, Index, Marker, Offset, Position, fault, pack};
 use protocol::batch;
 use std::io;
@@ -269,7 +270,7 @@ impl LogCore {
         let shared = Arc::clone(&self.shared);
         move || {
             shared.run_pending();
-            receiver.recv().expect("a completion is called exactly once")
+            wait_for_disk(|| receiver.recv()).expect("a completion is called exactly once")
         }
     }
 

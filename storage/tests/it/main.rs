@@ -23,6 +23,7 @@ mod log_packs;
 mod log_power_cuts;
 mod log_reads;
 mod log_shortages;
+mod log_stalls;
 mod log_stepped;
 mod log_store;
 mod logs;

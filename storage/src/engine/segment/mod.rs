@@ -54,7 +54,7 @@ use file::SegmentFile;
 use frame::ChecksumSeed;
 use header::{FileHeader, FileHeaderOutcome};
 use journal::Journal;
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use recovery::{HeaderlessContents, HeaderlessFileDecision, TailRecoveryDecision};
 use replacement::Replacement;
 use sealed::{SealedFileCache, SealedSegmentHandle, expect_header};
@@ -79,6 +79,7 @@ pub struct SegmentEngine {
     segments_dir: PathBuf,
     segment_bytes: u64,
     slots: RwLock<BTreeMap<SegmentId, SegmentSlot>>,
+    last_usage: Mutex<SlotUsage>,
     sealed_files: SealedFileCache,
     indexes: StoredIndexes,
     spares: Spares,
@@ -92,6 +93,13 @@ pub struct SegmentEngine {
 enum SegmentSlot {
     Active(Arc<ActiveSegmentWriter>),
     Sealed(SealedSegmentHandle),
+}
+
+/// The open files and the memory of all slots.
+#[derive(Clone, Copy, Default)]
+struct SlotUsage {
+    files: usize,
+    bytes: usize,
 }
 
 impl SegmentEngine {
@@ -129,6 +137,7 @@ impl SegmentEngine {
             segments_dir,
             segment_bytes,
             slots: RwLock::default(),
+            last_usage: Mutex::default(),
             sealed_files: SealedFileCache::new(memory.sealed_indexes),
             indexes,
             spares,
@@ -152,6 +161,22 @@ impl SegmentEngine {
 
     fn slots_mut(&self) -> RwLockWriteGuard<'_, BTreeMap<SegmentId, SegmentSlot>> {
         self.slots.write()
+    }
+
+    /// Measures the slots. While they are locked, returns the last result, because a replacement
+    /// holds the lock as it waits for the disk.
+    fn slot_usage(&self) -> SlotUsage {
+        let mut usage = self.last_usage.lock();
+        if let Some(slots) = self.slots.try_read() {
+            *usage = SlotUsage { files: 0, bytes: slots.len() * SEGMENT_MEMORY_BYTES };
+            for slot in slots.values() {
+                if let SegmentSlot::Active(active) = slot {
+                    usage.files += 1;
+                    usage.bytes += active.file().index_bytes();
+                }
+            }
+        }
+        *usage
     }
 
     fn slot(&self, id: SegmentId) -> io::Result<SegmentSlot> {
@@ -632,23 +657,14 @@ impl Engine for SegmentEngine {
     }
 
     fn memory(&self) -> MemoryPart {
-        let sealed = self.sealed_files.index_bytes();
-        let slots = self.slots();
-        let active = slots.values().map(|slot| match slot {
-            SegmentSlot::Active(active) => active.file().index_bytes(),
-            SegmentSlot::Sealed(_) => 0,
-        });
-        let indexes = sealed + active.sum::<usize>();
-        let overhead = slots.len() * SEGMENT_MEMORY_BYTES;
-        MemoryPart::without_limit("segment_index", indexes + overhead)
+        let bytes = self.sealed_files.index_bytes() + self.slot_usage().bytes;
+        MemoryPart::without_limit("segment_index", bytes)
     }
 
     fn open_files(&self) -> u64 {
-        let is_active = |slot: &&SegmentSlot| matches!(slot, SegmentSlot::Active(_));
-        let active = self.slots().values().filter(is_active).count();
         let others =
             self.sealed_files.count() + self.spares.ready_count() + self.journal.open_files();
-        u64::try_from(active + others).unwrap_or(u64::MAX)
+        u64::try_from(self.slot_usage().files + others).unwrap_or(u64::MAX)
     }
 }
 

@@ -181,7 +181,10 @@ impl Spares {
             self.shared.low_space_bytes.fetch_max(space.free, Ordering::Relaxed);
         }
         let uses_space = |spare: &mut Spare| spare.file.allocated().is_ok_and(|bytes| bytes > 0);
-        let allocated: Vec<Spare> = self.shared.lock().ready.extract_if(.., uses_space).collect();
+        // Metrics take the pool's lock, so the files are queried outside it.
+        let mut ready = std::mem::take(&mut self.shared.lock().ready);
+        let allocated: Vec<Spare> = ready.extract_if(.., uses_space).collect();
+        self.shared.lock().ready.append(&mut ready);
         for spare in allocated {
             if let Err(error) = self.discard(&spare.path) {
                 tracing::warn!(%error, "cannot remove a spare segment file");

@@ -307,7 +307,8 @@ impl Journal {
 
     /// Returns the number of files that the journal has open, which is 0 or 1.
     pub(super) fn open_files(&self) -> usize {
-        usize::from(self.state.lock().file.is_some())
+        // The lock is held during syncs, and its holder has the file open or is creating it.
+        usize::from(self.state.try_lock().is_none_or(|state| state.file.is_some()))
     }
 
     /// Releases the files of the segments for which `removed` returns true.
