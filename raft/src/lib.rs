@@ -10,6 +10,7 @@
 //!     ├── group ── the inbox and its rounds, membership changes, supervision
 //!     ├── pacer ── replication rounds in waves, while many groups are busy
 //!     ├── liveness ── heartbeats, quiescence of idle groups, failover
+//!     ├── fitness ── nodes that must not lead, or whose disks have stalled
 //!     ├── offline ── access to a group's log while the group is closed
 //!     ├── adapter ── openraft's traits over `storage::Log`
 //!     └── transport ── framed TCP, one connection per class and pair of nodes
@@ -18,6 +19,7 @@
 mod adapter;
 mod compat;
 mod counters;
+mod fitness;
 mod followers;
 #[cfg(fuzzing)]
 pub mod fuzzing;
@@ -38,6 +40,8 @@ mod watermark;
 #[doc(hidden)]
 pub use adapter::differences::{Difference, Differences, Side, Subject};
 pub use counters::{GroupCounters, PipelineCounters};
+#[doc(hidden)]
+pub use fitness::Unfit;
 pub use followers::{FollowerObserver, StoredBy};
 pub use group::handle::{Group, GroupSpec, ReplicaProgress};
 pub use group::incomplete::MissingRecords;

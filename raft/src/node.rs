@@ -11,6 +11,7 @@ use crate::adapter::pipeline::Links;
 use crate::adapter::replica::Replica;
 use crate::adapter::runtime::ReplicaTask;
 use crate::counters::{GroupCounters, PipelineCounters, RaftCounters};
+use crate::fitness::{Unfit, UnfitNodes};
 use crate::group::announcer::{self, LeadershipChangeLogger};
 use crate::group::budget::ProposalBudget;
 use crate::group::incomplete::receive_gap_report;
@@ -109,6 +110,7 @@ struct Inner {
     leadership_logger: Arc<LeadershipChangeLogger>,
     rate_limiters: Arc<CatchUpRateLimiters>,
     links: Arc<Links>,
+    unfit: Arc<UnfitNodes>,
     catch_up_reads: Arc<Semaphore>,
     pacer: Arc<Pacer<Weak<GroupInner>>>,
     forced_pacing: Arc<ForcedPacing>,
@@ -270,6 +272,7 @@ impl Node {
                 registry,
                 counters: Arc::default(),
                 links: Arc::default(),
+                unfit: Arc::default(),
                 catch_up_reads: Arc::new(Semaphore::new(CATCH_UP_READS_MAX)),
                 pacer: Arc::default(),
                 forced_pacing: Arc::default(),
@@ -312,6 +315,12 @@ impl Node {
     #[doc(hidden)]
     pub fn force_pacing(&self) {
         self.inner.forced_pacing.enable();
+    }
+
+    /// Replaces the set of unfit nodes, which may include this one.
+    #[doc(hidden)]
+    pub fn set_unfit(&self, nodes: BTreeMap<NodeId, Unfit>) {
+        self.inner.unfit.replace(nodes);
     }
 
     /// Returns this node's id.
@@ -474,6 +483,7 @@ impl Node {
             liveness,
             loss,
             pending_appends: PendingAppends::default(),
+            unfit: Arc::clone(&self.inner.unfit),
             counters: Arc::clone(tally),
             leadership_logger: Arc::clone(announcer),
             rate_limiters: Arc::clone(paces),
@@ -746,7 +756,7 @@ fn choose_successor(group: &Group) -> Option<NodeId> {
     let candidates: Vec<NodeId> = group
         .replicas()?
         .iter()
-        .filter(|replica| replica.voter && replica.in_sync)
+        .filter(|replica| group.may_succeed(replica))
         .map(|replica| replica.member.node)
         // A follower that has stopped still counts as in sync for an election timeout.
         .filter(|node| is_connected(group, *node))

@@ -20,9 +20,11 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use storage::{EntryKind, Index, Marker, StoredEntry, planted};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, oneshot};
+use tokio::time::sleep;
 
 /// The payload limit of one AppendEntries request; openraft itself only limits the entry count. The
 /// first entry is always sent, regardless of its size.
@@ -32,6 +34,12 @@ const REPLICATION_BYTES_MAX: usize = 1 << 20;
 pub(crate) const CATCH_UP_READS_MAX: usize = 8;
 /// The number of headers read at a time when applying entries.
 const HEADERS_MAX: usize = 256;
+/// The first and the longest pause of an append that finds the commit queue full.
+const QUEUE_PAUSE_MIN: Duration = Duration::from_millis(1);
+const QUEUE_PAUSE_MAX: Duration = Duration::from_millis(64);
+/// The threads that [`blocking`] occupies at most. A stalled disk must not exhaust the pool, from
+/// which the runtime also replaces the workers that wait.
+const BLOCKING_THREADS_MAX: usize = 192;
 
 /// The log store, which is also its own reader. Clones share the same log.
 #[derive(Clone)]
@@ -178,7 +186,10 @@ impl RaftLogStorage<Types> for LogStore {
         let (reply, durable) = oneshot::channel();
         let done = Box::new(move |result| drop(reply.send(result)));
         self.replica.log.save_vote(storage::codec::encode(vote), done)?;
-        durable.await.map_err(|_dropped| io::Error::other("the commit thread has exited"))?
+        self.replica.is_saving_vote.store(true, Ordering::Relaxed);
+        let saved = durable.await;
+        self.replica.is_saving_vote.store(false, Ordering::Relaxed);
+        saved.map_err(|_dropped| io::Error::other("the commit thread has exited"))?
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -221,6 +232,13 @@ impl RaftLogStorage<Types> for LogStore {
             }
             callback.io_completed(result);
         });
+        // The log would block this thread, and a stalled disk would take one for every group.
+        let bytes = batch.iter().map(|entry| entry.payload.len()).sum();
+        let mut pause = QUEUE_PAUSE_MIN;
+        while self.replica.log.is_queue_full_for(bytes) {
+            sleep(pause).await;
+            pause = QUEUE_PAUSE_MAX.min(pause * 2);
+        }
         let headers = self.replica.log.append(batch, done)?;
         for (first, observer) in observers {
             observer.placed(headers.get(first..).expect("the log gives one header per entry"));
@@ -285,9 +303,15 @@ fn purge(replica: &Replica, upto: &LogId) -> io::Result<()> {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
+    static THREADS: Semaphore = Semaphore::const_new(BLOCKING_THREADS_MAX);
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return work();
     }
+    let permit = THREADS.acquire().await;
+    let work = move || {
+        let _permit = permit;
+        work()
+    };
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 

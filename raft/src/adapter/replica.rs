@@ -12,7 +12,7 @@ use crate::prompt_commits::PromptCommits;
 use crate::{Machine, Member, Watermark};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 use storage::{GroupId, Index, Log, Marker, Note, Offset, Position, surplus_checkpoints};
@@ -56,6 +56,8 @@ pub(crate) struct Replica {
     pub(crate) prompt_commits: PromptCommits,
     /// Notified when more of the log may have become purgeable.
     pub(crate) purgeable: Notify,
+    /// Whether the core waits for its vote to become durable. It handles no message until then.
+    pub(crate) is_saving_vote: AtomicBool,
 }
 
 /// The durable checkpoints of a replica. One lock covers both fields, so that the checkpoint at the
@@ -97,6 +99,7 @@ impl Replica {
             windows: Mutex::default(),
             prompt_commits: PromptCommits::default(),
             purgeable: Notify::new(),
+            is_saving_vote: AtomicBool::new(false),
         }
     }
 

@@ -72,7 +72,8 @@ pub struct ReplicaProgress {
     pub alive: bool,
     /// Whether the follower is alive and has all committed entries, except for at most 4 MiB
     /// committed in the last few seconds, and lacks none of the leader's earlier records. A
-    /// follower whose records or state differ from those of the majority is not in sync.
+    /// follower whose records or state differ from those of the majority is not in sync, nor is one
+    /// whose disk has stalled.
     pub in_sync: bool,
 }
 
@@ -233,7 +234,8 @@ impl Group {
 
     /// Returns whether this replica is leader and the other in-sync voters form a quorum without
     /// it.
-    pub(crate) fn has_quorum_without_leader(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_quorum_without_leader(&self) -> bool {
         let Some(followers) = self.replicas() else { return false };
         let voters = followers.iter().filter(|follower| follower.voter).count() + 1;
         let in_sync = followers.iter().filter(|f| f.voter && f.in_sync).count();
@@ -451,14 +453,14 @@ impl Group {
     }
 
     /// Starts a leadership transfer to an in-sync voter and returns without waiting for it to
-    /// complete. Returns `TimedOut`, with no effect, if that follower is not in sync.
+    /// complete. Returns `TimedOut`, with no effect, if that follower is not in sync, or if its
+    /// node is stopping or impaired.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), ReadRefused> {
         let Some(replicas) = self.replicas() else {
             return Err(ReadRefused::NotLeader { leader: self.leader() });
         };
-        let is_eligible = |replica: &&ReplicaProgress| {
-            replica.member.node == to && replica.voter && replica.in_sync
-        };
+        let is_eligible =
+            |replica: &&ReplicaProgress| replica.member.node == to && self.may_succeed(replica);
         let Some(successor) = replicas.iter().find(is_eligible) else {
             return Err(ReadRefused::TimedOut);
         };
@@ -468,6 +470,19 @@ impl Group {
         let transfer =
             self.inner.raft.call(|raft| async move { raft.trigger().transfer_leader(to).await });
         transfer.await.map_err(|fatal| ReadRefused::Broken(fatal.to_string()))
+    }
+
+    /// Returns whether the leadership may be transferred to `follower`.
+    #[doc(hidden)]
+    pub fn may_succeed(&self, follower: &ReplicaProgress) -> bool {
+        follower.voter && follower.in_sync && !self.inner.unfit.contains(follower.member.node)
+    }
+
+    /// Returns whether the disk of this replica has stalled. It is then out of sync, even if it
+    /// leads.
+    #[doc(hidden)]
+    pub fn is_stalled(&self) -> bool {
+        self.inner.unfit.is_stalled(self.inner.node)
     }
 
     /// Returns the progress of each follower, or `None` if this replica is not the leader.
@@ -501,6 +516,7 @@ impl Group {
                         matching,
                         alive,
                         in_sync: alive
+                            && !self.inner.unfit.is_stalled(member.node)
                             && !(voters.contains(node) && differences.is_distrusted(member))
                             && replica.follower_gaps.end_of(member) <= own_gap_end
                             && matching.is_some_and(|last| self.is_within_lag(last, committed)),
@@ -528,11 +544,6 @@ impl Group {
         {
             return false;
         }
-        let missing = matching.next()..committed.next();
-        let count = usize::try_from(lag).unwrap_or(usize::MAX);
-        // If the log cannot be read, the lag is unknown, so treat the follower as out of sync.
-        let Ok(headers) = self.inner.log.headers(missing, count) else { return false };
-        let bytes: u64 = headers.iter().map(|entry| u64::from(entry.header.payload_len)).sum();
-        bytes <= IN_SYNC_LAG_BYTES_MAX
+        self.inner.log.estimate_bytes(matching.next()..committed.next()) <= IN_SYNC_LAG_BYTES_MAX
     }
 }

@@ -96,7 +96,8 @@ impl Group {
         };
         let with_gap = |follower: ReplicaProgress| {
             let gap_end = replica.follower_gaps.end_of(follower.member);
-            (follower, gap_end)
+            // Only a follower that may lead is a candidate for the succession.
+            (ReplicaProgress { in_sync: self.may_succeed(&follower), ..follower }, gap_end)
         };
         let followers: Vec<_> = followers.into_iter().map(with_gap).collect();
         Some(MissingRecords::on_leader(offsets, &followers))
@@ -125,7 +126,7 @@ impl Group {
         if !self.inner.differences().is_distrusted(self.inner.member) {
             return self.missing_records()?.successor;
         }
-        let successor = self.replicas()?.into_iter().find(|it| it.voter && it.in_sync)?;
+        let successor = self.replicas()?.into_iter().find(|it| self.may_succeed(it))?;
         Some(successor.member.node)
     }
 }

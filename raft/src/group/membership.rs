@@ -9,8 +9,9 @@
 //! | lacks members of the target | [`Step::Add`] them as learners |
 //! | has the target voters | [`Step::Settle`] until that is committed, then [`Step::Done`] |
 //! | new members are lagging, or the target would have no live quorum | [`Step::CatchUp`]: wait |
-//! | the leader is to be removed and another voter stays | [`Step::HandOver`] to that voter |
+//! | the leader is to be removed and another voter that may lead stays | [`Step::HandOver`] to that voter |
 //! | the leader lacks records that another voter may have | [`Step::CatchUp`]: wait for that voter to lead |
+//! | the leader's disk has stalled | [`Step::CatchUp`]: wait |
 //! | all target members are ready | [`Step::Replace`] the voters, through joint consensus if more than one changes |
 //!
 //! A voter is removed in the same step that adds its replacement. The group never has fewer voters
@@ -233,7 +234,20 @@ impl Group {
             .filter(|it| it.in_sync || (is_repairing && it.voter && self.is_caught_up(it)))
             .map(|replica| replica.member)
             .collect();
-        let step = next_step(&current, target, self.inner.member, &caught_up);
+        let mut step = next_step(&current, target, self.inner.member, &caught_up);
+        if matches!(step, Step::HandOver(_)) {
+            let may_succeed = |member: &&Member| {
+                followers.iter().any(|it| it.member == **member && self.may_succeed(it))
+            };
+            step = match target.voters.iter().find(may_succeed) {
+                Some(successor) => Step::HandOver(*successor),
+                None => Step::Replace(target.voters.clone()),
+            };
+        }
+        // The step counts on this replica for the quorums of joint consensus.
+        if matches!(step, Step::Replace(_)) && self.is_stalled() {
+            return (Step::CatchUp(vec![self.inner.member]), log_id);
+        }
         // A replaced voter deletes its files, which may be the last copy of the missing records.
         if matches!(step, Step::Replace(_))
             && self.missing_records().is_some_and(|missing| !missing.is_lost_everywhere())

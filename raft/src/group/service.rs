@@ -3,7 +3,8 @@
 
 use super::guard::MessageValidator;
 use super::incomplete::report_gap;
-use super::state::Inner;
+use super::state::{GroupHealth, Inner};
+use super::supervisor::apply_event;
 use crate::NodeId;
 use crate::adapter::append::{catch_up_bytes, has_produced_records};
 use crate::adapter::codec::{self, RpcKind};
@@ -13,6 +14,7 @@ use crate::adapter::log_store::blocking;
 use crate::adapter::messages::{
     AppendReply, MarkerReply, TransferMessage, TransferRefusal, VoteMessage, VoteReply,
 };
+use crate::role::RoleEvent;
 use crate::transport::{HandlerResult, ProtocolViolation};
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
@@ -20,6 +22,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::{Term, planted};
 use tokio::time::{Instant, timeout};
@@ -63,6 +66,13 @@ pub(crate) async fn serve(
                 return reject_non_member();
             }
             with_group_name(group, validator.check_append(&request))?;
+            if group.unfit.is_stalled(group.node) {
+                follow_while_stalled(group, from, Term::new(request.vote.leader_id().term));
+                // Requests would pile up in front of the core, and fill the connection.
+                if group.replica.is_saving_vote.load(Ordering::Relaxed) {
+                    return Ok(reject(STALLED));
+                }
+            }
             append(group, request).await
         }
         RpcKind::Vote | RpcKind::PreVote => {
@@ -125,6 +135,17 @@ pub(crate) async fn serve(
         }
     };
     Ok(response)
+}
+
+/// Publishes the leader of `term` ahead of the core, which reports nothing until it has stored that
+/// leader's vote. This node would otherwise direct clients to the former leader, often itself, for
+/// as long as its disk stalls.
+fn follow_while_stalled(group: &Inner, leader: NodeId, term: Term) {
+    let is_running = !group.closing.is_cancelled() && group.health() == GroupHealth::Running;
+    if is_running && term >= group.role.borrow().term() {
+        apply_event(group, RoleEvent::BecameFollower { term, leader: Some(leader) });
+        group.liveness.heartbeat.record_contact();
+    }
 }
 
 /// Appends entries to the log. Catch-up writes to a new replica are throttled.

@@ -9,6 +9,7 @@ use crate::adapter::differences::Differences;
 use crate::adapter::handle::RaftHandle;
 use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
+use crate::fitness::UnfitNodes;
 use crate::liveness::replica::ReplicaLiveness;
 use crate::pacer::Pacer;
 use crate::throttle::CatchUpRateLimiters;
@@ -75,6 +76,7 @@ pub(crate) struct Inner {
     pub(crate) liveness: Arc<ReplicaLiveness>,
     pub(crate) loss: LostEntries,
     pub(crate) pending_appends: PendingAppends,
+    pub(crate) unfit: Arc<UnfitNodes>,
     pub(crate) counters: Arc<RaftCounters>,
     pub(crate) leadership_logger: Arc<LeadershipChangeLogger>,
     pub(crate) rate_limiters: Arc<CatchUpRateLimiters>,

@@ -138,7 +138,7 @@ fn role_event(metrics: &RaftServerMetrics<Types>) -> RoleEvent {
     }
 }
 
-fn apply_event(group: &Inner, event: RoleEvent) {
+pub(super) fn apply_event(group: &Inner, event: RoleEvent) {
     let mut previous = *group.role.borrow();
     let changed = group.role.send_if_modified(|role| {
         previous = *role;
