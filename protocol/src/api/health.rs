@@ -111,7 +111,7 @@ pub enum HealthProblemKind {
     LostEntries,
     /// A node has not registered, or the metadata group lacks voters.
     Membership,
-    /// A disk is full or has failed.
+    /// A disk is full, has stalled or has failed.
     Disk,
     /// A broker's TLS files are expired or faulty.
     Certificate,
@@ -119,6 +119,8 @@ pub enum HealthProblemKind {
     Tiering,
     /// The replicas of a log have different records or state.
     ReplicasDiffer = 12,
+    /// A broker is starved of CPU time, unlike its peers.
+    Starved = 13,
     /// The broker runs another version, and has sent an unknown kind or none.
     // serde needs this variant last, and programs may rely on its number.
     #[serde(other)]

@@ -1,8 +1,8 @@
 //! The broker's entry points for the fuzzer: the codecs of the inter-broker calls.
 
 use super::cluster::{
-    AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetDifferences,
-    GetDistrusted, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
+    AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetCondition,
+    GetDifferences, GetDistrusted, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
 };
 use super::comparison::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
@@ -72,6 +72,7 @@ pub const CALLS: &[Row] = &[
     codec::<GetReplicaEnds>(),
     codec::<GetEvents>(),
     codec::<GetInSync>(),
+    codec::<GetCondition>(),
     codec::<GetLagHistory>(),
     codec::<GetFirstReads>(),
     codec::<ShareReadStarts>(),

@@ -43,7 +43,7 @@ impl Broker {
     /// Returns the size of the database in `state/`.
     #[doc(hidden)]
     pub fn state_bytes(&self) -> u64 {
-        self.components.replicas.store().state().file_bytes()
+        self.components.replicas.store().state().known_file_bytes()
     }
 
     /// Returns the counters of pipelined replication by the leaders on this node.

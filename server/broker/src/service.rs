@@ -3,7 +3,8 @@
 
 use super::BrokerComponents;
 use super::cluster::{
-    AwaitReconciliation, Change, GetBlockers, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
+    AwaitReconciliation, Change, GetBlockers, GetCondition, GetInSync, GetReplicaEnds, GetStatus,
+    Probe, Register,
 };
 use super::cluster::{CheckTlsFiles, GetCertificates, GetDifferences, GetDistrusted, ReadProbe};
 use super::comparison::{
@@ -170,6 +171,7 @@ impl PeerService {
             GetBlockers::KIND => raw.serve::<GetBlockers>(cluster).await,
             GetCertificates::KIND => raw.serve::<GetCertificates>(cluster).await,
             CheckTlsFiles::KIND => raw.serve::<CheckTlsFiles>(cluster).await,
+            GetCondition::KIND => raw.serve::<GetCondition>(cluster).await,
             GetInSync::KIND => raw.serve::<GetInSync>(cluster).await,
             GetReplicaEnds::KIND => raw.serve::<GetReplicaEnds>(cluster).await,
             Probe::KIND => raw.serve::<Probe>(cluster).await,

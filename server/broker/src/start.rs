@@ -187,11 +187,12 @@ impl Broker {
         self.components.cluster.begin_shutdown();
         let deadline = Instant::now() + at_least;
         loop {
+            Box::pin(self.components.cluster.refresh_conditions()).await;
             self.components.router.node().transfer_leaderships().await;
             if Instant::now() >= deadline {
                 return;
             }
-            // Other brokers may return leaderships for which this broker is the preferred leader.
+            // This broker can still win an election, and older versions return leaderships to it.
             sleep_until(deadline.min(Instant::now() + TRANSFER_INTERVAL)).await;
         }
     }
@@ -314,6 +315,7 @@ impl BrokerComponents {
         tasks.spawn("repair", cluster().run_repairs());
         tasks.spawn("rebuild", cluster().run_rebuilds());
         tasks.spawn("liveness", cluster().watch_liveness(tasks.clone()));
+        tasks.spawn("condition", cluster().watch_condition());
         tasks.spawn("follower leases", replicas().renew_follower_leases());
         tasks.spawn("schemas", replicas().follow_schemas());
         tasks.spawn("disk", replicas().watch_disk());

@@ -224,11 +224,14 @@ impl Partition {
         self.leader_term().is_ok()
     }
 
-    /// Returns the number of in-sync replicas including the leader, or `None` if this replica is
-    /// not the leader.
+    /// Returns the number of in-sync replicas, or `None` if this replica is not the leader. The
+    /// leader counts unless its disk has stalled.
     pub fn in_sync(&self) -> Option<usize> {
         let followers = self.group.replicas()?;
-        Some(1 + followers.iter().filter(|follower| follower.voter && follower.in_sync).count())
+        let leader = usize::from(!self.group.is_stalled());
+        Some(
+            leader + followers.iter().filter(|follower| follower.voter && follower.in_sync).count(),
+        )
     }
 
     /// Advances the log start offset to `offset`, which must not exceed the high watermark.

@@ -10,10 +10,12 @@ use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::panic::resume_unwind;
 use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
@@ -21,6 +23,10 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 /// The nice value of background threads. When competing with a busy thread, they get about a tenth
 /// of a core.
 const BACKGROUND_NICE: i32 = 10;
+
+/// The threads that [`blocking`] occupies at most. A stalled disk must not exhaust the pool, from
+/// which the runtime also replaces the workers that wait.
+const BLOCKING_THREADS_MAX: usize = 192;
 
 /// The type-erased result of blocking work.
 type AnyResult = Box<dyn Any + Send>;
@@ -38,6 +44,34 @@ pub fn blocking<T: Send + 'static>(
 
 #[expect(clippy::disallowed_methods, reason = "all blocking work is spawned here")]
 fn spawn_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<AnyResult> {
+    static THREADS: Semaphore = Semaphore::const_new(BLOCKING_THREADS_MAX);
+    let start = |permit| {
+        unqueued(move || {
+            let _permit = permit;
+            work()
+        })
+    };
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return start(None);
+    }
+    if let Ok(permit) = THREADS.try_acquire() {
+        return start(Some(permit));
+    }
+    tokio::spawn(async move {
+        match start(THREADS.acquire().await.ok()).await.map_err(JoinError::try_into_panic) {
+            Ok(result) => result,
+            Err(Ok(panic)) => resume_unwind(panic),
+            // The runtime is shutting down, and cancels this task too.
+            Err(Err(_cancelled)) => std::future::pending().await,
+        }
+    })
+}
+
+/// Runs work as [`blocking`] does, but never queues it behind work that waits for a disk. The
+/// caller limits how much of it runs at a time.
+#[doc(hidden)]
+#[expect(clippy::disallowed_methods, reason = "all blocking work is spawned here")]
+pub fn unqueued<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return tokio::spawn(async move { work() });
     }

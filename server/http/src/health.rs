@@ -145,7 +145,10 @@ async fn ready(state: State<HttpState>) -> Response {
     responses((status = 200, description = "Metrics", body = String, content_type = "application/openmetrics-text"))
 )]
 async fn metrics(State(state): State<HttpState>) -> Result<Response, Error> {
-    state.broker.queues().count_backlogs().await;
+    // Counting may read records. With a slow disk, the scrape reports the last counts.
+    if !state.broker.cluster().is_disk_slow() {
+        state.broker.queues().count_backlogs().await;
+    }
     let text = state.metrics.encode();
     let text = text.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
     Ok(with_content_type(OPENMETRICS, text))

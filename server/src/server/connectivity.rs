@@ -27,7 +27,7 @@ pub(super) async fn watch(
     loop {
         ticker.tick().await;
         if let Some(secret) = unsaved.take_if(|_| broker.cluster().all_peers_authenticated()) {
-            match secret.save() {
+            match storage::wait_for_disk(|| secret.save()) {
                 Ok(()) => {
                     tracing::info!("every peer has proved the cluster secret; it is now saved");
                 }

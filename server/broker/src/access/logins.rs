@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{AccessTable, User};
 use server_core::security::{Mechanism, UserName, Verifier};
-use server_core::tasks::blocking;
+use server_core::tasks::unqueued;
 use sha2::Sha256;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -84,7 +84,7 @@ impl Logins {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         // Other logins from this address may have failed during the wait.
         self.check_throttle(host)?;
-        let checking = blocking(move || (verifier.verify(mechanism, &password), permit));
+        let checking = unqueued(move || (verifier.verify(mechanism, &password), permit));
         // The permit is held until a failure is counted.
         let (is_valid, _permit) =
             checking.await.map_or((false, None), |(it, permit)| (it, Some(permit)));

@@ -57,6 +57,7 @@ impl Cluster {
         if let Some((_, detail)) = self.replicas.store().failure() {
             health.add_problem(Kind::Disk, format!("the disk of this node: {detail}"));
         }
+        self.add_impairments(&mut health);
         health.warnings.extend(self.skewed_clocks().into_values());
         health.warnings.extend(redundancy::warnings(&image, self.metadata.members().0.len()));
         for broker in image.brokers() {

@@ -76,7 +76,7 @@ impl Cluster {
                     return reported.contains(node);
                 }
                 let lagged = lagging.get(group).is_some_and(|nodes| nodes.contains(node));
-                node == leader || (!lagged && self.is_alive(*node))
+                !self.is_stalled(*node) && (node == leader || (!lagged && self.is_alive(*node)))
             };
             let (synced, behind): (Vec<_>, Vec<_>) = replicas.iter().copied().partition(is_in_sync);
             if behind.is_empty() {
@@ -133,7 +133,7 @@ impl Cluster {
                     || (is_empty && follower.voter && self.is_alive(follower.member.node))
             });
             let nodes = in_sync.map(|follower| follower.member.node).chain([self.router.id()]);
-            Some((*id, nodes.collect()))
+            Some((*id, nodes.filter(|node| !self.is_stalled(*node)).collect()))
         };
         groups.iter().filter_map(group_in_sync).collect()
     }

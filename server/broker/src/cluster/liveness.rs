@@ -162,6 +162,10 @@ impl Cluster {
             for broker in known.filter(|id| *id != self.router.id()).collect::<BTreeSet<NodeId>>() {
                 // An unresponsive broker must not delay the polls of the others.
                 tasks.spawn("liveness", Arc::clone(&self).poll_broker(broker));
+                let cluster = Arc::clone(&self);
+                tasks.spawn("peer condition", async move {
+                    cluster.poll_condition(broker, Instant::now() + POLL_TIMEOUT).await;
+                });
             }
             self.liveness.clocks.prune_removed(&image);
             self.log_quorum_changes(&image, &mut log_state);

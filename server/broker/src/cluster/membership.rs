@@ -390,6 +390,7 @@ impl Cluster {
             format!("{} is damaged on this node: {reason}", image.name_of(*group))
         });
         reasons.extend(damaged);
+        reasons.extend(self.describe_impairment());
         // A full disk does not make the node unready, because it must serve the requests that free
         // space.
         reasons.extend(

@@ -20,6 +20,8 @@
 //!     ├── probe ── fresh evidence of which brokers are up
 //!     ├── recovery ── groups that lost their quorum permanently
 //!     ├── liveness ── which brokers respond, and whether the controller has a quorum
+//!     ├── condition ── which brokers are stopping, stalled or starved
+//!     │     └── impairment, disk_probe ── the verdict on this node, and flushes of an idle disk
 //!     ├── in_sync ── the in-sync replicas of partitions, from their leaders
 //!     ├── clocks ── the skew-tolerant time for time-based deletion
 //!     ├── status ── the state of every replica, gathered from all brokers
@@ -43,8 +45,11 @@ mod certificates;
 mod changes;
 mod claims;
 mod clocks;
+mod condition;
 mod differences;
+mod disk_probe;
 mod health;
+mod impairment;
 mod in_sync;
 mod inventory;
 mod liveness;
@@ -75,6 +80,7 @@ pub(super) use calls::{AwaitReconciliation, Change, GetReplicaEnds, GetStatus, P
 pub(super) use capacity::open_replicas_max;
 pub use capacity::{connections_max, descriptor_limit};
 pub(super) use certificates::{CheckTlsFiles, GetCertificates};
+pub(super) use condition::GetCondition;
 pub(super) use differences::{
     GetDifferences, GetDistrusted, METADATA_LOG, difference_view, move_obstacle,
 };
@@ -117,6 +123,7 @@ pub struct Cluster {
     startup: NodeStartupOptions,
     planning: ControllerPlanning,
     liveness: Liveness,
+    conditions: condition::Conditions,
     lagging: LaggingReplicas,
     membership: NodeMembershipState,
     /// The unused producer IDs of the most recently reserved block.
@@ -221,6 +228,7 @@ impl Cluster {
             startup,
             planning,
             liveness: Liveness::default(),
+            conditions: condition::Conditions::default(),
             lagging: LaggingReplicas::default(),
             membership,
             producer_ids: Mutex::new(0..0),

@@ -84,9 +84,7 @@ impl Cluster {
             peers.iter().copied().filter(|peer| image.broker(*peer).is_some()).collect();
         let pings = known.into_iter().map(async |peer| self.ping(peer).await.then_some(peer));
         let reached = join_all(pings).await.into_iter().flatten().collect();
-        let is_stopping =
-            self.membership.stopping.is_cancelled() || self.replicas.store().failure().is_some();
-        ProbeResponse { is_stopping, reached }
+        ProbeResponse { is_stopping: self.is_stopping(self.router.id()), reached }
     }
 
     async fn ping(&self, broker: NodeId) -> bool {

@@ -6,6 +6,7 @@
 //!
 //! - its leader lists it as in sync;
 //! - its broker responds, is not shutting down, and has disk space for records;
+//! - its broker is not impaired, and has completed a flush during the request;
 //! - it is neither stopped nor damaged, and has reached the end that the leader's log had during
 //!   the request;
 //! - its broker can reach the other replicas that count.
@@ -16,12 +17,12 @@ use super::Cluster;
 use super::probe::Survey;
 use super::recovery::ReplicaLogEnds;
 use super::status::{ClusterStatusReports, pluralize};
-use futures::future::join;
+use futures::future::join3;
 use protocol::api::StopView;
 use raft::{GroupId, NodeId};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, METADATA_GROUP, Placement};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -54,6 +55,7 @@ struct BrokerReports<'a> {
     status: ClusterStatusReports,
     survey: Survey,
     full_disks: Vec<NodeId>,
+    unreliable: BTreeMap<NodeId, &'static str>,
 }
 
 impl Cluster {
@@ -79,10 +81,21 @@ impl Cluster {
         let faulty_files = self.certificate_obstacles(broker).await;
         let others: Vec<NodeId> =
             image.brokers().map(|it| it.id).filter(|id| *id != broker).collect();
-        let (status, survey) =
-            join(self.gather_status(&image, None), self.survey(&image, &others)).await;
+        let (status, survey, unreliable) = join3(
+            self.gather_status(&image, None),
+            self.survey(&image, &others),
+            Box::pin(self.unreliable_brokers(&others)),
+        )
+        .await;
         let full_disks = others.into_iter().filter(|id| self.replicas.is_disk_full(*id)).collect();
-        let evidence = BrokerReports { image: &image, stopped: broker, status, survey, full_disks };
+        let evidence = BrokerReports {
+            image: &image,
+            stopped: broker,
+            status,
+            survey,
+            full_disks,
+            unreliable,
+        };
 
         let metadata = Placement::new(METADATA_GROUP, self.metadata.members().0);
         let partitions = image.hosted_by(broker).map(|(_, placement)| placement);
@@ -207,6 +220,8 @@ impl BrokerReports<'_> {
             Some("is shutting down")
         } else if self.image.group(group).is_some() && self.full_disks.contains(&node) {
             Some("has a full disk")
+        } else if let Some(problem) = self.unreliable.get(&node) {
+            Some(problem)
         } else if !self.status.is_replica_healthy(node, group) {
             Some("has replicas that are stopped, damaged or unresponsive")
         } else if leader.is_some_and(|(_, it)| !it.in_sync.contains(&node) || !has_caught_up) {

@@ -15,6 +15,7 @@ use server_core::metadata::{Image, METADATA_GROUP, Placement, Settings};
 use server_core::tasks::blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat;
+use std::pin::pin;
 use std::time::Duration;
 use storage::Log;
 use tokio::time::Instant;
@@ -50,7 +51,9 @@ impl Cluster {
         let lost = requested.iter().filter_map(|group| Some((group.id(), group.loss()?))).collect();
         let is_leader = |group: &Group| matches!(group.role(), Role::Leading { .. });
         let leading: Vec<Group> = requested.into_iter().filter(is_leader).collect();
-        let sizes = if groups.is_some() { log_sizes(&leading).await } else { Vec::new() };
+        // Liveness polls and pings name no other group, and must not wait for the disk.
+        let has_sizes = groups.is_some() && leading.iter().any(|it| it.id() != METADATA_GROUP);
+        let sizes = if has_sizes { log_sizes(&leading).await } else { Vec::new() };
         let led = leading.iter().zip(sizes.into_iter().chain(repeat(0)));
         let groups = led.map(|(group, size)| self.group_status(group, size)).collect();
         let at_ms = self.replicas.now_ms();
@@ -63,7 +66,7 @@ impl Cluster {
         let followers = group.replicas().unwrap_or_default();
         let mut in_sync: Vec<NodeId> =
             followers.iter().filter(|follower| follower.in_sync).map(|f| f.member.node).collect();
-        in_sync.push(self.router.id());
+        in_sync.extend((!group.is_stalled()).then_some(self.router.id()));
         in_sync.sort_unstable();
         let has_quorum = group.has_quorum();
         GroupStatus {
@@ -90,7 +93,14 @@ impl Cluster {
             let request = GetStatus { groups: groups.clone() };
             async move {
                 if broker == self.router.id() {
-                    return (broker, Some(self.status(request.groups.as_deref()).await));
+                    let mut status = pin!(self.status(request.groups.as_deref()));
+                    // Thousands of sizes may outlast the timeout on a disk that works.
+                    loop {
+                        let status = tokio::time::timeout(timeout, &mut status).await.ok();
+                        if status.is_some() || self.is_stalled(broker) {
+                            return (broker, status);
+                        }
+                    }
                 }
                 if self.router.node().is_silent(broker) && !self.is_alive(broker) {
                     return (broker, None);

@@ -4,6 +4,9 @@
 //! move off a broker that cannot use the location. Replicas in a topic's `leader.rack`
 //! are preferred to the first replica.
 //!
+//! An impaired broker gives up all leaderships, including that of the metadata. No leadership goes
+//! to a broker that is impaired or stopping.
+//!
 //! Balancing pauses while many groups are holding elections, because a leadership transferred then
 //! would likely be lost again. For the same reason, a group whose leadership came back from its
 //! preferred replica is skipped for a while.
@@ -12,12 +15,13 @@ use crate::cluster::Cluster;
 use crate::replicas::Replicas;
 use crate::routing::Router;
 use crate::tiering::Tiering;
+use futures::future::join_all;
 use raft::{Group, GroupId, NodeId, ReplicaProgress, Role, Term};
-use server_core::metadata::{BrokerState, Image};
+use server_core::metadata::{BrokerState, Image, METADATA_GROUP};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 /// The interval between balancing rounds.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,6 +30,11 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 const TRANSFERS_PER_ROUND: usize = 4;
 /// The maximum number of leadership transfers per round from a broker that should lead nothing.
 const TRANSFERS_WHEN_DRAINING: usize = 32;
+/// The maximum number of leadership transfers per round from an impaired broker.
+const TRANSFERS_WHEN_IMPAIRED: usize = 256;
+/// How long leaderships stay away from a broker after an impairment, which their load may have
+/// caused.
+const RECOVERY_MIN: Duration = Duration::from_secs(30);
 /// How long a broker must have been up to receive leaderships, so that a flapping broker does not
 /// keep getting them.
 const UPTIME_MIN: Duration = Duration::from_secs(5);
@@ -91,6 +100,7 @@ impl Balancer {
         let mut ticker = interval(ROUND_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut up_since: BTreeMap<NodeId, Instant> = BTreeMap::new();
+        let mut impaired_at: BTreeMap<NodeId, Instant> = BTreeMap::new();
         let mut elections = ElectionRateWindow::default();
         let mut transfers = RecentLeaderTransfers::default();
         loop {
@@ -102,22 +112,36 @@ impl Balancer {
             up_since.retain(|node, _| up.contains(node));
             for node in up {
                 up_since.entry(node).or_insert(now);
+                if self.cluster.is_impaired(node) {
+                    impaired_at.insert(node, now);
+                }
             }
+            impaired_at.retain(|_, at| now.duration_since(*at) < RECOVERY_MIN);
             let is_stable = |node: NodeId| {
                 up_since.get(&node).is_some_and(|since| now.duration_since(*since) >= UPTIME_MIN)
             };
             let is_ineligible = |node: NodeId| {
-                self.replicas.is_disk_full(node) || image.state_of(node) != BrokerState::Active
+                self.replicas.is_disk_full(node)
+                    || image.state_of(node) != BrokerState::Active
+                    || self.cluster.is_impaired(node)
+                    || self.cluster.is_stopping(node)
             };
-            let is_draining = is_ineligible(self.router.id());
+            // A stopping broker transfers its leaderships at its own step of the shutdown.
+            let is_draining =
+                is_ineligible(self.router.id()) && !self.cluster.is_stopping(self.router.id());
+            let is_impaired = self.cluster.is_impaired(self.router.id());
             let groups = self.router.node().groups();
             let count = u64::try_from(groups.len()).unwrap_or(u64::MAX);
             if elections.record(self.router.node().group_counters().elections, count)
                 && !is_draining
+                && !is_impaired
             {
                 continue;
             }
             let due = groups.into_iter().filter_map(|group| {
+                if is_impaired {
+                    return escape_target(&image, &group, is_ineligible).map(|to| (group, to));
+                }
                 // A draining broker hands its partitions over even during an outage of the
                 // location.
                 let needs_location = !is_draining
@@ -126,20 +150,54 @@ impl Balancer {
                     |node| is_ineligible(node) || (needs_location && self.tiering.fails_on(node));
                 let must_leave = is_draining || (needs_location && self.tiering.should_yield());
                 let to = transfer_target(&image, &group, must_leave, is_unfit)
-                    .filter(|to| is_stable(*to))?;
+                    .filter(|to| is_stable(*to) && (must_leave || !impaired_at.contains_key(to)))?;
                 let in_cooldown = transfers.has_returned(group.id(), group.role().term(), now);
                 (is_draining || !in_cooldown).then_some((group, to))
             });
-            let limit = if is_draining { TRANSFERS_WHEN_DRAINING } else { TRANSFERS_PER_ROUND };
+            let limit = if is_impaired {
+                TRANSFERS_WHEN_IMPAIRED
+            } else if is_draining {
+                TRANSFERS_WHEN_DRAINING
+            } else {
+                TRANSFERS_PER_ROUND
+            };
             let due: Vec<(Group, NodeId)> = due.take(limit).collect();
-            for (group, to) in due {
-                transfers.record(group.id(), group.role().term(), now);
-                if let Err(error) = group.transfer_leader(to).await {
-                    tracing::debug!(group = %group.id(), %to, why = %error, "leadership transfer failed");
-                }
+            if due.is_empty() {
+                continue;
             }
+            self.cluster.refresh_conditions().await;
+            for (group, _) in &due {
+                transfers.record(group.id(), group.role().term(), now);
+            }
+            // A core that waits for the disk accepts no request, and must not delay the others.
+            drop(timeout(ROUND_INTERVAL, join_all(due.into_iter().map(transfer))).await);
         }
     }
+}
+
+async fn transfer((group, to): (Group, NodeId)) {
+    if let Err(error) = group.transfer_leader(to).await {
+        tracing::debug!(group = %group.id(), %to, why = %error, "leadership transfer failed");
+    }
+}
+
+/// Returns the node that takes a group over from this impaired one.
+fn escape_target(
+    image: &Image,
+    group: &Group,
+    is_ineligible: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    // A stalled replica cannot store a vote. If the successor needed it, reads would stop too.
+    if !matches!(group.role(), Role::Leading { .. })
+        || (group.is_stalled() && !group.has_quorum_without_leader())
+    {
+        return None;
+    }
+    transfer_target(image, group, true, &is_ineligible).or_else(|| {
+        let followers = group.replicas()?.into_iter().filter(|it| group.may_succeed(it));
+        let to = followers.map(|it| it.member.node).min_by_key(|node| is_ineligible(*node))?;
+        (group.id() == METADATA_GROUP || !is_ineligible(to)).then_some(to)
+    })
 }
 
 /// Returns the node that should lead the group instead of this one. A broker with a full disk

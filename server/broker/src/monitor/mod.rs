@@ -117,6 +117,7 @@ impl Monitor {
         tasks.spawn("events", Arc::clone(self).watch_events());
         tasks.spawn("samples", Arc::clone(self).take_samples());
         tasks.spawn("survey", Arc::clone(self).survey());
+        tasks.spawn("sizes", Arc::clone(self).measure_sizes());
         tasks.spawn("timer", Arc::clone(self).measure_timer_delays());
         let monitor = Arc::clone(self);
         let stopping = tasks.stopping().clone();
@@ -282,17 +283,9 @@ impl Monitor {
     async fn survey(self: Arc<Self>) {
         let mut ticker = interval(SURVEY_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut sizes_due = Instant::now();
         let mut backlogs = Backlogs::default();
         loop {
             ticker.tick().await;
-            let started_at = Instant::now();
-            if started_at >= sizes_due {
-                let sizes = self.topic_sizes().await;
-                *self.sizes.lock() = sizes;
-                let pause = started_at.elapsed() * SIZES_PAUSE_FACTOR;
-                sizes_due = started_at + pause.min(SIZES_PAUSE_MAX);
-            }
             self.lags.sample(&mut backlogs, &self.cluster, &self.groups, &self.replicas).await;
             let is_controller = self.cluster.controller() == Some(self.router.id());
             // Without a controller, every remaining node must report the cluster's health.
@@ -303,6 +296,17 @@ impl Monitor {
                 None
             };
             *self.health.lock() = health;
+        }
+    }
+
+    /// Measures the sizes of topics apart from the survey, which must not wait for the disk.
+    async fn measure_sizes(self: Arc<Self>) {
+        loop {
+            let started_at = Instant::now();
+            let sizes = self.topic_sizes().await;
+            *self.sizes.lock() = sizes;
+            let pause = started_at.elapsed() * SIZES_PAUSE_FACTOR;
+            sleep(pause.clamp(SURVEY_INTERVAL, SIZES_PAUSE_MAX)).await;
         }
     }
 

@@ -53,14 +53,14 @@ impl Replicas {
     pub(crate) fn record_arrival(&self, spec: &GroupSpec, revision: u64) -> io::Result<()> {
         let group = spec.id;
         let incarnation = spec.incarnation;
-        let mut arrivals = self.hosted.arrivals.lock();
-        let known = arrivals.get(&group).map_or(0, |arrival| arrival.incarnation);
+        let arrivals = &self.hosted.arrivals;
+        let known = arrivals.lock().get(&group).map_or(0, |arrival| arrival.incarnation);
         if known >= incarnation {
             return Ok(());
         }
         let arrival = Arrival { incarnation, revision };
         identity::save_arrival(self.store.state(), group, arrival)?;
-        arrivals.insert(group, arrival);
+        arrivals.lock().insert(group, arrival);
         Ok(())
     }
 

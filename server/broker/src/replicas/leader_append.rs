@@ -306,7 +306,8 @@ impl Replicas {
 }
 
 fn lacks_in_sync(partition: &Partition, in_sync_min: usize) -> bool {
-    in_sync_min > 1 && partition.in_sync().is_some_and(|in_sync| in_sync < in_sync_min)
+    (in_sync_min > 1 || partition.raft_group().is_stalled())
+        && partition.in_sync().is_some_and(|in_sync| in_sync < in_sync_min)
 }
 
 /// Waits briefly for `in_sync_min` in-sync replicas, and otherwise rejects the quorum write before

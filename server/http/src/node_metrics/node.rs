@@ -79,6 +79,11 @@ fn cluster(
         "Whether the metadata group has a leader with a quorum",
         controller,
     )?;
+    let node = broker.cluster().node();
+    let help = "Whether the disk of this node has stalled";
+    gauge(out, "storage_disk_stalled", help, u64::from(broker.cluster().is_stalled(node)))?;
+    let help = "Whether this node is starved of CPU time, unlike its peers";
+    gauge(out, "runtime_starved", help, u64::from(broker.cluster().is_starved(node)))?;
     gauge(out, "brokers", "Brokers in the cluster", to_u64(cluster.brokers.len()))?;
     gauge(out, "brokers_alive", "Brokers that this node can reach", to_u64(alive))?;
     gauge(out, "topics", "Topics in the cluster", to_u64(metrics.topics))?;
