@@ -222,6 +222,10 @@ enum Command {
     Version,
 }
 
+/// The maximum number of threads besides the workers. They start on demand, and only tasks that
+/// wait for a stalled disk need more than a few hundred.
+const RUNTIME_THREADS_MAX: usize = 16_384;
+
 /// Parses the command line, runs the command on a new runtime, and returns the exit code.
 ///
 /// This is not an `async fn`, because the body of an async function is compiled in the crate that
@@ -233,6 +237,9 @@ pub fn main() -> ExitCode {
         Err(code) => return code,
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
+        // A worker hands its other tasks to a new thread before it waits for the disk.
+        .on_thread_start(|| storage::set_disk_wait_hook(|work| tokio::task::block_in_place(work)))
+        .max_blocking_threads(RUNTIME_THREADS_MAX)
         .enable_all()
         .build()
         .expect("the runtime's threads and epoll instance can be created at startup");
@@ -253,11 +260,14 @@ impl Cli {
     pub async fn run(self) -> ExitCode {
         let Self { global, command } = self;
         if let Command::Server(args) = command {
-            return commands::server::run(*args).await;
+            let code = commands::server::run(*args).await;
+            cli::output::log_queue::flush();
+            return code;
         }
         if let Command::Dev(args) = command {
             let mut output = global.output();
             let result = Box::pin(commands::dev::run(*args, global.timeout, &mut output)).await;
+            cli::output::log_queue::flush();
             return output.finish(result).into();
         }
         init_client_logging();

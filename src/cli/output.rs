@@ -5,6 +5,7 @@
 //! escaped on its way out.
 
 pub(crate) mod log;
+pub(crate) mod log_queue;
 pub(crate) mod stderr;
 
 use super::exit::Exit;

@@ -8,6 +8,7 @@ use super::{kernel, systemd, tier_location};
 use crate::cli::args;
 use crate::cli::exit::Exit;
 use crate::cli::output::log::{JsonStderr, escaped_fields, private_target};
+use crate::cli::output::log_queue::{self, QueuedStderr};
 use crate::cli::output::{Colour, Format, Notes, Output};
 use crate::is_stderr_coloured;
 use clap::FromArgMatches;
@@ -330,7 +331,7 @@ fn reload_config(live: &LiveConfig, file: Option<&Path>) {
 /// Sets up logging to standard error.
 pub(super) fn init_logging(config: &Config) -> Result<LogFilterHandle, String> {
     let (filter, handle) = reload::Layer::new(parse_targets(&config.log_level)?);
-    let layer = fmt::layer().with_writer(io::stderr).with_ansi(is_stderr_coloured());
+    let layer = fmt::layer().with_writer(|| QueuedStderr).with_ansi(is_stderr_coloured());
     let layer = match config.log_format {
         LogFormat::Text => layer.with_target(false).fmt_fields(escaped_fields()).boxed(),
         LogFormat::Json => layer.with_writer(JsonStderr).json().flatten_event(true).boxed(),
@@ -363,6 +364,7 @@ pub(super) async fn stdin_closed() {
 
 /// Prints why the server cannot run, on one line, and returns `exit` as the exit code.
 fn report_fatal(reason: &str, exit: Exit) -> ExitCode {
+    log_queue::flush();
     if args::detect_format() == Format::Json {
         let output = Output::new(Format::Json, Colour::Never, Notes::Quiet);
         return output.finish(Err(crate::cli::failure::Failure::new(exit, reason))).into();

@@ -25,6 +25,16 @@ tests:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples: [{ labels: '{alertname="OttlaReplicaLostRecords",instance="n1"}', value: 1 }]
+  - name: a lasting stall fires, and a brief one does not
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_storage_disk_stalled{job="ottla",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_storage_disk_stalled{job="ottla",instance="n2"}', values: 0+0x9 1 0 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{ labels: '{alertname="OttlaDiskStalled",instance="n1"}', value: 1 }]
   - name: a difference keeps firing when the leadership moves
     interval: 1m
     input_series:

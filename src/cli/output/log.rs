@@ -1,5 +1,6 @@
 //! Log formats that keep untrusted text on its own line and free of terminal controls.
 
+use super::log_queue::QueuedStderr;
 use server::security::terminal::{escape_bytes, escape_json, escape_line};
 use std::io::{self, Write};
 use tracing::Metadata;
@@ -72,11 +73,11 @@ impl Write for JsonLine {
         if let Some(fields) = text.strip_suffix("}\n") {
             text = format!("{fields},\"module\":{}}}\n", serde_json::json!(self.module));
         }
-        io::stderr().write_all(text.as_bytes())?;
+        QueuedStderr.write_all(text.as_bytes())?;
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        QueuedStderr.flush()
     }
 }

@@ -97,6 +97,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The p99 flush latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.
+      - alert: OttlaDiskStalled
+        expr: ottla_storage_disk_stalled > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The disk of {{ $labels.instance }} completes no writes. Its replicas are out of sync.
       - alert: OttlaManyElections
         expr: increase(ottla_raft_elections_total[5m]) > 5 + 0.05 * (ottla_raft_groups_leading + ottla_raft_groups_following)
         for: 5m

@@ -8,6 +8,7 @@ pub mod moves;
 pub mod operations;
 pub mod quorum;
 mod racks;
-pub mod stalls;
+pub mod slow_nodes;
+mod stalls;
 pub mod start_stop;
 pub mod upgrade;
