@@ -69,6 +69,8 @@ pub const JOB_CONTROL_LEVEL: u32 = 6;
 
 /// The permits that keep a call between brokers from taking effect late.
 pub const PERMITS_LEVEL: u32 = 7;
+/// The calls that report a broker's free space and the planner's obstacles.
+pub const DISK_SIZES_LEVEL: u32 = 7;
 /// Idempotency keys that are bound to a user, a content and a partition count.
 pub const REQUEST_KEYS_LEVEL: u32 = 7;
 /// Topic ids in event ids and responses, which clients send back to any node.

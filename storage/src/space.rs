@@ -160,6 +160,10 @@ impl DiskSpaceMonitor {
         Ok(monitor)
     }
 
+    pub(crate) fn low_threshold(&self) -> u64 {
+        self.limits.low
+    }
+
     /// Returns the last measurement, minus the bytes written since.
     pub(crate) fn current(&self) -> DiskSpace {
         self.lock().space

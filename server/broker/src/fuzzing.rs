@@ -2,7 +2,8 @@
 
 use super::cluster::{
     AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetCondition,
-    GetDifferences, GetDistrusted, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
+    GetDifferences, GetDisk, GetDistrusted, GetInSync, GetObstacles, GetReplicaEnds, GetStatus,
+    Probe, Register,
 };
 use super::comparison::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
@@ -150,4 +151,6 @@ pub const CALLS: &[Row] = &[
     codec::<RepairFrom>(),
     codec::<GetDifferences>(),
     codec::<GetDistrusted>(),
+    codec::<GetDisk>(),
+    codec::<GetObstacles>(),
 ];

@@ -8,6 +8,7 @@
 //!     ├── copies   ── sessions of mirrors and restores; keeps other writers out of their topics
 //!     ├── replicas ── partitions: produce, fetch, trim; the replicas and the disk of this node
 //!     ├── read     ── fetches from several partitions, and topic search
+//!     ├── planner  ── which brokers have which replicas, as pure functions
 //!     ├── cluster  ── topics, brokers, health; changes of the metadata; membership
 //!     ├── access   ── authentication and authorization
 //!     ├── lag      ── what counts as the lag of a consumer group
@@ -44,6 +45,7 @@ mod memory;
 mod metrics;
 mod monitor;
 mod periodic;
+mod planner;
 mod queues;
 mod read;
 mod replicas;

@@ -7,6 +7,7 @@ use super::cluster::{
     Probe, Register,
 };
 use super::cluster::{CheckTlsFiles, GetCertificates, GetDifferences, GetDistrusted, ReadProbe};
+use super::cluster::{GetDisk, GetObstacles};
 use super::comparison::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
 };
@@ -248,6 +249,8 @@ impl PeerService {
             RepairFrom::KIND => raw.serve::<RepairFrom>(comparisons).await,
             GetDifferences::KIND => raw.serve::<GetDifferences>(cluster).await,
             GetDistrusted::KIND => raw.serve::<GetDistrusted>(cluster).await,
+            GetDisk::KIND => raw.serve::<GetDisk>(cluster).await,
+            GetObstacles::KIND => raw.serve::<GetObstacles>(cluster).await,
             GetRevision::KIND => raw.serve::<GetRevision>(replicas).await,
             ChangeSchemas::KIND => raw.serve::<ChangeSchemas>(&components.schemas).await,
             _ => {

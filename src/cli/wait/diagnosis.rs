@@ -181,7 +181,9 @@ fn too_few_brokers(call: &PendingCall, cluster: &ClusterView) -> Option<String> 
     let default = if is_small { 1 } else { REPLICATION_FACTOR_DEFAULT };
     let factor = replication_factor.and_then(|it| usize::try_from(it).ok()).unwrap_or(default);
     let (available, reason) = placement_capacity(cluster)?;
-    (available < factor).then(|| {
+    // A minority of the replicas may be on brokers that are down, but none on a drained one.
+    let active = cluster.brokers.iter().filter(|broker| !is_inactive(broker)).count();
+    (active < factor || available <= factor / 2).then(|| {
         format!("replication factor {factor} needs as many brokers, but only {available} can accept replicas: {reason}")
     })
 }
@@ -199,15 +201,16 @@ fn no_placement(call: &PendingCall, cluster: &ClusterView) -> Option<String> {
 /// Returns the number of brokers that accept new replicas and why the others do not, or `None` if
 /// all of them do.
 fn placement_capacity(cluster: &ClusterView) -> Option<(usize, String)> {
-    let is_inactive = |broker: &BrokerView| {
-        matches!(BrokerStatus::of(broker), BrokerStatus::Draining | BrokerStatus::Leaving)
-    };
     let live = || cluster.brokers.iter().filter(|broker| broker.alive);
     let inactive =
         live().filter(|it| is_inactive(it)).map(|it| format!("broker {} is {}", it.id, it.state));
     let reasons: Vec<String> = down(cluster.brokers.iter()).into_iter().chain(inactive).collect();
     let available = live().filter(|broker| !is_inactive(broker)).count();
     (!reasons.is_empty()).then(|| (available, reasons.join("; ")))
+}
+
+fn is_inactive(broker: &BrokerView) -> bool {
+    matches!(BrokerStatus::of(broker), BrokerStatus::Draining | BrokerStatus::Leaving)
 }
 
 /// Lists those of `brokers` that do not respond, if there are any.
@@ -308,11 +311,12 @@ mod tests {
                 evidence(&[2, 3]),
                 cluster("the cluster has no controller: brokers 2, 3 do not respond"),
             ),
+            (create(None), evidence(&[3]), degraded("broker 3 does not respond")),
             (
-                create(None),
+                create(Some(5)),
                 evidence(&[3]),
                 cluster(
-                    "replication factor 3 needs as many brokers, but only 2 can accept replicas: broker 3 does not respond",
+                    "replication factor 5 needs as many brokers, but only 2 can accept replicas: broker 3 does not respond",
                 ),
             ),
             (failed(503), evidence(&[2]), Cause::Call("why".to_owned())),

@@ -83,14 +83,16 @@ async fn commands_say_what_they_wait_for_as_brokers_fail() {
 
 /// Checks the commands while broker 3 is down, and then restarts it.
 async fn with_one_broker_down(cluster: &mut Cluster, server: &str) {
+    // A broker that is merely down would not block a new topic.
+    assert_eq!(run_to_end(server, "broker drain 2").await.0, 0);
     let mut create = Running::start(server, "topic create x");
     let quiet = ["topic create q --quiet", "topic create j --format json"];
     let quiet = quiet.map(|line| Running::start(server, line));
     let mut consume = Running::start(server, "consume lone");
     let mut health = Running::start(server, "cluster health --exit-when-healthy");
     let mut stop = Running::start(server, "cluster safe-to-stop 2 --wait");
-    let too_few = "waiting for topic x: replication factor 3 needs as many brokers, but only 2 can accept \
-                   replicas: broker 3 does not respond";
+    let too_few = "waiting for topic x: replication factor 3 needs as many brokers, but only 1 can accept \
+                   replicas: broker 3 does not respond; broker 2 is draining";
     create.expect(too_few).await;
     consume.expect("waiting for topic lone: lone-0 has no leader: broker 3 does not respond").await;
     health.expect("waiting for the cluster to become healthy: ").await;
@@ -110,6 +112,7 @@ async fn with_one_broker_down(cluster: &mut Cluster, server: &str) {
     })
     .await;
 
+    assert_eq!(run_to_end(server, "broker undrain 2").await.0, 0);
     cluster.start_node(2);
     let notes = create.succeed().await;
     assert_eq!(notes.iter().filter(|line| *line == too_few).count(), 1, "{notes:?}");

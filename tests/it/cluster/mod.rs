@@ -6,6 +6,7 @@ pub mod idempotence;
 pub mod in_process;
 pub mod moves;
 pub mod operations;
+mod planner;
 pub mod quorum;
 mod racks;
 pub mod slow_nodes;

@@ -1,6 +1,7 @@
 //! Replica assignments that a client chooses for new partitions.
 
-use super::request::{REPLICATION_FACTORS, count};
+use super::request::count;
+use crate::planner::requests::REPLICATION_FACTORS;
 use protocol::levels::MANUAL_ASSIGNMENT_LEVEL;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,8 @@
 use super::access_change::AccessChange;
 use super::assignment::ReplicaAssignment;
 use super::queue_plans::QueueChange;
-use super::relocation::MoveRequest;
 use super::request::{Created, NewTopic};
+use crate::planner::requests::MoveRequest;
 use crate::routing::{Call, RetrySafety, plain_messages};
 use protocol::TopicName;
 use raft::{GroupId, NodeId};

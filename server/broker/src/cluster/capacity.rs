@@ -33,7 +33,12 @@ pub fn connections_max() -> usize {
 
 /// Returns the number of replicas that this process can open.
 pub(crate) fn open_replicas_max() -> usize {
-    descriptor_limit() / LOGS_DIVISOR
+    replicas_for(descriptor_limit())
+}
+
+/// Returns the number of replicas that a limit on open files allows.
+pub(super) fn replicas_for(descriptors: usize) -> usize {
+    descriptors / LOGS_DIVISOR
 }
 
 /// Rejects a command that would give a broker more replicas than it can open.
@@ -48,7 +53,7 @@ pub(super) fn check(
     }
     for (node, added) in added {
         let descriptors = descriptors_of(node);
-        let replicas_max = descriptors / LOGS_DIVISOR;
+        let replicas_max = replicas_for(descriptors);
         let hosted = image.replica_count(node);
         if hosted + added > replicas_max {
             let message = format!(

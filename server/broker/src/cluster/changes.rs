@@ -4,13 +4,15 @@
 
 use super::calls::{AwaitReconciliation, Change, ChangeResult, Register};
 use super::plan::Plan;
-use super::relocation::MoveRequest;
 use super::request::count;
+use super::snapshots::MEASURE_TIMEOUT;
 use super::topic_plans::{
     cluster_settings, default_replication_factor, plan_copy, plan_create, plan_growth,
     topic_changes,
 };
-use super::{Cluster, capacity, relocation};
+use super::{Cluster, capacity};
+use crate::planner::requests::{self, MoveRequest};
+use crate::planner::{Snapshot, creation};
 use crate::routing::{Call, NotServed, Serve, Target};
 use futures::future::join_all;
 use raft::{GroupId, NodeId, Proposal, Role};
@@ -21,6 +23,7 @@ use server_core::metadata::{
 };
 use server_core::stages::{self, Stage};
 use std::time::Duration;
+use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// The retry delay for a consumer group request that arrives before all initial members have
@@ -131,6 +134,8 @@ impl Cluster {
         let deadline = deadline.min(Instant::now() + PROPAGATION_TIMEOUT);
         let image = self.image();
         let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
+        // A machine that is switched off does not refuse the call, which would use the whole timeout.
+        let others = others.filter(|id| self.is_alive(*id) || !self.router.node().is_silent(*id));
         let others = join_all(others.map(|broker| {
             let call = AwaitReconciliation { revision, groups: groups.clone() };
             self.router.call_broker(broker, METADATA_GROUP, call, deadline)
@@ -175,17 +180,12 @@ impl Cluster {
         change: MetadataChangeCall<'_>,
         deadline: Instant,
     ) -> Result<ChangeResult, NotServed> {
-        // Changes are serialized, so that each placement accounts for the previous ones.
-        let busy = |_elapsed| {
-            Error::new(ErrorKind::NotReady, "timed out waiting for other metadata changes")
-        };
-        let permit =
-            timeout_at(deadline, self.planning.change_lock.acquire()).await.map_err(busy)?;
-        let _permit = permit.map_err(|_closed| NotServed::no_leader())?;
+        let snapshot = Box::pin(self.snapshot_for(change, deadline)).await;
+        let _permit = self.lock_changes(deadline).await?;
         loop {
             self.confirm_leadership(deadline).await?;
             let image = self.image();
-            let (command, created) = match self.plan(&image, change)? {
+            let (command, created) = match self.plan(&image, &snapshot, change)? {
                 Plan::Propose { command, created } => (command, created),
                 Plan::Done { created, groups } => {
                     return Ok(ChangeResult { revision: image.revision(), groups, created });
@@ -195,7 +195,7 @@ impl Cluster {
                 |node| self.liveness.descriptors(node).unwrap_or_else(capacity::descriptor_limit);
             capacity::check(&image, &command, descriptors)?;
             Box::pin(super::tier_probe::prepare_location(self, &command, deadline)).await?;
-            self.defer_balancing(&command);
+
             let deleted = affected_groups(&image, &command);
             match self.propose(&command, deadline).await? {
                 Ok(revision) => {
@@ -211,6 +211,9 @@ impl Cluster {
                     } else {
                         deleted
                     };
+                    if is_manual_placement(change) {
+                        self.hold_placements(&groups);
+                    }
                     return Ok(ChangeResult { revision, groups, created });
                 }
                 Err(Refusal::Stale) => {}
@@ -219,10 +222,50 @@ impl Cluster {
         }
     }
 
+    /// Returns a snapshot with the sizes that the plan of `change` needs. It is taken before the
+    /// change lock, so that a slow broker does not delay other changes.
+    async fn snapshot_for(&self, change: MetadataChangeCall<'_>, deadline: Instant) -> Snapshot {
+        let image = self.image();
+        let is_controller = matches!(self.metadata.role(), Role::Leading { .. });
+        let MetadataChangeCall::Change(change) = change else { return self.snapshot(&image) };
+        let copies_logs = matches!(
+            change,
+            Change::SetBrokerState { state: BrokerState::Leaving, .. }
+        ) || matches!(change, Change::Move(request) if requests::needs_sizes(&image, request));
+        let creates_logs = matches!(
+            change,
+            Change::CreateTopic(_)
+                | Change::CreateCopy { .. }
+                | Change::AddPartitions { .. }
+                | Change::CreateCoordinators
+        );
+        if is_controller && copies_logs {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            self.snapshot_with_logs(&image, MEASURE_TIMEOUT.min(remaining / 4)).await
+        } else if is_controller && creates_logs {
+            self.snapshot_with_disks(&image).await
+        } else {
+            self.snapshot(&image)
+        }
+    }
+
+    /// Serializes changes, so that each placement accounts for the previous ones.
+    pub(super) async fn lock_changes(
+        &self,
+        deadline: Instant,
+    ) -> Result<SemaphorePermit<'_>, NotServed> {
+        let busy = |_elapsed| {
+            Error::new(ErrorKind::NotReady, "timed out waiting for other metadata changes")
+        };
+        let permit =
+            timeout_at(deadline, self.planning.change_lock.acquire()).await.map_err(busy)?;
+        permit.map_err(|_closed| NotServed::no_leader())
+    }
+
     /// Waits until a quorum of the metadata group confirms this node's leadership. Otherwise an
     /// isolated controller would treat healthy brokers as down, or report that there is nothing to
     /// do based on metadata that its successor has changed.
-    async fn confirm_leadership(&self, deadline: Instant) -> Result<(), NotServed> {
+    pub(super) async fn confirm_leadership(&self, deadline: Instant) -> Result<(), NotServed> {
         let quorum_deadline = brokers_deadline(deadline);
         let _stage = stages::begin(Stage::Confirm, Some(METADATA_GROUP));
         loop {
@@ -266,7 +309,12 @@ impl Cluster {
         })
     }
 
-    fn plan(&self, image: &Image, change: MetadataChangeCall<'_>) -> Result<Plan, Error> {
+    fn plan(
+        &self,
+        image: &Image,
+        snapshot: &Snapshot,
+        change: MetadataChangeCall<'_>,
+    ) -> Result<Plan, Error> {
         let propose = |command| Ok(Plan::Propose { command, created: None });
         let change = match change {
             MetadataChangeCall::Registration(Register {
@@ -293,24 +341,14 @@ impl Cluster {
             MetadataChangeCall::Change(change) => change,
         };
         let create = |topic, assignment| {
-            plan_create(
-                image,
-                &self.placement_capacity(image),
-                &self.planning.live.current(),
-                topic,
-                assignment,
-            )
+            plan_create(image, snapshot, &self.planning.live.current(), topic, assignment)
         };
         match change {
             Change::CreateTopic(topic) => create(topic, None),
             Change::CreateAssignedTopic { topic, assignment } => create(topic, Some(assignment)),
-            Change::CreateCopy { topic, origin } => plan_copy(
-                image,
-                &self.placement_capacity(image),
-                &self.planning.live.current(),
-                topic,
-                origin,
-            ),
+            Change::CreateCopy { topic, origin } => {
+                plan_copy(image, snapshot, &self.planning.live.current(), topic, origin)
+            }
             Change::Queue(change) => change.plan(image),
             Change::CreateQueue(change) => change.plan_creation(image),
             Change::DeleteQueue(name) => {
@@ -330,16 +368,16 @@ impl Cluster {
                 propose(Command::SetClusterSettings { changes: cluster_settings(image, changes)? })
             }
             Change::AddPartitions { name, count } => {
-                plan_growth(image, &self.placement_capacity(image), name, *count, None)
+                plan_growth(image, snapshot, name, *count, None)
             }
             Change::AddAssignedPartitions { name, count, assignment } => {
-                plan_growth(image, &self.placement_capacity(image), name, *count, Some(assignment))
+                plan_growth(image, snapshot, name, *count, Some(assignment))
             }
-            Change::CreateCoordinators => self.plan_coordinators(image),
+            Change::CreateCoordinators => self.plan_coordinators(image, snapshot),
             Change::ReserveProducerIds => propose(Command::ReserveProducerIds),
             Change::Finalize => plan_finalize(image),
             Change::Move(request) => {
-                let moves = relocation::plan(image, &self.placement_capacity(image), request)?;
+                let moves = requests::plan(image, snapshot, request)?;
                 if moves.is_empty() {
                     return Ok(Plan::Done { created: None, groups: Vec::new() });
                 }
@@ -354,7 +392,7 @@ impl Cluster {
                     let brokers = vec![*broker];
                     let cause = MoveCause::Decommission;
                     let away = MoveRequest::Away { brokers, to: None, cause };
-                    relocation::plan(image, &self.placement_capacity(image), &away)?;
+                    requests::plan(image, snapshot, &away)?;
                 }
                 propose(Command::SetBrokerState { broker: *broker, state: *state })
             }
@@ -368,7 +406,7 @@ impl Cluster {
 
     /// Plans the configured number of consumer group coordinators. Their number and placement are
     /// fixed at creation, so this fails until every initial member of the cluster has registered.
-    fn plan_coordinators(&self, image: &Image) -> Result<Plan, Error> {
+    fn plan_coordinators(&self, image: &Image, snapshot: &Snapshot) -> Result<Plan, Error> {
         if image.coordinators().next().is_some() {
             let groups = image.coordinators().map(|(_, placed)| placed.group).collect();
             return Ok(Plan::Done { created: None, groups });
@@ -379,10 +417,10 @@ impl Cluster {
             let error = Error::new(ErrorKind::NotReady, message);
             return Err(error.with_retry_after(COORDINATORS_RETRY_AFTER));
         }
-        let capacity = self.placement_capacity(image);
         let coordinator_count = count(self.planning.coordinators);
-        let factor = default_replication_factor(capacity.broker_count(image));
-        let placement = capacity.place_coordinators(image, coordinator_count, count(factor))?;
+        let factor = default_replication_factor(snapshot.broker_count(image));
+        let placement =
+            creation::place_coordinators(image, snapshot, coordinator_count, count(factor))?;
         let command = Command::CreateCoordinators { placed_at: image.revision(), placement };
         Ok(Plan::Propose { command, created: None })
     }
@@ -408,6 +446,16 @@ impl Cluster {
     }
 }
 
+/// Returns whether an operator chose the brokers in `change`, or cancelled moves.
+fn is_manual_placement(change: MetadataChangeCall<'_>) -> bool {
+    let MetadataChangeCall::Change(change) = change else { return false };
+    matches!(change, Change::Move(request) if request.cause() == MoveCause::Operator)
+        || matches!(
+            change,
+            Change::CreateAssignedTopic { .. } | Change::AddAssignedPartitions { .. }
+        )
+}
+
 fn plan_finalize(image: &Image) -> Result<Plan, Error> {
     let versions: Vec<(NodeId, Option<&Software>)> =
         image.brokers().map(|broker| (broker.id, image.version_of(broker.id))).collect();
@@ -423,7 +471,8 @@ fn plan_finalize(image: &Image) -> Result<Plan, Error> {
         .collect();
     if !behind.is_empty() {
         let message = format!(
-            "not every broker supports feature level {newest} yet: {}; upgrade them first",
+            "not every broker supports feature level {newest} yet: {}; upgrade them first, or \
+             decommission those that are gone",
             behind.join(", ")
         );
         return Err(Error::new(ErrorKind::PolicyViolation, message));

@@ -3,7 +3,8 @@
 
 use super::Cluster;
 use super::calls::Change;
-use super::relocation::{self, MoveRequest};
+use super::snapshots::MEASURE_TIMEOUT;
+use crate::planner::requests::{self, MoveRequest};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use futures::future::join_all;
 use protocol::api::{DifferenceSide, DifferingReplicas, ReplicaDifference};
@@ -194,13 +195,14 @@ impl Cluster {
         if !self.gather_status(&image, None).await.is_replica_healthy(source.node, group) {
             return Err("it does not respond, or its replica is damaged".to_owned());
         }
-        let capacity = self.placement_capacity(&image);
+        let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
         for member in condemned.intersection(&voters) {
-            let plan =
-                relocation::plan(&image, &capacity, &MoveRequest::Rebuild(vec![(group, *member)]));
-            let mut plan = plan.unwrap_or_default().into_iter();
-            let has_spare = plan.any(|it| it.group == group && it.replicas.len() >= voters.len());
-            if !has_spare && !capacity.is_live(member.node) {
+            let request = MoveRequest::Rebuild(vec![(group, *member)]);
+            let plan = requests::plan(&image, &snapshot, &request).unwrap_or_default();
+            let has_spare = plan.iter().any(|it| it.replicas.len() >= voters.len());
+            let is_ample = self.replicas.low_disk_usage(member.node).is_none();
+            let can_copy_again = is_ample && snapshot.is_live(&image, member.node);
+            if !has_spare && !can_copy_again {
                 return Err(format!(
                     "broker {} does not respond or accepts no new replicas, and no other broker can \
                      take its replica",

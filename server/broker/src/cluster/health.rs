@@ -2,11 +2,11 @@
 
 use super::blocked::Blocker;
 use super::certificates::add_to_health;
-use super::membership::desired_voter_count;
 use super::status::{ClusterStatusReports, in_sync, pluralize};
 use super::{Cluster, redundancy};
+use crate::planner::voters::desired_voter_count;
 use crate::replicas::describe_disk;
-use futures::future::{join, join3};
+use futures::future::join3;
 use protocol::api::{HealthProblemKind as Kind, HealthReport, RaftGroupName};
 use protocol::{PartitionId, TopicPartition};
 use raft::{GroupId, NodeId};
@@ -33,8 +33,12 @@ impl Cluster {
     #[doc(hidden)]
     pub async fn replication_health(&self) -> HealthReport {
         let image = self.image();
-        let (status, differing) =
-            join(self.gather_status(&image, None), self.gather_differences(&image)).await;
+        let (status, differing, obstacles) = join3(
+            self.gather_status(&image, None),
+            self.gather_differences(&image),
+            self.known_obstacles(&image),
+        )
+        .await;
         let describe_replica = |(node, group, detail): &(NodeId, GroupId, String)| {
             format!("{} on node {node}: {detail}", image.name_of(*group))
         };
@@ -59,7 +63,9 @@ impl Cluster {
         }
         self.add_impairments(&mut health);
         health.warnings.extend(self.skewed_clocks().into_values());
-        health.warnings.extend(redundancy::warnings(&image, self.metadata.members().0.len()));
+        let (voters, _) = self.metadata.members();
+        health.warnings.extend(redundancy::warnings(&image, voters.len()));
+        health.warnings.extend(redundancy::spread_warning(&image, &voters));
         for broker in image.brokers() {
             let Some(disk) = self.replicas.low_disk_usage(broker.id) else { continue };
             if disk.state == DiskState::Full {
@@ -68,6 +74,7 @@ impl Cluster {
                 health.warnings.push(describe_disk(broker.id, disk));
             }
         }
+        health.warnings.extend(obstacles.unwrap_or_default());
         health
     }
 

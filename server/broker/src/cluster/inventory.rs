@@ -32,8 +32,7 @@ impl Cluster {
         Ok(Inventory {
             cluster_id: image.cluster(),
             feature_level: image.software().level,
-            brokers: u32::try_from(self.placement_capacity(&image).broker_count(&image))
-                .unwrap_or(u32::MAX),
+            brokers: u32::try_from(self.snapshot(&image).broker_count(&image)).unwrap_or(u32::MAX),
             user: None,
             denied: Vec::new(),
             hidden_topics: None,

@@ -1,21 +1,19 @@
 //! Cluster membership. Every node registers itself. The controller bootstraps the cluster, adds new
 //! brokers to the metadata group, and increases the number of voters as the cluster grows.
 
-use super::repair::has_no_replicas;
 use super::{Cluster, NodeStartupOptions, Register};
+use crate::planner::voters::{VoterSuitability, choose_voters, widening_swap};
 use raft::transport::{HandshakeRejection, RejectionCode};
 use raft::{GroupId, Member, Membership, NodeId, Role, Step};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{BrokerState, Command, Image, User, identity};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
-/// The maximum number of voters in the metadata group, which tolerates two failures.
-pub(crate) const VOTERS_MAX: usize = 5;
 /// The timeout of one registration attempt.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay between registration attempts.
@@ -233,7 +231,8 @@ impl Cluster {
         };
         let suitability = |node: NodeId| {
             let is_leaving = image.state_of(node) == BrokerState::Leaving;
-            match (voters.contains(&node), in_sync(node) && !is_leaving) {
+            let is_well = !self.is_stopping(node) && !self.is_impaired(node);
+            match (voters.contains(&node), in_sync(node) && is_well && !is_leaving) {
                 (true, true) => Some(VoterSuitability::Voter),
                 (true, false) if is_leaving || self.is_lost(node) => {
                     Some(VoterSuitability::LostVoter)
@@ -255,13 +254,23 @@ impl Cluster {
         // Demote a broker before it is removed, because several may leave at once and form a
         // majority of the voters.
         let is_drained = |node: &NodeId| {
-            image.state_of(*node) == BrokerState::Leaving && has_no_replicas(image, *node)
+            image.state_of(*node) == BrokerState::Leaving && image.replica_count(*node) == 0
         };
         let candidates =
             all.iter().filter(|node| !is_drained(node)).filter_map(candidate).collect();
         let mut chosen = choose_voters(candidates, voters.len());
         if chosen.is_empty() {
             chosen.extend(&voters);
+        }
+        let is_settled = chosen.len() == voters.len()
+            && chosen.iter().all(|node| suitability(*node) == Some(VoterSuitability::Voter));
+        let is_ready = |node: &NodeId| suitability(*node) == Some(VoterSuitability::InSyncLearner);
+        let ready: Vec<NodeId> = all.iter().copied().filter(is_ready).collect();
+        if is_settled
+            && let Some((from, to)) = widening_swap(image, &voters, &ready, self.router.id())
+        {
+            chosen.remove(&from);
+            chosen.insert(to);
         }
         let member = |node: &NodeId| Member::initial(*node);
         let learners = all.iter().filter(|node| !chosen.contains(node));
@@ -306,58 +315,6 @@ fn is_permanent(error: &Error) -> bool {
     error.kind == ErrorKind::InvalidRequest
 }
 
-/// Returns the desired number of metadata voters for `brokers` brokers: an odd number, at most
-/// five.
-pub(super) fn desired_voter_count(brokers: usize) -> usize {
-    let capped = brokers.min(VOTERS_MAX);
-    if capped.is_multiple_of(2) { capped.saturating_sub(1) } else { capped }
-}
-
-/// A broker's suitability as a metadata voter, from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum VoterSuitability {
-    /// The broker is a voter already.
-    Voter,
-    /// The broker is a voter, but temporarily unavailable.
-    UnavailableVoter,
-    /// The broker is an in-sync learner.
-    InSyncLearner,
-    /// The broker is a voter, but is being decommissioned or has been down for a long time.
-    LostVoter,
-    /// The broker is a lagging learner. Waiting for it is preferred to reducing the number of
-    /// voters.
-    LaggingLearner,
-}
-
-/// Chooses the metadata voters: an odd number, at most five. A voter keeps its vote unless it is
-/// lost and a replacement is available. A temporarily unavailable voter still counts, and a lost
-/// voter is better than none. New voters come from the racks that have the fewest.
-fn choose_voters(
-    mut brokers: Vec<(VoterSuitability, NodeId, Option<&str>)>,
-    current_voters: usize,
-) -> BTreeSet<NodeId> {
-    let eligible = brokers
-        .iter()
-        .filter(|(suitability, ..)| *suitability != VoterSuitability::LaggingLearner)
-        .count();
-    let mut chosen = BTreeSet::new();
-    let mut racks: BTreeMap<&str, usize> = BTreeMap::new();
-    for _ in 0..desired_voter_count(eligible.max(current_voters).min(brokers.len())) {
-        let voters_in_rack =
-            |rack: Option<&str>| rack.map_or(0, |rack| racks.get(rack).copied().unwrap_or(0));
-        let next = brokers
-            .iter()
-            .min_by_key(|(suitability, node, rack)| (*suitability, voters_in_rack(*rack), *node));
-        let Some((_, next, rack)) = next.copied() else { break };
-        brokers.retain(|(_, node, _)| *node != next);
-        chosen.insert(next);
-        if let Some(rack) = rack {
-            *racks.entry(rack).or_default() += 1;
-        }
-    }
-    chosen
-}
-
 impl Cluster {
     /// Checks that this node is ready to serve: it has joined, its metadata is current, its
     /// replicas are open and its disk is writable. Otherwise returns the reasons, one sentence
@@ -400,95 +357,5 @@ impl Cluster {
             reasons.push("shutting down".to_owned());
         }
         reasons
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the voters chosen from current voters, unavailable voters, learners and lost voters.
-    fn voters(current: &[u64], unavailable: &[u64], learners: &[u64], lost: &[u64]) -> Vec<u64> {
-        let kinds = [
-            VoterSuitability::Voter,
-            VoterSuitability::UnavailableVoter,
-            VoterSuitability::InSyncLearner,
-            VoterSuitability::LostVoter,
-        ];
-        let all = kinds.into_iter().zip([current, unavailable, learners, lost]);
-        let brokers = all.flat_map(|(suitability, ids)| {
-            ids.iter().map(move |id| (suitability, NodeId(*id), None))
-        });
-        choose_voters(brokers.collect(), 0).into_iter().map(|node| node.0).collect()
-    }
-
-    #[test]
-    fn voters_are_an_odd_number_up_to_five_and_the_lost_are_replaced() {
-        for (chosen, expected) in [
-            (voters(&[1], &[], &[], &[]), &[1][..]),
-            (voters(&[1], &[], &[2], &[]), &[1]),
-            (voters(&[1], &[], &[3, 2], &[]), &[1, 2, 3]),
-            (voters(&[1, 2, 3], &[], &[4], &[]), &[1, 2, 3]),
-            (voters(&[1, 2, 3], &[], &[4, 5, 6], &[]), &[1, 2, 3, 4, 5]),
-            (voters(&[1, 2], &[3], &[4], &[]), &[1, 2, 3]),
-            (voters(&[1, 2], &[], &[4], &[3]), &[1, 2, 4]),
-            (voters(&[1, 2], &[], &[], &[3]), &[1, 2, 3]),
-            (voters(&[1, 2, 3], &[], &[], &[4, 5]), &[1, 2, 3, 4, 5]),
-            (voters(&[1, 2, 3], &[], &[6], &[4, 5]), &[1, 2, 3, 4, 6]),
-        ] {
-            assert_eq!(chosen, expected);
-        }
-    }
-
-    #[test]
-    fn new_voters_come_from_racks_that_have_the_fewest() {
-        let racks = [Some("a"), Some("a"), Some("b"), Some("b"), Some("c"), None];
-        let learners =
-            (1..).zip(racks).map(|(id, rack)| (VoterSuitability::InSyncLearner, NodeId(id), rack));
-        let mut brokers: Vec<(VoterSuitability, NodeId, Option<&str>)> = learners.collect();
-        let chosen = |brokers: &[(VoterSuitability, NodeId, Option<&str>)]| -> Vec<u64> {
-            choose_voters(brokers.to_vec(), 0).into_iter().map(|node| node.0).collect()
-        };
-        assert_eq!(chosen(&brokers), [1, 2, 3, 5, 6]);
-        assert_eq!(chosen(brokers.get(..4).unwrap()), [1, 2, 3]);
-        // A current voter keeps its vote regardless of its rack.
-        for voter in brokers.iter_mut().take(2) {
-            voter.0 = VoterSuitability::Voter;
-        }
-        assert_eq!(chosen(brokers.get(..4).unwrap()), [1, 2, 3]);
-        assert_eq!(chosen(&brokers), [1, 2, 3, 5, 6]);
-    }
-
-    #[test]
-    fn lagging_broker_maintains_but_does_not_raise_the_voter_count() {
-        let chosen = |suitability: &[VoterSuitability], current_voters| {
-            let brokers = suitability
-                .iter()
-                .zip(1..)
-                .map(|(suitability, id)| (*suitability, NodeId(id), None));
-            choose_voters(brokers.collect(), current_voters).len()
-        };
-        assert_eq!(
-            chosen(
-                &[
-                    VoterSuitability::Voter,
-                    VoterSuitability::Voter,
-                    VoterSuitability::LaggingLearner
-                ],
-                3
-            ),
-            3
-        );
-        assert_eq!(
-            chosen(
-                &[
-                    VoterSuitability::Voter,
-                    VoterSuitability::InSyncLearner,
-                    VoterSuitability::LaggingLearner
-                ],
-                1
-            ),
-            1
-        );
     }
 }

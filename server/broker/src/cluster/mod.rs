@@ -4,16 +4,15 @@
 //!   Cluster ── topics, settings, views ── served from this node's copy of the metadata
 //!     ├── changes ── planned and proposed by the controller, then awaited on every broker
 //!     │     ├── topic_plans, assignment ── new topics, partitions and settings
-//!     │     ├── relocation ── target brokers for replica moves
-//!     │     └── room, capacity ── which brokers can accept new replicas
+//!     │     └── capacity ── the limit that open files put on replicas
+//!     ├── snapshots ── the brokers, disks and logs, as input for the planner
 //!     ├── claims ── topics that mirrors and restores write
 //!     ├── moves ── starts, lists and cancels replica moves
 //!     ├── membership ── registers this node, bootstraps the cluster, chooses the metadata voters
-//!     ├── repair ── moves replicas off decommissioned or lost brokers to the least loaded ones
-//!     │     └── balance ── moves that even out the load
+//!     ├── repair ── runs the planner on the controller, and starts its moves
 //!     ├── rebuild ── replaces replicas whose logs are damaged
 //!     ├── differences ── reports, keeps and replaces replicas that differ
-//!     ├── redundancy ── coordinators get three replicas once there are three brokers
+//!     ├── redundancy ── warnings about placements, and predictions of failures
 //!     ├── safety ── whether a broker can be stopped
 //!     ├── certificates ── the TLS files of every broker, and whether new ones are safe to load
 //!     ├── restart ── whether this node has caught up after a start, and when it may stop
@@ -37,7 +36,6 @@
 
 mod access_change;
 mod assignment;
-mod balance;
 mod blocked;
 mod calls;
 mod capacity;
@@ -55,7 +53,6 @@ mod inventory;
 mod liveness;
 mod membership;
 mod moves;
-mod placement_capacity;
 mod plan;
 mod probe;
 mod producer_ids;
@@ -63,15 +60,17 @@ mod queue_plans;
 mod rebuild;
 mod recovery;
 mod redundancy;
-mod relocation;
 mod repair;
 mod request;
 mod restart;
 mod safety;
+mod snapshots;
 mod status;
 mod tier_probe;
 mod topic_plans;
 
+pub use crate::planner::requests::{MoveRequest, PartitionMove, REPLICATION_FACTORS};
+pub(super) use crate::planner::voters::VOTERS_MAX;
 pub(super) use access_change::AccessChange;
 pub use assignment::ReplicaAssignment;
 pub use blocked::BLOCKING_AGE_MS;
@@ -85,15 +84,16 @@ pub(super) use differences::{
     GetDifferences, GetDistrusted, METADATA_LOG, difference_view, move_obstacle,
 };
 pub(super) use in_sync::GetInSync;
-pub(super) use membership::VOTERS_MAX;
 pub use queue_plans::QUEUE_TOPICS_MAX;
 pub(super) use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, QueueChange, QueueOffsets};
 pub use recovery::record_recovery;
-pub use relocation::{MoveRequest, PartitionMove};
-pub use request::{Created, NewTopic, REPLICATION_FACTORS};
+pub(super) use redundancy::GetObstacles;
+pub use request::{Created, NewTopic};
+pub(super) use snapshots::GetDisk;
 pub use status::LedPartition;
 pub(super) use tier_probe::{ReadProbe, has_tiered_topic, marker_path};
 
+use super::planner::History;
 use super::replicas::Replicas;
 use super::routing::Router;
 use in_sync::LaggingReplicas;
@@ -184,6 +184,11 @@ pub(super) struct ControllerPlanning {
     change_lock: Semaphore,
     /// The start of the current interval between balance checks.
     balanced_at: Mutex<Instant>,
+    history: Mutex<History>,
+    /// The obstacles of the last plan. Empty unless this node is the controller.
+    obstacles: Mutex<Vec<String>>,
+    /// Allows one prediction at a time, because each measures every log.
+    prediction_lock: Semaphore,
 }
 
 /// This node's membership state.
@@ -203,7 +208,16 @@ struct NodeMembershipState {
 impl ControllerPlanning {
     pub(super) fn new(replicas_max: usize, coordinators: u32, live: LiveConfig) -> Self {
         let balanced_at = Instant::now().into();
-        Self { replicas_max, coordinators, live, change_lock: Semaphore::new(1), balanced_at }
+        Self {
+            replicas_max,
+            coordinators,
+            live,
+            change_lock: Semaphore::new(1),
+            balanced_at,
+            history: Mutex::default(),
+            obstacles: Mutex::default(),
+            prediction_lock: Semaphore::new(1),
+        }
     }
 }
 
@@ -462,9 +476,7 @@ impl Cluster {
     /// Returns the replication factor of a new topic that specifies none.
     pub fn default_replication_factor(&self) -> u32 {
         let image = self.image();
-        topic_plans::default_replication_factor(
-            self.placement_capacity(&image).broker_count(&image),
-        )
+        topic_plans::default_replication_factor(self.snapshot(&image).broker_count(&image))
     }
 
     /// Grows a topic to `count` partitions.

@@ -1,28 +1,33 @@
 //! The API for replica moves: planning, starting, monitoring and cancelling them.
 
 use super::Cluster;
-use super::balance::balance;
 use super::calls::Change;
-use super::relocation::{self, MoveRequest};
+use super::repair::run_planner;
+use super::snapshots::MEASURE_TIMEOUT;
 use super::status::ClusterStatusReports;
+use crate::planner::requests::{self, MoveRequest};
+use crate::planner::{Condition, Goals, Snapshot, creation};
+use crate::replicas::describe_disk;
 use futures::future::join;
 use protocol::api::{MoveView, PlannedMove};
 use raft::{GroupId, NodeId};
 use server_core::error::{Error, ErrorKind};
-use server_core::metadata::{BrokerState, Image, Move, MoveCause, NewPlacement};
-use server_core::tasks::blocking;
+use server_core::metadata::{BrokerState, Image, Move, MoveCause};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
 impl Cluster {
-    /// Returns the moves that `request` would start, without starting them.
+    /// Returns the moves that `request` would start, judged without the sizes of logs and disks.
+    /// [`Cluster::preview_moves`] takes them into account.
     pub fn plan_moves(&self, request: &MoveRequest) -> Result<Vec<PlannedMove>, Error> {
         let image = self.image();
-        let plan = relocation::plan(&image, &self.placement_capacity(&image), request)?;
-        let to_view = |NewPlacement { group, replicas }: &NewPlacement| {
-            planned_move(&image, *group, replicas)
-        };
-        Ok(plan.iter().map(to_view).collect())
+        planned_moves(&image, &self.snapshot(&image), request)
+    }
+
+    /// Returns the moves that `request` would start, without starting them. Queries every broker.
+    pub async fn preview_moves(&self, request: &MoveRequest) -> Result<Vec<PlannedMove>, Error> {
+        let image = self.image();
+        planned_moves(&image, &self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await, request)
     }
 
     /// Starts replica moves. Returns once they are recorded in the metadata, without waiting for
@@ -46,21 +51,14 @@ impl Cluster {
         Ok(result.groups.iter().filter_map(to_view).collect())
     }
 
-    /// Plans moves that even out the load across brokers, using the log sizes that the leaders
-    /// report.
+    /// Plans moves that restore the spread over racks, relieve low disks and even out the load.
+    /// Unlike the automatic ones, they include replicas that an operator has placed recently.
     pub async fn plan_balance(&self) -> MoveRequest {
         let image = self.image();
-        let partitions = image.topics().flat_map(|(_, topic)| topic.partitions.iter());
-        let all = partitions.chain(image.coordinators().map(|(_, placement)| placement));
-        let groups: Vec<GroupId> = all.map(|placement| placement.group).collect();
-        let reports = self.gather_status(&image, Some(groups.clone())).await;
-        let size = |group: &GroupId| Some((*group, reports.leader(*group)?.1.size_bytes));
-        let sizes = groups.iter().filter_map(size).collect();
-        let capacity = self.placement_capacity(&image);
-        // Planning compares every replica with every broker, which is slow with thousands of
-        // replicas.
-        let planning = blocking(move || balance(&image, &capacity, &sizes));
-        let moves = planning.await.unwrap_or_default();
+        let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
+        let mut plan = run_planner(image, snapshot, Goals::ALL).await;
+        plan.moves.retain(|reason, _| reason.cause() == MoveCause::Balance);
+        let moves = plan.moves.into_values().flatten().collect();
         MoveRequest::Groups { moves, cause: MoveCause::Balance }
     }
 
@@ -115,9 +113,14 @@ impl Cluster {
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         if let Some(to) = successor {
-            relocation::check_exists(&self.image(), to)?;
-            self.placement_capacity(&self.image())
-                .check_live(&format!("the replicas of broker {broker}"), to)?;
+            let image = self.image();
+            requests::check_exists(&image, to)?;
+            if !self.snapshot(&image).is_live(&image, to) {
+                return Err(creation::unavailable(
+                    &format!("the replicas of broker {broker}"),
+                    &[to],
+                ));
+            }
             let brokers = vec![broker];
             let cause = MoveCause::Decommission;
             let request = MoveRequest::Away { brokers, to: successor, cause };
@@ -155,6 +158,22 @@ impl Cluster {
         image.moves().map(view).collect()
     }
 
+    /// Describes why a broker that responds cannot complete a new replica.
+    fn target_obstacle(&self, node: NodeId) -> Option<String> {
+        if !self.is_alive(node) {
+            return None;
+        }
+        match self.condition(node) {
+            Condition::Stopping => Some(format!("broker {node} is shutting down")),
+            Condition::Impaired | Condition::Lost => {
+                Some(format!("broker {node} has a stalled disk or lacks CPU time"))
+            }
+            Condition::Up | Condition::Down => {
+                Some(describe_disk(node, self.replicas.low_disk_usage(node)?))
+            }
+        }
+    }
+
     fn move_view(
         &self,
         image: &Image,
@@ -178,6 +197,7 @@ impl Cluster {
         let unresponsive = pending.target.iter().filter(|node| !self.is_alive(**node));
         let mut waits_for: Vec<String> =
             unresponsive.map(|node| format!("broker {node} does not respond")).collect();
+        waits_for.extend(joining.iter().filter_map(|node| self.target_obstacle(**node)));
         if status.is_none_or(|status| !status.has_quorum) {
             waits_for.push("it has no leader with a quorum".to_owned());
         }
@@ -186,6 +206,17 @@ impl Cluster {
         let needed = leader_id.into_iter().chain(pending.target.iter().copied().filter(is_behind));
         let describe_loss = |node| Some(format!("broker {node}: {}", reports.loss(node, group)?));
         waits_for.extend(needed.filter_map(describe_loss));
+        // The leader has no progress for a new replica until it has added it to the group.
+        let is_queued = |node: &&NodeId| {
+            leader_id != Some(**node)
+                && status.is_some_and(|it| it.copied_bytes.iter().all(|(other, _)| other != *node))
+        };
+        if let Some(leader) = leader_id
+            && waits_for.is_empty()
+            && joining.iter().any(is_queued)
+        {
+            waits_for.push(format!("its turn among the moves that broker {leader} leads"));
+        }
         let size = status.map_or(0, |status| status.size_bytes);
         let count = u64::try_from(joining.len()).unwrap_or(0);
         MoveView {
@@ -201,6 +232,15 @@ impl Cluster {
             waits_for,
         }
     }
+}
+
+fn planned_moves(
+    image: &Image,
+    snapshot: &Snapshot,
+    request: &MoveRequest,
+) -> Result<Vec<PlannedMove>, Error> {
+    let plan = requests::plan(image, snapshot, request)?;
+    Ok(plan.iter().map(|it| planned_move(image, it.group, &it.replicas)).collect())
 }
 
 fn planned_move(image: &Image, group: GroupId, replicas: &[NodeId]) -> PlannedMove {

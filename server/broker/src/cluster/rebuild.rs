@@ -1,4 +1,4 @@
-//! Replaces replicas whose log is damaged, by ordinary moves.
+//! Replaces replicas whose log is damaged, or that an I/O error has stopped, by ordinary moves.
 //!
 //! ```text
 //!   with a spare broker   1 2 3 ──move──► 1 4 3
@@ -14,7 +14,7 @@
 
 use super::Cluster;
 use super::calls::Change;
-use super::relocation::{self, MoveRequest};
+use crate::planner::requests::{self, MoveRequest};
 use raft::{Fault, GroupId, Member};
 use server_core::metadata::{Image, Placement};
 use std::sync::Arc;
@@ -39,7 +39,9 @@ impl Cluster {
                 let known = waiting.iter().find(|(known, _)| *known == replica);
                 known.copied().unwrap_or((replica, Instant::now()))
             };
-            let stopped = self.router.node().stopped_by(Fault::Damaged);
+            let stopped = [Fault::Damaged, Fault::Device]
+                .map(|it| self.router.node().stopped_by(it))
+                .concat();
             let running = self.running_damaged();
             waiting =
                 stopped.into_iter().chain(running.iter().map(|(id, _)| *id)).map(since).collect();
@@ -55,11 +57,11 @@ impl Cluster {
                     Some(_) | None => due.push((*group, *member)),
                 }
             }
-            if due.is_empty() && image.under_replicated().next().is_none() {
+            if due.is_empty() {
                 continue;
             }
             let request = MoveRequest::Rebuild(due);
-            if relocation::plan(&image, &self.placement_capacity(&image), &request)
+            if requests::plan(&image, &self.snapshot(&image), &request)
                 .is_ok_and(|plan| !plan.is_empty())
                 && let Some(reason) = self.try_change(Change::Move(request)).await
             {
@@ -73,7 +75,8 @@ impl Cluster {
     fn running_damaged(&self) -> Vec<(GroupId, String)> {
         let node = self.router.node();
         let is_damaged = |(id, _): &(GroupId, String)| {
-            node.group(*id).is_some_and(|group| group.log().fault() == Some(Fault::Damaged))
+            node.group(*id)
+                .is_some_and(|group| group.log().fault().is_some_and(|it| !it.is_transient()))
         };
         node.damaged().into_iter().filter(is_damaged).collect()
     }

@@ -6,7 +6,8 @@
 
 use super::Cluster;
 use super::calls::{Change, GetReplicaEnds, ReplicaEnd};
-use super::placement_capacity::PlacementCapacity;
+use super::snapshots::MEASURE_TIMEOUT;
+use crate::planner::{Projection, Purpose, Snapshot, placements};
 use crate::routing::{NotServed, Serve, Target};
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -14,7 +15,6 @@ use protocol::api::{RecoveryView, SurvivorView};
 use raft::{Group, GroupId, NodeId};
 use serde_json::{Value, json};
 use server_core::error::{Error, ErrorKind};
-use server_core::metadata::placement::{Candidate, successor};
 use server_core::metadata::{Image, METADATA_GROUP, NewPlacement, Placement};
 use server_core::tasks::blocking;
 use std::cmp::Reverse;
@@ -71,9 +71,7 @@ impl Cluster {
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
         let is_lost = |node: &NodeId| lost.contains(node) || image.broker(*node).is_none();
-        let partitions = image.topics().flat_map(|(_, topic)| &topic.partitions);
-        let all = partitions.chain(image.coordinators().map(|(_, placement)| placement));
-        let without_quorum: Vec<&Placement> = all
+        let without_quorum: Vec<&Placement> = placements(&image)
             .filter(|placement| {
                 let remaining = placement.replicas.iter().filter(|node| !is_lost(node)).count();
                 remaining <= placement.replicas.len() / 2
@@ -102,7 +100,8 @@ impl Cluster {
             let is_distrusted = |node| distrusted.contains(&(placement.group, node));
             exclude_distrusted(&image.name_of(placement.group), replicas, is_distrusted)?;
         }
-        Ok(plan(&image, &self.placement_capacity(&image), lost, &without_quorum, &ends))
+        let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
+        Ok(plan(&image, &snapshot, lost, &without_quorum, &ends))
     }
 
     /// Removes the `lost` brokers and restarts the affected groups from their surviving replicas,
@@ -239,12 +238,12 @@ fn exclude_distrusted(
 
 fn plan(
     image: &Image,
-    capacity: &PlacementCapacity,
+    snapshot: &Snapshot,
     lost: &[NodeId],
     without_quorum: &[&Placement],
     ends: &ReplicaLogEnds,
 ) -> Recovery {
-    let mut brokers: Vec<Candidate> = capacity.candidates(image, None);
+    let mut projection = Projection::new(image, snapshot);
     let mut survivors = Vec::new();
     let mut views = Vec::new();
     let mut nothing_left = Vec::new();
@@ -256,14 +255,18 @@ fn plan(
             nothing_left.push(name);
             continue;
         };
-        let mut replicas = vec![*survivor];
-        while replicas.len() < placement.replicas.len() {
-            let is_eligible = |broker: &Candidate| {
-                !lost.contains(&broker.node) && capacity.accepts_replica(broker)
-            };
-            let Some(next) = successor(&mut brokers, &replicas, is_eligible) else { break };
-            replicas.push(next);
+        let group = placement.group;
+        let remains = |node| !lost.contains(&node) && snapshot.is_live(image, node);
+        // The other brokers of the group come first, because a new replica reuses their space.
+        let others = placement.candidates().into_iter().filter(|it| it != survivor && remains(*it));
+        let kept = [*survivor].into_iter().chain(others).take(placement.replicas.len());
+        projection.set_target(group, kept.collect());
+        while projection.target(group).len() < placement.replicas.len()
+            && let Ok(next) = projection.choose(group, None, Purpose::Explicit, remains)
+        {
+            projection.assign(group, None, next);
         }
+        let mut replicas = projection.target(group).to_vec();
         if replicas.len().is_multiple_of(2) {
             // Two replicas tolerate no more failures than one.
             replicas.pop();
@@ -322,9 +325,9 @@ mod tests {
         let without_quorum: Vec<&Placement> = topic.partitions.iter().collect();
         let first_ends = vec![(NodeId(4), end(1, 7, 10)), (NodeId(5), end(1, 8, 9))];
         let ends = ReplicaLogEnds::from([(GroupId::new(1), first_ends)]);
-        let capacity = PlacementCapacity::with_live(&[4, 5]);
+        let snapshot = Snapshot::with_live(&[4, 5]);
         let Recovery { survivors, view } =
-            plan(&image, &capacity, &nodes(&[1, 2, 3]), &without_quorum, &ends);
+            plan(&image, &snapshot, &nodes(&[1, 2, 3]), &without_quorum, &ends);
         assert_eq!(survivors, [NewPlacement { group: GroupId::new(1), replicas: nodes(&[5]) }]);
         assert_eq!((view.survivors[0].survivor, view.survivors[0].end_offset), (5, 9));
         assert_eq!(view.nothing_left, ["t-1"]);

@@ -1,35 +1,151 @@
-//! Gives the group coordinators their full number of replicas as soon as the cluster has enough
-//! brokers.
-//!
-//! A coordinator has one replica if it was created in a cluster of fewer than three brokers, or if
-//! it was recovered from a single survivor. Users cannot set its replication factor, so the
-//! controller raises it with an ordinary move.
+//! Reports how well the cluster is protected against failures: groups with a single copy or a
+//! narrow spread, moves that cannot start, and the effect of a failure that has not happened.
 
 use super::Cluster;
-use super::calls::Change;
-use super::placement_capacity::PlacementCapacity;
-use super::relocation::MoveRequest;
-use server_core::metadata::placement::successor;
-use server_core::metadata::{Image, MoveCause, NewPlacement, Placement};
+use super::repair::run_planner;
+use super::snapshots::MEASURE_TIMEOUT;
+use super::status::pluralize;
+use crate::planner::requests::check_exists;
+use crate::planner::{COORDINATOR_REPLICAS as REPLICAS, Goals, racks, what_if};
+use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use protocol::api::FailureReport;
+use protocol::levels::DISK_SIZES_LEVEL;
+use raft::NodeId;
+use serde::{Deserialize, Serialize};
+use server_core::error::{Error, ErrorKind};
+use server_core::metadata::{Image, METADATA_GROUP, Placement};
+use server_core::tasks::blocking;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
 
-/// The number of replicas that lets a group survive the loss of one broker.
-const REPLICAS: usize = 3;
+/// The time the controller has to report its obstacles.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Requests the obstacles of the controller's last plan. Requires feature level 7 of that broker.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetObstacles;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Obstacles(Vec<String>);
+
+impl Call for GetObstacles {
+    type Reply = Obstacles;
+    const KIND: u8 = 221;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+plain_messages!(GetObstacles, Obstacles);
+
+/// Brokers that fail together, and the rack that they form.
+type Failure = (Vec<NodeId>, Option<String>);
 
 impl Cluster {
-    /// Starts the moves that add replicas to coordinators. Runs on the controller.
-    pub(super) async fn replicate_coordinators(&self, image: &Image) {
-        if unreplicated(image).next().is_none() {
-            return;
+    /// Predicts the effect of losing `brokers` and `racks` together. If both are empty, predicts
+    /// the loss of each broker and of each rack. Queries every broker, and changes nothing.
+    pub async fn what_if(
+        &self,
+        brokers: &[NodeId],
+        racks: &[String],
+    ) -> Result<FailureReport, Error> {
+        self.check_caught_up()?;
+        let image = self.image();
+        let failures = failures(&image, brokers, racks)?;
+        let _permit = self.planning.prediction_lock.acquire().await;
+        let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
+        let (voters, _) = self.metadata.members();
+        let predicting = blocking(move || {
+            let mut report = FailureReport::default();
+            for (failing, rack) in failures {
+                let mut scenario = what_if::predict(&image, &snapshot, &voters, &failing);
+                scenario.rack = rack;
+                report.scenarios.push(scenario);
+            }
+            report
+        });
+        predicting.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))
+    }
+
+    /// Describes the moves that the cluster needs, but cannot start. Queries every broker.
+    pub async fn placement_obstacles(&self) -> Vec<String> {
+        let image = self.image();
+        let _permit = self.planning.prediction_lock.acquire().await;
+        let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
+        run_planner(image, snapshot, Goals { protect: true, balance: false }).await.obstacles()
+    }
+
+    /// Returns the obstacles of the controller's last plan, which costs no measurement.
+    pub(super) async fn known_obstacles(&self, image: &Image) -> Option<Vec<String>> {
+        let controller = self.controller()?;
+        if controller == self.router.id() {
+            return Some(self.planning.obstacles.lock().clone());
         }
-        let moves = plan(image, &self.placement_capacity(image));
-        if moves.is_empty() {
-            return;
-        }
-        let request = MoveRequest::Groups { moves, cause: MoveCause::Repair };
-        if let Some(error) = self.try_change(Change::Move(request)).await {
-            tracing::debug!(error, "could not add replicas to the coordinators");
+        image.version_of(controller).filter(|it| it.level >= DISK_SIZES_LEVEL)?;
+        let deadline = Instant::now() + QUERY_TIMEOUT;
+        let reply =
+            self.router.call_broker(controller, METADATA_GROUP, GetObstacles, deadline).await;
+        Some(reply.ok()?.ok()?.0)
+    }
+}
+
+impl Serve<GetObstacles> for Cluster {
+    async fn serve(&self, _: &Target, _: GetObstacles, _: Instant) -> Result<Obstacles, NotServed> {
+        Ok(Obstacles(self.planning.obstacles.lock().clone()))
+    }
+}
+
+/// Returns the failures that [`Cluster::what_if`] predicts.
+fn failures(image: &Image, brokers: &[NodeId], racks: &[String]) -> Result<Vec<Failure>, Error> {
+    let mut by_rack: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
+    for broker in image.brokers() {
+        if let Some(rack) = &broker.rack {
+            by_rack.entry(rack.clone()).or_default().push(broker.id);
         }
     }
+    if brokers.is_empty() && racks.is_empty() {
+        let single = image.brokers().map(|broker| (vec![broker.id], None));
+        return Ok(single
+            .chain(by_rack.into_iter().map(|(rack, all)| (all, Some(rack))))
+            .collect());
+    }
+    brokers.iter().try_for_each(|broker| check_exists(image, *broker))?;
+    let mut failing: BTreeSet<NodeId> = brokers.iter().copied().collect();
+    for rack in racks {
+        let Some(members) = by_rack.get(rack) else {
+            let message =
+                format!("no broker is in rack {rack:?}; `ottla broker list` shows the racks");
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        };
+        failing.extend(members);
+    }
+    let rack = racks.first().filter(|_| racks.len() == 1 && brokers.is_empty());
+    Ok(vec![(failing.into_iter().collect(), rack.cloned())])
+}
+
+/// Returns the health warning for groups that could be spread over more racks.
+pub(super) fn spread_warning(image: &Image, metadata_voters: &[NodeId]) -> Option<String> {
+    let (coordinators, partitions): (Vec<_>, Vec<_>) =
+        racks::narrow_groups(image).partition(|it| image.is_coordinator(it.group));
+    let mut subjects = Vec::new();
+    if !partitions.is_empty() {
+        subjects.push(pluralize(partitions.len(), "partition", "partitions"));
+    }
+    if !coordinators.is_empty() {
+        subjects.push(pluralize(coordinators.len(), "group coordinator", "group coordinators"));
+    }
+    if racks::is_narrow(image, metadata_voters) {
+        subjects.push("the metadata".to_owned());
+    }
+    (!subjects.is_empty()).then(|| {
+        format!(
+            "the replicas of {} span fewer racks than they could, or span them unevenly; `ottla \
+             cluster what-if` shows the risk",
+            subjects.join(" and ")
+        )
+    })
 }
 
 /// Returns health warnings for the metadata and the coordinators while they have a single copy.
@@ -66,39 +182,20 @@ fn unreplicated(image: &Image) -> impl Iterator<Item = &Placement> {
         .filter(|placement| placement.replicas.len() == 1)
 }
 
-/// Plans [`REPLICAS`] replicas for each coordinator that has one, is not moving, and for which
-/// there are enough brokers.
-fn plan(image: &Image, capacity: &PlacementCapacity) -> Vec<NewPlacement> {
-    let mut candidates = capacity.candidates(image, None);
-    let mut moves = Vec::new();
-    for placement in
-        unreplicated(image).filter(|placement| image.move_of(placement.group).is_none())
-    {
-        let mut replicas = placement.replicas.clone();
-        if !replicas.iter().all(|node| capacity.is_live(*node)) {
-            continue;
-        }
-        while replicas.len() < REPLICAS
-            && let Some(next) =
-                successor(&mut candidates, &replicas, |broker| capacity.accepts_replica(broker))
-        {
-            replicas.push(next);
-        }
-        if replicas.len() == REPLICAS {
-            // The first replica is the preferred leader. Rotating spreads the leaders over the
-            // brokers.
-            replicas.rotate_left(moves.len() % REPLICAS);
-            moves.push(NewPlacement { group: placement.group, replicas });
-        }
-    }
-    moves
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft::NodeId;
-    use server_core::metadata::Command;
+    use crate::planner::{self, Snapshot};
+    use server_core::metadata::{Command, MoveCause, NewPlacement};
+
+    fn plan(image: &Image, snapshot: &Snapshot) -> Vec<NewPlacement> {
+        let mut snapshot = snapshot.clone();
+        let has_quorum = snapshot.is_live(image, NodeId(1));
+        for (_, placement) in image.coordinators() {
+            snapshot.logs.entry(placement.group).or_default().has_quorum = has_quorum;
+        }
+        planner::plan(image, &snapshot, Goals::ALL).moves.into_values().flatten().collect()
+    }
 
     /// Returns an image with three coordinators, each with its only replica on broker 1.
     fn image(brokers: u64) -> Image {
@@ -112,14 +209,10 @@ mod tests {
 
     #[test]
     fn coordinators_grow_only_when_three_brokers_are_up() {
-        assert_eq!(plan(&image(2), &PlacementCapacity::with_live(&[1, 2])), []);
-        assert_eq!(plan(&image(3), &PlacementCapacity::with_live(&[1, 2])), []);
-        assert_eq!(
-            plan(&image(4), &PlacementCapacity::with_live(&[2, 3, 4])),
-            [],
-            "its replica is down"
-        );
-        let moves = plan(&image(3), &PlacementCapacity::with_live(&[1, 2, 3]));
+        assert_eq!(plan(&image(2), &Snapshot::with_live(&[1, 2])), []);
+        assert_eq!(plan(&image(3), &Snapshot::with_live(&[1, 2])), []);
+        assert_eq!(plan(&image(4), &Snapshot::with_live(&[2, 3, 4])), [], "its replica is down");
+        let moves = plan(&image(3), &Snapshot::with_live(&[1, 2, 3]));
         assert!(moves.iter().all(|it| it.replicas.len() == 3), "{moves:?}");
         let leaders: Vec<u64> = moves.iter().map(|it| it.replicas[0].0).collect();
         assert_eq!(leaders, [1, 2, 3]);
@@ -130,13 +223,13 @@ mod tests {
         assert_eq!(warnings(&image(1), 1), [""; 0]);
         assert_eq!(warnings(&image(2), 1).len(), 2);
         let mut image = image(3);
-        let capacity = PlacementCapacity::with_live(&[1, 2, 3]);
+        let snapshot = Snapshot::with_live(&[1, 2, 3]);
         let placed_at = image.revision();
-        let moves = plan(&image, &capacity);
+        let moves = plan(&image, &snapshot);
         let command =
             Command::MoveReplicas { placed_at, moves: moves.clone(), cause: MoveCause::Repair };
         let since = image.apply(command).unwrap();
-        assert_eq!(plan(&image, &capacity), [], "a move is started once");
+        assert_eq!(plan(&image, &snapshot), [], "a move is started once");
         for NewPlacement { group, .. } in moves {
             assert_eq!(warnings(&image, 3).len(), 1);
             image.apply(Command::FinishMove { group, since }).unwrap();

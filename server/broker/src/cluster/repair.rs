@@ -1,83 +1,136 @@
-//! Moves replicas off brokers that are being decommissioned, have been down for too long, or are
-//! overloaded. It runs on the controller, and the targets are planned like those of any other move.
+//! The controller's loop that takes snapshots, runs the planner and starts its moves.
 
 use super::Cluster;
-use super::blocked::BLOCKING_AGE_MS;
 use super::calls::Change;
-use super::relocation::MoveRequest;
-use raft::{NodeId, Role};
-use server_core::metadata::{BrokerState, Command, Image, MoveCause};
+use crate::planner::{self, Condition, Goals, MovePlan, Reason, Snapshot};
+use crate::routing::NotServed;
+use raft::{GroupId, Role};
+use server_core::metadata::{BrokerState, Command, Image, Refusal};
+use server_core::tasks::blocking;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, sleep};
 
-/// The interval between repair checks.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest and the longest pause between two rounds.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// A pause is this many times as long as its round, which measures every log of the cluster.
+const PAUSE_FACTOR: u32 = 4;
+/// The time a broker has to measure its logs.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of one metadata change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval at which the warning about a failed repair is repeated.
+/// The interval at which the warnings about obstacles are repeated.
 const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 
 impl Cluster {
-    /// Returns whether a broker has been unresponsive for so long that its replicas are replaced.
-    pub(super) fn is_lost(&self, broker: NodeId) -> bool {
-        let timeout = self.planning.live.current().repair_after;
-        !timeout.is_zero() && broker != self.router.id() && self.liveness.silence(broker) >= timeout
-    }
-
-    /// Repairs, drains and balances replicas while this node is the controller. Runs for the
-    /// lifetime of the broker.
+    /// Moves replicas while this node is the controller. Runs for the lifetime of the broker.
     pub(crate) async fn run_repairs(self: Arc<Self>) {
-        let mut ticker = interval(CHECK_INTERVAL);
-        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut warned_at: Option<Instant> = None;
-
         loop {
-            ticker.tick().await;
-            if !matches!(self.metadata.role(), Role::Leading { .. }) {
-                continue;
-            }
+            let started_at = Instant::now();
             let image = self.image();
-            let brokers = || image.brokers().map(|broker| broker.id);
-            let leaving: Vec<NodeId> =
-                brokers().filter(|it| image.state_of(*it) == BrokerState::Leaving).collect();
-            let is_lost = |broker: &NodeId| !leaving.contains(broker) && self.is_lost(*broker);
-            // A broker that a recovery removed may still appear in placements.
-            let removed = image.removed().filter(|broker| !has_no_replicas(&image, *broker));
-            let lost: Vec<NodeId> = brokers().filter(is_lost).chain(removed).collect();
-            self.replicate_coordinators(&image).await;
-            if lost.is_empty() && leaving.is_empty() && self.is_time_to_balance() {
-                self.balance_if_healthy(&self.image()).await;
-            }
-            let mut failure = None;
-            let (voters, _) = self.metadata.members();
-            for broker in &leaving {
-                if has_no_replicas(&image, *broker) && !voters.contains(broker) {
-                    failure = failure.or(self.try_change(Change::RemoveBroker(*broker)).await);
+            let snapshot = self.observe(&image);
+            let mut obstacles = Vec::new();
+            if matches!(self.metadata.role(), Role::Leading { .. }) {
+                self.remove_emptied_brokers(&image).await;
+                let protect = !self.planning.live.current().repair_after.is_zero();
+                let goals = Goals { protect, balance: self.is_time_to_balance() };
+                if planner::may_have_work(&image, &snapshot, goals) {
+                    let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
+                    match self.start_moves(snapshot, goals).await {
+                        Ok(unmet) => obstacles = unmet,
+                        Err(error) => tracing::debug!(why = ?error, "cannot start moves yet"),
+                    }
                 }
             }
-            for (brokers, cause) in [(lost, MoveCause::Repair), (leaving, MoveCause::Decommission)]
+            if !obstacles.is_empty() && warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
             {
-                if brokers.iter().any(|broker| !has_no_replicas(&image, *broker)) {
-                    let request = MoveRequest::Away { brokers, to: None, cause };
-                    failure = failure.or(self.try_change(Change::Move(request)).await);
+                for obstacle in &obstacles {
+                    tracing::warn!("{obstacle}");
                 }
-            }
-            if let Some(reason) = failure
-                && warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL)
-            {
-                tracing::warn!("cannot move replicas off a broker: {reason}");
                 warned_at = Some(Instant::now());
             }
+            *self.planning.obstacles.lock() = obstacles;
+            sleep((started_at.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         }
     }
 
-    /// Restarts the interval after an operator's move, so that the balancer does not undo it at
-    /// once.
-    pub(super) fn defer_balancing(&self, command: &Command) {
-        if matches!(command, Command::MoveReplicas { cause: MoveCause::Operator, .. }) {
-            *self.planning.balanced_at.lock() = Instant::now();
+    /// Returns a snapshot without sizes, and adds it to the planner's history.
+    fn observe(&self, image: &Image) -> Snapshot {
+        let snapshot = self.snapshot(image);
+        let repair_after = self.planning.live.current().repair_after;
+        let now = Instant::now();
+        for node in image.brokers().map(|broker| broker.id) {
+            let is_lost = snapshot.broker(node).condition == Condition::Lost;
+            let is_impaired = self.is_impaired(node);
+            let mut history = self.planning.history.lock();
+            history.observe_loss(node, is_lost, image.revision());
+            history.observe_impairment(node, is_impaired, now);
         }
+        self.planning.history.lock().observe_image(image, repair_after, now);
+        snapshot
+    }
+
+    /// Plans and proposes moves, and returns the obstacles that remain.
+    ///
+    /// The plan uses the metadata as of the change lock, so it counts every move that has started,
+    /// and replaces none that an operator requested during the measurement.
+    async fn start_moves(
+        &self,
+        mut snapshot: Snapshot,
+        goals: Goals,
+    ) -> Result<Vec<String>, NotServed> {
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        let _permit = self.lock_changes(deadline).await?;
+        self.confirm_leadership(deadline).await?;
+        self.planning.history.lock().add_to(&mut snapshot);
+        let image = self.image();
+        let mut placed_at = image.revision();
+        let plan = run_planner(Arc::clone(&image), snapshot, goals).await;
+        let mut obstacles = plan.obstacles();
+        self.planning.history.lock().avoid(plan.failed_targets, Instant::now());
+        for (reason, moves) in plan.moves {
+            let groups = moves.len();
+            if reason == Reason::Repair && moves.iter().any(|it| image.is_coordinator(it.group)) {
+                tracing::debug!(target: "server_broker::cluster::redundancy", "adding replicas to coordinators");
+            }
+            let command = Command::MoveReplicas { placed_at, moves, cause: reason.cause() };
+            match self.propose(&command, deadline).await? {
+                Ok(revision) => {
+                    tracing::info!(groups, revision, "moving replicas to {reason}");
+                    placed_at = revision;
+                }
+                // The later moves rely on these, so the next round plans them again.
+                Err(Refusal::Stale) => break,
+                Err(Refusal::Rejected(error)) => {
+                    obstacles.push(format!("cannot {reason}: {}", error.message));
+                    break;
+                }
+            }
+        }
+        Ok(obstacles)
+    }
+
+    /// Removes the decommissioned brokers that have neither a replica nor a vote.
+    async fn remove_emptied_brokers(&self, image: &Image) {
+        let (voters, _) = self.metadata.members();
+        for broker in image.brokers().map(|broker| broker.id) {
+            if image.state_of(broker) == BrokerState::Leaving
+                && image.replica_count(broker) == 0
+                && !voters.contains(&broker)
+                && let Some(reason) = self.try_change(Change::RemoveBroker(broker)).await
+            {
+                tracing::debug!(%broker, why = reason, "cannot remove a decommissioned broker yet");
+            }
+        }
+    }
+
+    /// Keeps automatic moves from undoing an operator's placement of `groups` at once.
+    pub(super) fn hold_placements(&self, groups: &[GroupId]) {
+        let now = Instant::now();
+        *self.planning.balanced_at.lock() = now;
+        self.planning.history.lock().hold(groups.iter().copied(), now);
     }
 
     fn is_time_to_balance(&self) -> bool {
@@ -90,24 +143,6 @@ impl Cluster {
         is_due
     }
 
-    /// Moves replicas to less loaded brokers, provided that all brokers are up and active, no move
-    /// is in progress, and every replica is in sync.
-    async fn balance_if_healthy(&self, image: &Image) {
-        let is_available =
-            |broker: NodeId| self.is_alive(broker) && image.state_of(broker) == BrokerState::Active;
-        let all_available = image.brokers().all(|broker| is_available(broker.id));
-        if !all_available
-            || image.moves().next().is_some()
-            || !self.health_report(BLOCKING_AGE_MS).await.healthy
-        {
-            return;
-        }
-        let request = self.plan_balance().await;
-        if let Some(reason) = self.try_change(Change::Move(request)).await {
-            tracing::debug!(why = reason, "cannot balance the replicas");
-        }
-    }
-
     /// Requests a change, and returns the error message if it fails.
     pub(super) async fn try_change(&self, change: Change) -> Option<String> {
         let result = self.change(change, Instant::now() + CHANGE_TIMEOUT).await;
@@ -115,7 +150,7 @@ impl Cluster {
     }
 }
 
-/// Returns whether a broker has no replica of any partition or coordinator.
-pub(super) fn has_no_replicas(image: &Image, broker: NodeId) -> bool {
-    image.replica_count(broker) == 0
+/// Runs the planner off the runtime's threads, because it visits every replica.
+pub(super) async fn run_planner(image: Arc<Image>, snapshot: Snapshot, goals: Goals) -> MovePlan {
+    blocking(move || planner::plan(&image, &snapshot, goals)).await.unwrap_or_default()
 }

@@ -5,10 +5,6 @@ use protocol::api::TopicSummary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The supported replication factors. They are odd, because an even count tolerates no additional
-/// failure.
-pub const REPLICATION_FACTORS: &[u32] = &[1, 3, 5];
-
 /// A topic to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTopic {

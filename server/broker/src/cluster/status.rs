@@ -88,6 +88,15 @@ impl Cluster {
         groups: Option<Vec<GroupId>>,
     ) -> ClusterStatusReports {
         let timeout = if groups.is_some() { DESCRIBE_TIMEOUT } else { HEALTH_TIMEOUT };
+        self.gather_status_within(image, groups, timeout).await
+    }
+
+    pub(super) async fn gather_status_within(
+        &self,
+        image: &Image,
+        groups: Option<Vec<GroupId>>,
+        timeout: Duration,
+    ) -> ClusterStatusReports {
         let deadline = Instant::now() + timeout;
         let queries = image.brokers().map(|broker| broker.id).map(|broker| {
             let request = GetStatus { groups: groups.clone() };

@@ -2,13 +2,15 @@
 //! functions of the image.
 
 use super::assignment::ReplicaAssignment;
-use super::placement_capacity::PlacementCapacity;
 use super::plan::Plan;
 use super::queue_plans::check_delay;
 use super::queue_plans::check_share_defaults;
-use super::request::{Created, NewTopic, REPLICATION_FACTORS, count};
+use super::request::{Created, NewTopic, count};
 use super::status::pluralize;
 use super::summary;
+use crate::planner::Snapshot;
+use crate::planner::creation::{self, NewPartitions};
+use crate::planner::requests::REPLICATION_FACTORS;
 use protocol::TopicName;
 use protocol::api::TopicSummary;
 use server_core::config::{
@@ -101,7 +103,7 @@ pub(super) fn with_defaults(
 /// Plans a new topic. Without an assignment, the cluster places the replicas.
 pub(super) fn plan_create(
     image: &Image,
-    capacity: &PlacementCapacity,
+    snapshot: &Snapshot,
     defaults: &Config,
     new: &NewTopic,
     assignment: Option<&ReplicaAssignment>,
@@ -124,21 +126,24 @@ pub(super) fn plan_create(
     let partitions = new.partitions.unwrap_or(defaults.new_topic_partitions);
     check_partitions(image, &new.name, partitions)?;
     check_registry(&Settings::of(settings.clone()), Some((&new.name, partitions)))?;
-    let factor = replication_factor(capacity.broker_count(image), new)?;
+    let factor = replication_factor(snapshot.broker_count(image), new)?;
     let subject = format!("topic {}", new.name);
     let placement = match assignment {
         Some(assignment) => {
             assignment.check(image, 0..partitions, factor)?;
-            capacity.place_assigned(image, &subject, assignment.replicas().to_vec())?
+            creation::place_assigned(image, snapshot, &subject, assignment.replicas().to_vec())?
         }
-        None => capacity.place(
-            image,
-            &subject,
-            None,
-            count(partitions),
-            count(factor),
-            Settings::of(settings.clone()).leader_rack(),
-        )?,
+        None => {
+            let settings = Settings::of(settings.clone());
+            let new = NewPartitions {
+                subject: &subject,
+                growing: None,
+                count: count(partitions),
+                factor: count(factor),
+                leader_rack: settings.leader_rack(),
+            };
+            creation::place(image, snapshot, new)?
+        }
     };
     let id = Uuid::new_v4();
     let created = Created::New(TopicSummary {
@@ -164,7 +169,7 @@ pub(super) fn plan_create(
 /// do not apply.
 pub(super) fn plan_copy(
     image: &Image,
-    capacity: &PlacementCapacity,
+    snapshot: &Snapshot,
     config: &Config,
     new: &NewTopic,
     origin: &Origin,
@@ -176,7 +181,7 @@ pub(super) fn plan_copy(
         return Err(Error::new(ErrorKind::TopicExists, format!("topic {} exists", new.name)));
     }
     let config = Config { new_topic_settings: TopicSettings::default(), ..config.clone() };
-    Ok(match plan_create(image, capacity, &config, new, None)? {
+    Ok(match plan_create(image, snapshot, &config, new, None)? {
         Plan::Propose {
             command: Command::CreateTopic { name, id, placed_at, placement, settings },
             created,
@@ -193,7 +198,7 @@ pub(super) fn plan_copy(
 /// only.
 pub(super) fn plan_growth(
     image: &Image,
-    capacity: &PlacementCapacity,
+    snapshot: &Snapshot,
     name: &TopicName,
     requested: u32,
     assignment: Option<&ReplicaAssignment>,
@@ -213,16 +218,18 @@ pub(super) fn plan_growth(
     let placement = match assignment {
         Some(assignment) => {
             assignment.check(image, current..requested, factor)?;
-            capacity.place_assigned(image, &subject, assignment.replicas().to_vec())?
+            creation::place_assigned(image, snapshot, &subject, assignment.replicas().to_vec())?
         }
-        None => capacity.place(
-            image,
-            &subject,
-            Some(topic),
-            count(requested - current),
-            count(factor),
-            topic.settings.leader_rack(),
-        )?,
+        None => {
+            let new = NewPartitions {
+                subject: &subject,
+                growing: Some(topic),
+                count: count(requested - current),
+                factor: count(factor),
+                leader_rack: topic.settings.leader_rack(),
+            };
+            creation::place(image, snapshot, new)?
+        }
     };
     let command =
         Command::AddPartitions { name: name.clone(), placed_at: image.revision(), placement };

@@ -3,10 +3,11 @@
 //! The process is stateless, so a new leader simply continues it.
 
 use crate::cluster::{Cluster, move_obstacle};
+use crate::planner::Condition;
 use crate::routing::Router;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use raft::{GroupId, Role, Step};
+use raft::{GroupId, NodeId, Role, Step};
 use server_core::metadata::Image;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -129,6 +130,17 @@ impl Mover {
                 sleep(SCAN_INTERVAL).await;
                 return group;
             }
+            // A broker that is shutting down may never return, so it replaces no voter.
+            let (voters, _) = replica.members();
+            let is_unfit = |node: &NodeId| {
+                !voters.contains(node) && self.cluster.condition(*node) != Condition::Up
+            };
+            if matches!(replica.next_step(&target), Step::Replace(_) | Step::HandOver(_))
+                && pending.target.iter().any(is_unfit)
+            {
+                sleep(SCAN_INTERVAL).await;
+                return group;
+            }
             let deadline = Instant::now() + STEP_TIMEOUT;
             // Another leader may have completed a later move, so the replicas that this step would
             // promote may be deleted.
@@ -178,7 +190,7 @@ impl Mover {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft::{Member, NodeId};
+    use raft::Member;
 
     #[test]
     fn a_leadership_transfer_is_awaited_and_not_retried_immediately() {

@@ -122,7 +122,7 @@ pub(super) async fn begin(
     let request = move_request(body).map_err(as_body_error)?;
     let cluster = state.broker.cluster();
     let moves = if dry_run {
-        cluster.plan_moves(&request).map_err(as_body_error)?
+        cluster.preview_moves(&request).await.map_err(as_body_error)?
     } else {
         let deadline = state.deadline(query.timeout_ms)?;
         cluster.move_replicas(request, deadline).await.map_err(as_body_error)?

@@ -1,0 +1,108 @@
+//! Replaces the replicas of lost and leaving brokers, and adds the replicas that groups lack.
+//!
+//! An under-replicated partition is better than a full cluster, so only the part that fits is
+//! repaired: the groups with the fewest in-sync replicas first, and of those the smallest.
+
+use super::outcome::{Obstacle, Reason};
+use super::projection::{Projection, Purpose};
+use super::snapshot::{Condition, placements};
+use raft::{GroupId, NodeId};
+use server_core::metadata::{BrokerState, Image, Placement};
+
+/// The number of replicas that lets a coordinator survive the loss of one broker.
+pub(crate) const COORDINATOR_REPLICAS: usize = 3;
+
+pub(super) fn plan(projection: &mut Projection<'_>) {
+    let Projection { image, snapshot, .. } = *projection;
+    let reason_to_leave = |node: NodeId| {
+        if image.state_of(node) == BrokerState::Leaving {
+            Some(Reason::Decommission)
+        } else {
+            (snapshot.broker(node).condition == Condition::Lost).then_some(Reason::Repair)
+        }
+    };
+    let needs_repair = |placement: &&Placement| {
+        projection.target(placement.group).iter().any(|node| reason_to_leave(*node).is_some())
+            || missing_replicas(image, placement) > 0
+    };
+    let mut groups: Vec<&Placement> = placements(image).filter(needs_repair).collect();
+    groups.sort_by_cached_key(|it| {
+        snapshot.logs.get(&it.group).map(|log| (log.in_sync.len(), log.bytes))
+    });
+    for (position, placement) in groups.into_iter().enumerate() {
+        let group = placement.group;
+        for node in projection.target(group).to_vec() {
+            if let Some(reason) = reason_to_leave(node) {
+                place(projection, group, Some(node), Purpose::Repair, reason);
+            }
+        }
+        match missing_replicas(image, placement) {
+            0 => {}
+            1 => place(projection, group, None, Purpose::Refill, Reason::Repair),
+            _ => replicate_coordinator(projection, group, position),
+        }
+    }
+}
+
+/// Returns the number of replicas that a group lacks and that no move is adding.
+///
+/// A group lacks one after it has dropped a damaged replica. A coordinator lacks two if it was
+/// created or recovered in a small cluster, because users cannot set its replication factor.
+pub(super) fn missing_replicas(image: &Image, placement: &Placement) -> usize {
+    let is_lone_coordinator =
+        placement.replicas.len() == 1 && image.is_coordinator(placement.group);
+    if image.move_of(placement.group).is_some() {
+        0
+    } else if is_lone_coordinator && image.brokers().count() >= COORDINATOR_REPLICAS {
+        COORDINATOR_REPLICAS - 1
+    } else {
+        placement.replication_factor() - placement.replicas.len()
+    }
+}
+
+fn place(
+    projection: &mut Projection<'_>,
+    group: GroupId,
+    from: Option<NodeId>,
+    purpose: Purpose,
+    reason: Reason,
+) {
+    match choose(projection, group, from, purpose) {
+        Ok(to) => {
+            projection.assign(group, from, to);
+            projection.record_reason(group, reason);
+        }
+        Err(obstacle) => {
+            projection.record_unmet(reason, obstacle, projection.snapshot.bytes(group))
+        }
+    }
+}
+
+fn choose(
+    projection: &Projection<'_>,
+    group: GroupId,
+    from: Option<NodeId>,
+    purpose: Purpose,
+) -> Result<NodeId, Obstacle> {
+    if !projection.snapshot.has_quorum(group) {
+        return Err(Obstacle::NoQuorum);
+    }
+    projection.choose(group, from, purpose, |_| true)
+}
+
+/// Adds both replicas or neither, because two replicas tolerate no more failures than one. Health
+/// has its own warning for such coordinators, so no unmet need is recorded.
+fn replicate_coordinator(projection: &mut Projection<'_>, group: GroupId, position: usize) {
+    let original = projection.target(group).to_vec();
+    while projection.target(group).len() < COORDINATOR_REPLICAS {
+        let Ok(to) = choose(projection, group, None, Purpose::Repair) else {
+            return projection.set_target(group, original);
+        };
+        projection.assign(group, None, to);
+    }
+    // The first replica is the preferred leader. Rotating spreads the leaders over the brokers.
+    let mut replicas = projection.target(group).to_vec();
+    replicas.rotate_left(position % COORDINATOR_REPLICAS);
+    projection.set_target(group, replicas);
+    projection.record_reason(group, Reason::Repair);
+}

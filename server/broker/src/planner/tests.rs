@@ -1,0 +1,247 @@
+//! The planner's decisions in typical situations.
+
+use super::model::{GIB, Model, nodes};
+use super::requests::{self, MoveRequest};
+use super::{Condition, Goals, History, Reason, placements, plan, racks, voters, what_if};
+use protocol::api::RepairOutlook;
+use raft::{GroupId, NodeId};
+use server_core::metadata::{Command, MoveCause, NewPlacement, placement};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Returns brokers of 100 GiB with one evenly placed topic.
+fn cluster(racks: &str, partitions: usize, bytes: u64) -> Model {
+    let mut model = Model::new(racks, 100);
+    model.add_topic(
+        placement::place(placement::candidates(&model.image, None), partitions, 3),
+        bytes,
+    );
+    model
+}
+
+fn move_first_group(model: &mut Model, to: &[u64], cause: MoveCause) {
+    model.start(vec![NewPlacement { group: GroupId::new(1), replicas: nodes(to) }], cause);
+}
+
+fn leader_counts(model: &Model) -> Vec<usize> {
+    let count =
+        |node| placements(&model.image).filter(|it| it.replicas.first() == Some(node)).count();
+    model.brokers.keys().map(count).collect()
+}
+
+#[test]
+fn a_repair_does_the_part_that_fits_and_reports_the_rest() {
+    let mut model = cluster("----", 20, 5 * GIB);
+    let predicted =
+        what_if::predict(&model.image, &model.snapshot(), &nodes(&[1, 2, 3]), &nodes(&[4]));
+    assert_eq!(
+        (predicted.repair, predicted.repair_bytes, predicted.missing_bytes),
+        (RepairOutlook::LacksSpace, 75 * GIB, 45 * GIB)
+    );
+    model.broker(4).condition = Condition::Lost;
+    let obstacles = model.settle().obstacles();
+    assert_eq!(model.replica_counts(), [17, 17, 17, 9]);
+    assert!(
+        obstacles[0].starts_with("cannot move 9 replicas (45 GiB) to replace"),
+        "{obstacles:?}"
+    );
+}
+
+#[test]
+fn the_spread_returns_after_the_outage_of_a_rack() {
+    let mut model = cluster("aabbcc", 24, GIB);
+    for (condition, narrow) in [(Condition::Lost, 24), (Condition::Up, 0)] {
+        model.broker(5).condition = condition;
+        model.broker(6).condition = condition;
+        model.settle();
+        assert_eq!(racks::narrow_groups(&model.image).count(), narrow);
+    }
+    assert!(model.replica_counts().iter().all(|it| (11..=13).contains(it)));
+    assert!(
+        leader_counts(&model).iter().all(|it| (3..=5).contains(it)),
+        "{:?}",
+        leader_counts(&model)
+    );
+}
+
+#[test]
+fn five_replicas_and_the_metadata_voters_are_spread_evenly() {
+    let image = Model::new("aaabbc-", 100).image;
+    for (replicas, swap) in [
+        (&[1, 2, 3, 4, 6][..], Some((2, 5))),
+        (&[1, 2, 4, 5, 6], None),
+        (&[1, 2, 4], Some((2, 6))),
+        (&[1, 4, 7], None),
+    ] {
+        let replicas = nodes(replicas);
+        assert_eq!(racks::is_narrow(&image, &replicas), swap.is_some(), "{replicas:?}");
+        let chosen = voters::widening_swap(&image, &replicas, &nodes(&[7, 5, 6]), NodeId(1));
+        assert_eq!(chosen.map(|(from, to)| (from.0, to.0)), swap, "{replicas:?}");
+    }
+}
+
+#[test]
+fn one_new_broker_relieves_three_full_ones_with_few_moves() {
+    let mut model = cluster("---", 33, 3 * GIB);
+    assert_eq!(model.plan().obstacles().len(), 3);
+    model.add_broker('-', 50);
+    model.settle();
+    assert_eq!(model.replica_counts(), [29, 29, 28, 13]);
+}
+
+#[test]
+fn a_new_broker_gets_a_share_that_matches_its_disk_and_its_rack() {
+    for (racks, bytes, new, expected) in [
+        ("---", 0, ('-', 100), &[9, 9, 9, 9][..]),
+        ("---", 0, ('-', 1000), &[9, 9, 9, 9]),
+        ("---", 5 * GIB, ('-', 20), &[12, 11, 11, 2]),
+        ("---", 5 * GIB, ('-', 5), &[12, 12, 12, 0]),
+        ("abc", 0, ('c', 100), &[12, 12, 6, 6]),
+    ] {
+        let mut model = cluster(racks, 12, bytes);
+        assert!(model.plan().moves.is_empty());
+        model.add_broker(new.0, new.1);
+        let moved: usize = model.step().moves.values().map(Vec::len).sum();
+        model.settle();
+        assert_eq!(model.replica_counts(), expected, "{new:?}");
+        assert!(moved <= expected[3] + 2, "no replica moves needlessly: {moved}");
+    }
+}
+
+#[test]
+fn a_new_broker_gets_replicas_and_leaders_in_a_large_cluster_with_a_dead_broker() {
+    let mut model = cluster(&"-".repeat(12), 156, 0);
+    model.add_broker('-', 100);
+    model.add_broker('-', 100);
+    model.broker(13).condition = Condition::Lost;
+    model.settle();
+    assert!(model.replica_counts()[13] >= 32, "{:?}", model.replica_counts());
+    assert!(leader_counts(&model)[13] >= 10, "{:?}", leader_counts(&model));
+}
+
+#[test]
+fn large_logs_count_more_than_many_small_ones() {
+    let mut model = cluster("---", 12, 0);
+    model.log_bytes.extend([1, 2].map(|id| (GroupId::new(id), 10 * GIB)));
+    model.add_broker('-', 100);
+    model.settle();
+    assert!(model.disk(NodeId(4), false).free <= 90 * GIB);
+}
+
+#[test]
+fn balancing_leaves_each_partition_a_replica_in_its_leader_rack() {
+    let mut model = cluster("abc", 12, 0);
+    let name = model.image.topics().next().unwrap().0.clone();
+    let changes = [("leader.rack".to_owned(), Some("a".to_owned()))].into();
+    model.image.apply(Command::AlterTopic { name, changes }).unwrap();
+    model.add_broker('d', 100);
+    model.settle();
+    assert_eq!(model.replica_counts(), [12, 8, 8, 8]);
+}
+
+#[test]
+fn a_move_is_abandoned_if_it_is_automatic_and_harmful_or_needless() {
+    let grow = |model: &mut Model| drop(model.add_topic(vec![nodes(&[4])], 90 * GIB));
+    let cases: [(MoveCause, fn(&mut Model), bool); 9] = [
+        (MoveCause::Repair, |_| {}, false),
+        (MoveCause::Repair, grow, true),
+        (MoveCause::Operator, grow, false),
+        (MoveCause::Balance, |it| it.broker(4).condition = Condition::Down, false),
+        (MoveCause::Balance, |it| it.broker(4).condition = Condition::Lost, true),
+        (MoveCause::Balance, |it| it.broker(4).condition = Condition::Impaired, true),
+        (MoveCause::Balance, |it| it.broker(4).failed = [GroupId::new(1)].into(), true),
+        (MoveCause::Repair, |it| it.broker(3).returned_at = Some(100), true),
+        // The broker returned before this repair, which therefore replaces a damaged replica.
+        (MoveCause::Repair, |it| it.broker(3).returned_at = Some(1), false),
+    ];
+    for (number, (cause, change, expected)) in cases.into_iter().enumerate() {
+        let mut model = cluster("----", 1, 10 * GIB);
+        move_first_group(&mut model, &[1, 2, 4], cause);
+        change(&mut model);
+        assert_eq!(model.plan().moves.contains_key(&Reason::Abandon), expected, "case {number}");
+    }
+}
+
+#[test]
+fn a_move_that_restores_the_replication_factor_is_redirected_but_never_abandoned() {
+    let mut model = Model::new("---", 100);
+    model.add_topic(vec![nodes(&[1])], GIB);
+    move_first_group(&mut model, &[1, 2, 3], MoveCause::Repair);
+    model.broker(3).condition = Condition::Impaired;
+    assert!(model.plan().moves.is_empty());
+    model.add_broker('-', 100);
+    assert_eq!(model.plan().moves[&Reason::Repair][0].replicas, nodes(&[1, 2, 4]));
+}
+
+#[test]
+fn a_damaged_joining_replica_does_not_cost_the_one_that_it_replaces() {
+    let mut model = cluster("----", 1, GIB);
+    move_first_group(&mut model, &[1, 2, 4], MoveCause::Operator);
+    let group = GroupId::new(1);
+    let request = MoveRequest::Rebuild(vec![(group, model.image.member(group, NodeId(4)))]);
+    let moves = requests::plan(&model.image, &model.snapshot(), &request).unwrap();
+    assert_eq!(moves[0].replicas, nodes(&[1, 2, 3]));
+}
+
+#[test]
+fn a_disk_of_unknown_size_gets_only_repairs_and_one_at_a_time() {
+    let mut model = cluster("---", 12, GIB);
+    model.add_broker('-', 100);
+    for (condition, is_report_late, expected) in
+        [(Condition::Up, false, 0), (Condition::Lost, false, 1), (Condition::Lost, true, 0)]
+    {
+        model.broker(3).condition = condition;
+        model.broker(4).is_report_late = is_report_late;
+        let mut snapshot = model.snapshot();
+        snapshot.brokers.get_mut(&NodeId(4)).unwrap().disk = None;
+        let moves = plan(&model.image, &snapshot, Goals::ALL).moves;
+        assert_eq!(moves.values().flatten().count(), expected, "{condition:?}");
+    }
+}
+
+#[test]
+fn requests_that_do_not_fit_are_refused() {
+    let model = cluster("-----", 25, 5 * GIB);
+    let topic = model.image.topics().next().unwrap().0.clone();
+    let away = |to| MoveRequest::Away { brokers: nodes(&[5]), to, cause: MoveCause::Decommission };
+    for (request, expected) in [
+        (away(None), "GiB of the replicas do not fit"),
+        (away(Some(NodeId(2))), "the disk of broker 2 would be low"),
+        (MoveRequest::ReplicationFactor { topic, factor: 5 }, "GiB of the replicas do not fit"),
+    ] {
+        let error = requests::plan(&model.image, &model.snapshot(), &request).unwrap_err();
+        assert!(error.message.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn an_operators_move_is_undone_only_after_the_repair_delay() {
+    let mut model = cluster("abcb", 1, GIB);
+    move_first_group(&mut model, &[1, 2, 4], MoveCause::Operator);
+    let delay = Duration::from_mins(15);
+    let start = Instant::now();
+    let mut history = History::default();
+    history.observe_image(&model.image, delay, start);
+    model.finish(1);
+    for (elapsed, moves) in [(delay / 2, 0), (delay, 1)] {
+        history.observe_image(&model.image, delay, start + elapsed);
+        let mut snapshot = model.snapshot();
+        history.add_to(&mut snapshot);
+        assert_eq!(plan(&model.image, &snapshot, Goals::ALL).moves.len(), moves);
+    }
+}
+
+#[test]
+fn ten_thousand_partitions_are_planned() {
+    let mut model = Model::new("aaabbbccc", 10_000);
+    for topic in 0..100 {
+        let placement = placement::place(placement::candidates(&model.image, None), 100, 3);
+        model.add_topic(placement, topic * GIB / 100);
+    }
+    model.add_broker('c', 10_000);
+    model.broker(1).condition = Condition::Lost;
+    let snapshot = model.snapshot();
+    let plan = plan(&model.image, &snapshot, Goals::ALL);
+    assert_eq!(plan.moves[&Reason::Repair].len(), model.image.replica_count(NodeId(1)));
+    assert_eq!(plan.moves[&Reason::Balance].len(), 256);
+}
