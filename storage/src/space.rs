@@ -3,7 +3,7 @@
 //! | free space | state | effect |
 //! |---|---|---|
 //! | `low` or more | `Ample` | |
-//! | less than `low` | `Low` | the node reports a warning |
+//! | less than `low` | `Low` | the node reports a warning, frees space, and rejects runaway topics and new replicas |
 //! | less than `least` | `Full` | produce requests are rejected; trims, deletes, votes, metadata and commits continue |
 //! | less than half of `least` | `Full` | records replicated from leaders on other nodes are rejected too |
 //! | almost none, or `ENOSPC` | `Full` | the reserve is released to the file system |
@@ -158,6 +158,10 @@ impl DiskSpaceMonitor {
             monitor.release_reserve();
         }
         Ok(monitor)
+    }
+
+    pub(crate) fn low_threshold(&self) -> u64 {
+        self.limits.low
     }
 
     /// Returns the last measurement, minus the bytes written since.

@@ -273,6 +273,12 @@ impl Store {
         self.inner.shared.space.current()
     }
 
+    /// Returns the number of free bytes below which the disk is low.
+    #[doc(hidden)]
+    pub fn low_threshold(&self) -> u64 {
+        self.inner.shared.space.low_threshold()
+    }
+
     /// Queries the file system for its free space. If the disk is low or full, releases space that
     /// is held only as an optimization. Call it about once per second.
     pub fn survey(&self) -> io::Result<DiskSpace> {

@@ -48,6 +48,8 @@ pub(crate) enum RpcKind {
     Marker,
     /// Nodes before version 0.5 reject it as unknown.
     Release,
+    /// Sent only to a replica that has refused records: see [`crate::adapter::promotion`].
+    Promoted,
 }
 
 impl RpcKind {
@@ -69,13 +71,22 @@ impl RpcKind {
             Self::Append => 4,
             Self::Marker => 5,
             Self::Release => 8,
+            Self::Promoted => 10,
         }
     }
 
     pub(crate) fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Vote, Self::PreVote, Self::TransferLeader, Self::Append, Self::Marker, Self::Release]
-            .into_iter()
-            .find(|kind| kind.byte() == byte)
+        [
+            Self::Vote,
+            Self::PreVote,
+            Self::TransferLeader,
+            Self::Append,
+            Self::Marker,
+            Self::Release,
+            Self::Promoted,
+        ]
+        .into_iter()
+        .find(|kind| kind.byte() == byte)
     }
 }
 

@@ -39,6 +39,7 @@ pub(crate) mod machine;
 pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod pipeline;
+pub(crate) mod promotion;
 pub(crate) mod replay;
 pub(crate) mod replica;
 pub(crate) mod runtime;

@@ -19,6 +19,7 @@ use crate::adapter::messages::{
 use crate::adapter::pipeline::{
     self, AppendResult, Follower, Link, Links, Route, ServiceTime, StreamItem, Window,
 };
+use crate::adapter::promotion::DISK_LOW;
 use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
 use crate::followers::{FollowerLog, FollowerLogChange, StoredBy};
@@ -184,6 +185,12 @@ impl PeerClient {
         let (response, store_time) = reply?;
         if response.as_ref().is_err_and(|reason| reason == DISK_FULL) {
             Box::pin(self.relieve_full_follower(vote)).await;
+        }
+        if response.as_ref().is_err_and(|reason| reason == DISK_LOW)
+            && self.network.replica.promotions.is_promoted(self.target)
+        {
+            // The next refusal repeats a request that fails.
+            drop(Box::pin(self.call_control::<()>(RpcKind::Promoted, &vote)).await);
         }
         let response = response.map_err(Unreachable::from_string)?;
         let last_index = entries.as_ref().map(|entries| entries.end().index);

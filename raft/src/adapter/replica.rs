@@ -6,6 +6,7 @@ use crate::adapter::differences::Differences;
 use crate::adapter::full_followers::FullFollowers;
 use crate::adapter::gap::{FollowerGaps, Gap};
 use crate::adapter::pipeline::Window;
+use crate::adapter::promotion::Promotions;
 use crate::counters::Counter;
 use crate::followers::{FollowerObserver, Followers};
 use crate::prompt_commits::PromptCommits;
@@ -47,6 +48,7 @@ pub(crate) struct Replica {
     pub(crate) followers: Followers,
     /// The followers that refuse records while this replica is leader.
     pub(crate) full_followers: FullFollowers,
+    pub(crate) promotions: Promotions,
     /// The index after the last entry that was appended since the replica was opened.
     pub(crate) log_end: watch::Sender<u64>,
     /// The number of appends, of one or more entries each, since the replica was opened.
@@ -90,6 +92,7 @@ impl Replica {
             checkpoints: Mutex::default(),
             prototype: Mutex::default(),
             full_followers: FullFollowers::default(),
+            promotions: Promotions::default(),
             voters: RwLock::default(),
             followers: Followers::default(),
             log_end: watch::Sender::new(0),

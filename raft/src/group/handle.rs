@@ -260,6 +260,15 @@ impl Group {
         &self.inner.log
     }
 
+    /// Seals the active segment, which is then purged if its records are already released.
+    #[doc(hidden)]
+    pub async fn seal(&self) -> io::Result<()> {
+        let log = self.inner.log.clone();
+        blocking(move || log.seal()).await?;
+        self.inner.replica.purgeable.notify_one();
+        Ok(())
+    }
+
     /// Proposes an entry and returns its outcome no later than `deadline`. Dropping the future does
     /// not withdraw the proposal.
     pub async fn propose(&self, proposal: Proposal, deadline: Instant) -> Outcome {

@@ -5,14 +5,15 @@ use super::guard::MessageValidator;
 use super::incomplete::report_gap;
 use super::state::Inner;
 use crate::NodeId;
-use crate::adapter::append::{catch_up_bytes, has_produced_records};
+use crate::adapter::append::{catch_up_bytes, has_produced_records, promotes, request_bytes};
 use crate::adapter::codec::{self, RpcKind};
-use crate::adapter::config::Types;
+use crate::adapter::config::{Types, Vote};
 use crate::adapter::full_followers::DISK_FULL;
 use crate::adapter::log_store::blocking;
 use crate::adapter::messages::{
     AppendReply, MarkerReply, TransferMessage, TransferRefusal, VoteMessage, VoteReply,
 };
+use crate::adapter::promotion::{DISK_LOW, fits_learner};
 use crate::transport::{HandlerResult, ProtocolViolation};
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
@@ -123,6 +124,15 @@ pub(crate) async fn serve(
             }
             codec::encode_reply(Ok(()), None)
         }
+        RpcKind::Promoted => {
+            let vote: Vote = decode_body(group, &body)?;
+            if validator.is_from_non_member(&vote) {
+                return reject_non_member();
+            }
+            with_group_name(group, validator.check_vote(&vote))?;
+            group.replica.promotions.record_announcement();
+            codec::encode_reply(Ok(()), None)
+        }
     };
     Ok(response)
 }
@@ -143,6 +153,10 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
         }
         Some(_) | None => None,
     };
+    // This follows the wait for the permit, during which other new replicas use up space.
+    if is_copy_without_space(group, &request) {
+        return reject(DISK_LOW);
+    }
     let AppendEntriesRequest { vote, leader_commit, .. } = request;
     let started = (!request.entries.is_empty()).then(Instant::now);
     let storing = started.map(|started| group.pending_appends.begin(started));
@@ -176,6 +190,15 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
         }
     }
     codec::encode_reply(result.map_err(|error| error.to_string()), store_time)
+}
+
+/// Returns whether a request has records for a learner whose disk is too low for them.
+fn is_copy_without_space(group: &Inner, request: &AppendEntriesRequest<Types>) -> bool {
+    group.replica.promotions.is_learner(group.member)
+        && request.entries.iter().any(has_produced_records)
+        && !fits_learner(group.log.disk_space(), request_bytes(request))
+        // A leader before version 0.6 announces a promotion in no other way.
+        && !request.entries.iter().any(|entry| promotes(entry, group.member))
 }
 
 fn decode_body<T: DeserializeOwned>(group: &Inner, body: &[u8]) -> Result<T, ProtocolViolation> {

@@ -35,6 +35,7 @@ pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bo
     let mut first_election =
         (is_new && voters.first() == Some(&group.node)).then(FirstElection::new);
     loop {
+        group.replica.promotions.set_voters(metrics.borrow_watched().membership_config.voter_ids());
         let event = role_event(&metrics.borrow_watched());
         apply_event(&group, event);
         let watermark = *watermarks.borrow_and_update();

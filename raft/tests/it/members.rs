@@ -4,6 +4,8 @@ use crate::harness::{Cluster, test_deadline, wait_until};
 use raft::transport::{ConnectionClass, Hello, Probe};
 use raft::{ClusterSecret, FlushPolicy, Group, Member, Membership, NodeId, ReadRefused, Step};
 use raft_testkit::invariants;
+use std::sync::Arc;
+use storage::disk::FaultyDisk;
 use uuid::Uuid;
 
 fn voters(nodes: &[u64]) -> Membership {
@@ -85,6 +87,45 @@ async fn removed_replica_rejoins_as_a_new_incarnation() {
     let result = group(1).linearize(test_deadline()).await;
     assert_eq!(result, Err(ReadRefused::NotLeader { leader: Some(NodeId(3)) }));
     assert_eq!(group(3).watermark().high_watermark.get(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_low_disk_takes_the_records_of_a_voter_but_not_of_a_learner() {
+    const LOW_FREE_BYTES: u64 = 5 << 30;
+    let mut cluster = Cluster::new(4);
+    let disks = [2, 3].map(|node| {
+        let disk = FaultyDisk::new(node);
+        disk.limit_space(Some(LOW_FREE_BYTES));
+        cluster.disks.insert(NodeId(node), Arc::new(disk.clone()));
+        disk
+    });
+    cluster.start(NodeId(1)).await;
+    cluster.start(NodeId(2)).await;
+    cluster.open_with(1, FlushPolicy::Always, &[1, 2]).await;
+    cluster.produce(1, &["first"]).await;
+
+    let [low, ample] = [3, 4].map(NodeId);
+    let mut target = voters(&[1, 2]);
+    for node in [low, ample] {
+        cluster.start(node).await;
+        cluster.node(node).remove(cluster.group(node, 1).id()).await.unwrap();
+        cluster.open_new_replica(node, 1, 1).await;
+        target.learners.insert(Member::initial(node).successor());
+    }
+    cluster.reconfigure(1, &target).await;
+    cluster.produce(1, &["second"]).await;
+    let wait_for_copy = async |cluster: &Cluster, node| {
+        let has_all = async || (cluster.values(node, 1).await == ["first", "second"]).then_some(());
+        wait_until("the learner has all records", has_all).await;
+    };
+    wait_for_copy(&cluster, ample).await;
+    assert_eq!(cluster.group(low, 1).log().state().next_offset.get(), 0);
+
+    // Without a broker, only a start measures the disk.
+    cluster.stop(low).await;
+    disks[1].limit_space(None);
+    cluster.start(low).await;
+    wait_for_copy(&cluster, low).await;
 }
 
 /// The `kind` byte of a vote request. `REJECTED` is the first byte of a rejection.

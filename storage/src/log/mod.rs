@@ -46,8 +46,8 @@ use crate::engine::batches::ReadPlan;
 use crate::pack::PackIndex;
 use crate::state::group_key;
 use crate::{
-    Entry, Fault, FlushPolicy, GroupId, Header, Index, Marker, Offset, Position, Roll, StoredEntry,
-    Table, Term, codec, fault, planted,
+    DiskSpace, Entry, Fault, FlushPolicy, GroupId, Header, Index, Marker, Offset, Position, Roll,
+    StoredEntry, Table, Term, codec, fault, planted,
 };
 use bytes::Bytes;
 use std::io;
@@ -489,6 +489,12 @@ impl Log {
     /// Returns whether all logs of the node have stopped because the state store cannot be written.
     pub fn store_failed(&self) -> bool {
         self.core.shared.failure().is_some()
+    }
+
+    /// Returns the current estimate of the space on the log's disk.
+    #[doc(hidden)]
+    pub fn disk_space(&self) -> DiskSpace {
+        self.core.shared.space.current()
     }
 
     /// Returns whether the disk has space for more records replicated from another node.
