@@ -189,8 +189,8 @@ rows! {
     OutcomeUnknown     = 504 50401 REQUEST_TIMED_OUT retriable Unknown;
     /// A read could not be confirmed or served before its deadline.
     ReadTimedOut       = 504 50402 REQUEST_TIMED_OUT retriable NotAppended;
-    /// The disk is full on the partition's leader or on a majority of its replicas. Operations that
-    /// free space still work.
+    /// The disk is full on the partition's leader or on a majority of its replicas, or the topic
+    /// is filling disks that are low. Operations that free space still work.
     DiskFull           = 507 50701 KAFKA_STORAGE_ERROR retriable NotAppended;
     /// A record's timestamp differs from the current time by more than the topic allows.
     InvalidTimestamp   = 400 40007 INVALID_TIMESTAMP final NotAppended;

@@ -73,6 +73,8 @@ pub const PERMITS_LEVEL: u32 = 7;
 pub const REQUEST_KEYS_LEVEL: u32 = 7;
 /// Topic ids in event ids and responses, which clients send back to any node.
 pub const TOPIC_IDS_LEVEL: u32 = 7;
+/// The call that reports the topics that fill a low disk.
+pub const DISK_TOPICS_LEVEL: u32 = 7;
 /// Stream tickets, which every node must accept.
 pub const TICKETS_LEVEL: u32 = 7;
 /// The `cluster_id` parameter in the URL of a redirect.

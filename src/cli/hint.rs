@@ -35,7 +35,8 @@ const BY_KIND: &[(&[ErrorKind], &str)] = &[
     ),
     (
         &[ErrorKind::DiskFull],
-        "free space with `ottla topic trim` or `ottla topic delete`; `ottla cluster health` names the broker",
+        "`ottla cluster health` names the topics that fill the disk; free space with `ottla topic \
+         alter` or `ottla topic trim`",
     ),
     (
         &[ErrorKind::Unauthenticated],

@@ -23,9 +23,9 @@ use super::queues::{
 use super::replicas::FindOldest;
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
-    CopyTransactions, CountRecords, EndCopied, FetchBatches, FindKey, GetHeldBack, GetHistory,
-    GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica, ReadWithMarkers,
-    ReportDiskUsage, SkipRecords, TrimLog,
+    CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, GetHeldBack,
+    GetHistory, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica,
+    ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
 use super::routing::{Call, GetLeaders, GetPermit, reencode_reply, reencode_request};
 use super::transactions::{
@@ -149,4 +149,5 @@ pub const CALLS: &[Row] = &[
     codec::<RepairFrom>(),
     codec::<GetDifferences>(),
     codec::<GetDistrusted>(),
+    codec::<DiskTopics>(),
 ];

@@ -22,13 +22,13 @@ use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
-use super::replicas::FindOldest;
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
     CopyTransactions, CountRecords, EndCopied, FetchBatches, FindKey, GetHeldBack, GetHistory,
     GetRevision, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica,
     ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
+use super::replicas::{DiskTopics, FindOldest};
 use super::routing::{
     Call, GetLeaders, GetPermit, NotServed, Peers, Permit, RELAY_KIND, Router, Serve, Target,
     decode_request, encode_not_served, encode_reply, undecodable, with_stages,
@@ -156,6 +156,10 @@ impl PeerService {
             TrimLog::KIND => raw.serve::<TrimLog>(replicas).await,
             ReportDiskUsage::KIND => {
                 replicas.record_disk_report(from, raw.decode()?.0);
+                Ok(encode_reply(()))
+            }
+            DiskTopics::KIND => {
+                replicas.record_disk_topics(from, raw.decode()?.0);
                 Ok(encode_reply(()))
             }
             Register::KIND => {

@@ -9,6 +9,7 @@ use super::copies::Copies;
 use super::groups::ConsumerGroups;
 use super::maintenance::{
     Balancer, Compactor, KeyMemory, Mover, Reconciler, RetentionEnforcer, Scrubber, count_records,
+    seal_early,
 };
 use super::monitor::Monitor;
 use super::queues::Queues;
@@ -332,6 +333,7 @@ impl BrokerComponents {
             }
             .run(),
         );
+        tasks.spawn("seal early", seal_early(router(), replicas()));
         let scrubber = Scrubber { router: router(), replicas: replicas(), live: live.clone() };
         tasks.spawn("tiering", Arc::clone(&self.tiering).run());
         tasks.spawn("scrub", scrubber.run());

@@ -475,7 +475,7 @@ impl Cluster {
     }
 }
 
-fn allocated_bytes(path: &Path) -> u64 {
+pub fn allocated_bytes(path: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt as _;
     let Ok(entries) = std::fs::read_dir(path) else { return 0 };
     entries

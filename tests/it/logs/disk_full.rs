@@ -13,14 +13,14 @@ use tempfile::TempDir;
 
 /// The disk size: large enough for a node's own files, and small enough to fill in a second.
 const DISK_BYTES: u64 = 48 << 20;
-const VALUE_BYTES: usize = 100_000;
+pub(super) const VALUE_BYTES: usize = 100_000;
 
 /// A small tmpfs file system that is unmounted on drop.
-struct SmallDisk(TempDir);
+pub(super) struct SmallDisk(TempDir);
 
 impl SmallDisk {
     /// Mounts the file system. Returns `None` if mounting is not permitted.
-    fn mount() -> Option<Self> {
+    pub(super) fn mount() -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={DISK_BYTES}"), "tmpfs"])
@@ -60,9 +60,10 @@ impl Drop for SmallDisk {
 }
 
 /// Starts one node with its data directory on the small disk.
-async fn start_on_disk(disk: &SmallDisk) -> Cluster {
+pub(super) async fn start_on_disk(disk: &SmallDisk, low_bytes: u64) -> Cluster {
     let options = Options { nodes: 1, ..Options::three("segment") };
-    let options = options.with_flag("--segment-bytes", 1 << 20);
+    let options =
+        options.with_flag("--segment-bytes", 1 << 20).with_flag("--disk-low-bytes", low_bytes);
     let mut cluster = Cluster::prepare(options.with_flag("--retention-check-ms", 200));
     cluster.nodes[0].data = disk.path().join("node-1");
     cluster.start_node(0);
@@ -81,7 +82,7 @@ async fn create_unreplicated_topic(cluster: &Cluster, topic: &str) {
     assert_eq!(status, 201, "{body}");
 }
 
-async fn try_produce(cluster: &Cluster, topic: &str, value: &str) -> (u16, Value) {
+pub(super) async fn try_produce(cluster: &Cluster, topic: &str, value: &str) -> (u16, Value) {
     let path = format!("/v1/topics/{topic}/partitions/0/records?timeout_ms=5000");
     call_node(cluster, Method::POST, &path, json!({"records": [{"value": value}]})).await
 }
@@ -111,7 +112,7 @@ async fn produce_until_full(cluster: &Cluster, topic: &str) -> Vec<String> {
     }
 }
 
-async fn wait_for_writes(cluster: &Cluster, topic: &str) {
+pub(super) async fn wait_for_writes(cluster: &Cluster, topic: &str) {
     eventually("records are accepted again", async || {
         (try_produce(cluster, topic, "again").await.0 == 200).then_some(())
     })
@@ -124,7 +125,8 @@ async fn a_full_disk_rejects_writes_early_and_still_allows_freeing_space() {
         eprintln!("skipped: a small file system cannot be mounted here (needs root)");
         return;
     };
-    let mut cluster = start_on_disk(&disk).await;
+    // With equal thresholds, no topic is rejected before the disk is full.
+    let mut cluster = start_on_disk(&disk, 8 << 20).await;
     for topic in ["full", "other"] {
         create_unreplicated_topic(&cluster, topic).await;
     }
@@ -186,7 +188,7 @@ async fn a_node_recovers_automatically_after_another_process_fills_its_disk() {
         eprintln!("skipped: a small file system cannot be mounted here (needs root)");
         return;
     };
-    let mut cluster = start_on_disk(&disk).await;
+    let mut cluster = start_on_disk(&disk, 16 << 20).await;
     create_unreplicated_topic(&cluster, "t").await;
     assert_eq!(try_produce(&cluster, "t", "first").await.0, 200);
     let ballast = disk.fill();

@@ -4,6 +4,7 @@ pub mod compaction;
 pub mod comparison;
 pub mod disk_damage;
 pub mod disk_full;
+pub mod disk_low;
 mod reads;
 pub mod retention;
 pub mod topics;

@@ -4,6 +4,7 @@
 mod clones;
 mod failures;
 mod lifecycle;
+mod low_disks;
 mod queues;
 mod reads;
 mod restore;

@@ -6,6 +6,7 @@
 //!   Balancer   ── transfers leaderships back to the preferred replicas
 //!   Mover      ── changes the members of groups to carry out the moves in the metadata
 //!   RetentionEnforcer ── trims logs that exceed their retention time or size
+//!   seal_early ── seals the active segments that hold space on a low disk
 //!   Compactor  ── keeps the last record of each key, and repacks what remains
 //!   count_records ── counts the records of sealed segments
 //!   Scrubber   ── reads old segments, to find damage
@@ -16,6 +17,7 @@
 mod balance;
 mod compaction;
 mod count;
+mod early_seal;
 mod moves;
 mod reconcile;
 mod repack;
@@ -27,6 +29,7 @@ mod turns;
 pub(super) use balance::Balancer;
 pub(super) use compaction::Compactor;
 pub(super) use count::count_records;
+pub(super) use early_seal::seal_early;
 pub(super) use moves::Mover;
 pub(super) use reconcile::Reconciler;
 pub(super) use retention::RetentionEnforcer;

@@ -1,5 +1,7 @@
 //! Retention. Periodically, this node checks the partitions that it leads and proposes the trims
 //! that their topics' settings require. Every replica then deletes its own segments.
+//!
+//! A partition with a replica on a low disk is checked every second, by the same rules.
 
 use crate::cluster::Cluster;
 use crate::replicas::Replicas;
@@ -38,23 +40,57 @@ impl RetentionEnforcer {
         // Sleep first, so that the other brokers' clock readings have arrived before the first
         // check.
         self.live.pause(|config| config.retention_check.min(FIRST_CHECK_DELAY)).await;
+        tokio::join!(Box::pin(self.check_periodically()), Box::pin(self.relieve_low_disks()));
+    }
+
+    async fn check_periodically(&self) {
         loop {
-            let image = self.router.image();
-            let mut due = Vec::new();
-            for group in self.router.node().groups() {
-                let Some((_, _, topic, _)) = image.group(group.id()) else { continue };
-                let has_queue = image.queues().any(|queue| queue.topics.contains_key(&topic.id));
-                match self.trim_offset(&group, topic.settings.retention(), has_queue).await {
-                    Ok(to) => due.extend(to.map(|to| (group, to))),
-                    Err(error) => {
-                        tracing::warn!(partition = group.name(), %error, "cannot check retention");
-                    }
-                }
-            }
-            let trims = due.into_iter().map(|(group, to)| self.trim(group, to));
-            stream::iter(trims).for_each_concurrent(TRIMS_IN_FLIGHT_MAX, |trim| trim).await;
+            let due = self.due_trims(self.router.node().groups(), |group, error| {
+                tracing::warn!(partition = group.name(), %error, "cannot check retention");
+            });
+            self.trim_all(due.await).await;
             self.live.pause(|config| config.retention_check).await;
         }
+    }
+
+    async fn relieve_low_disks(&self) {
+        loop {
+            self.replicas.await_low_disk().await;
+            let mut groups = self.router.node().groups();
+            groups.retain(|group| self.replicas.is_on_low_disk(group.id()));
+            // The periodic check reports unreadable logs.
+            let due = self.due_trims(groups, |_, _| {}).await;
+            // Checks this frequent would otherwise act on a limit that has just been raised.
+            let deadline = Instant::now() + TRIM_TIMEOUT;
+            if !due.is_empty() && self.replicas.await_current_metadata(deadline).await.is_ok() {
+                let groups = due.into_iter().map(|(group, _)| group).collect();
+                self.trim_all(self.due_trims(groups, |_, _| {}).await).await;
+            }
+        }
+    }
+
+    async fn due_trims(
+        &self,
+        groups: Vec<Group>,
+        on_error: fn(&Group, &io::Error),
+    ) -> Vec<(Group, Offset)> {
+        let image = self.router.image();
+        let mut due = Vec::new();
+        for group in groups {
+            let Some((_, _, topic, _)) = image.group(group.id()) else { continue };
+            let has_queue = image.queues().any(|queue| queue.topics.contains_key(&topic.id));
+            match self.trim_offset(&group, topic.settings.retention(), has_queue).await {
+                Ok(to) => due.extend(to.map(|to| (group, to))),
+                Err(error) => on_error(&group, &error),
+            }
+        }
+        due
+    }
+
+    async fn trim_all(&self, due: Vec<(Group, Offset)>) {
+        stream::iter(due)
+            .for_each_concurrent(TRIMS_IN_FLIGHT_MAX, |(group, to)| self.trim(group, to))
+            .await;
     }
 
     async fn trim(&self, group: Group, to: Offset) {

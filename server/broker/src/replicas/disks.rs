@@ -7,15 +7,20 @@
 //! | enough replicas that the rest are not a quorum | rejected |
 //! | fewer replicas | accepted; the full replicas catch up once they have free space |
 //!
+//! A [runaway](super::runaway) topic is rejected earlier, while the disks are only low.
+//!
 //! Trims, deletes, votes, metadata changes and offset commits are never rejected for lack of space,
 //! because they are small and some of them free space. A log that stops anyway, or that runs out of
 //! file descriptors, is reopened automatically once the condition clears.
 
 use super::Replicas;
 use super::calls::{DiskUsageReport, ReportDiskUsage};
+use super::disk_topics::{DiskTopics, LocalTopics};
+use super::request::Writer;
 use crate::routing::Target;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use parking_lot::Mutex;
+use protocol::levels::DISK_TOPICS_LEVEL;
 use raft::{Fault, GroupId, NodeId};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::METADATA_GROUP;
@@ -24,7 +29,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{DiskSpace, DiskState, planted};
+use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use uuid::Uuid;
 
 /// The interval between disk checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,28 +39,48 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_TTL: Duration = Duration::from_secs(5);
 /// The retry delay for a rejected producer.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How long the reports of disks that became low together with this node's may take to arrive.
+const REPORT_DELAY: Duration = Duration::from_secs(3);
 
-/// The last disk report of each other broker whose disk is low or full.
+/// The disks of the cluster that are low or full.
 #[derive(Debug, Default)]
-pub(super) struct Disks(Mutex<BTreeMap<NodeId, (DiskUsageReport, Instant)>>);
+pub(super) struct Disks {
+    /// The last reports of the other brokers.
+    usage: Reports<DiskUsageReport>,
+    topics: Reports<Arc<DiskTopics>>,
+    local: LocalTopics,
+    /// Notified by each check that finds such a disk.
+    found_low: Notify,
+}
 
-impl Disks {
-    pub(super) fn record(&self, node: NodeId, disk: DiskUsageReport) {
-        let mut reports = self.0.lock();
-        reports.retain(|other, (_, at)| *other != node && at.elapsed() < REPORT_TTL);
-        if disk.state != DiskState::Ample {
-            reports.insert(node, (disk, Instant::now()));
-        }
+#[derive(Debug)]
+struct Reports<T>(Mutex<BTreeMap<NodeId, (T, Instant)>>);
+
+impl<T> Default for Reports<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T: Clone> Reports<T> {
+    fn set(&self, node: NodeId, report: Option<T>) {
+        match report {
+            Some(report) => self.0.lock().insert(node, (report, Instant::now())),
+            None => self.0.lock().remove(&node),
+        };
     }
 
-    /// Returns whether no other broker has reported a low or full disk.
-    fn all_ample(&self) -> bool {
-        self.0.lock().is_empty()
-    }
-
-    fn get(&self, node: NodeId) -> Option<DiskUsageReport> {
+    fn get(&self, node: NodeId) -> Option<T> {
         let reports = self.0.lock();
-        reports.get(&node).filter(|(_, at)| at.elapsed() < REPORT_TTL).map(|(report, _)| *report)
+        reports.get(&node).filter(|(_, at)| at.elapsed() < REPORT_TTL).map(|(it, _)| it.clone())
+    }
+
+    fn remove_expired(&self) {
+        self.0.lock().retain(|_, (_, at)| at.elapsed() < REPORT_TTL);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
     }
 }
 
@@ -65,6 +92,8 @@ impl Replicas {
         let mut previous = DiskState::Ample;
         loop {
             ticker.tick().await;
+            self.disks.usage.remove_expired();
+            self.disks.topics.remove_expired();
             let store = self.store.clone();
             let space = match blocking(move || store.survey()).await {
                 Ok(Ok(space)) => space,
@@ -77,8 +106,12 @@ impl Replicas {
             if space.state != previous {
                 log_change(space);
             }
+            self.disks.local.measure(&self.router, &self.store);
+            if !self.are_disks_ample() {
+                self.disks.found_low.notify_waiters();
+            }
             if space.state != DiskState::Ample || previous != DiskState::Ample {
-                self.broadcast_disk_usage(space.into()).await;
+                join(self.broadcast_disk_usage(space.into()), self.broadcast_disk_topics()).await;
             }
             previous = space.state;
             self.reopen_stopped();
@@ -91,7 +124,26 @@ impl Replicas {
         broker: NodeId,
         ReportDiskUsage(report): ReportDiskUsage,
     ) {
-        self.disks.record(broker, report);
+        self.disks.usage.set(broker, Some(report).filter(|it| it.state != DiskState::Ample));
+    }
+
+    /// Records which topics fill another broker's disk.
+    pub(crate) fn record_disk_topics(&self, broker: NodeId, topics: DiskTopics) {
+        self.disks.topics.set(broker, Some(Arc::new(topics)));
+    }
+
+    async fn broadcast_disk_topics(&self) {
+        let Some(topics) = self.disk_topics(self.router.id()) else { return };
+        let image = self.router.image();
+        let deadline = Instant::now() + CHECK_INTERVAL;
+        let others = image.brokers().map(|broker| broker.id).filter(|id| {
+            *id != self.router.id()
+                && image.version_of(*id).is_some_and(|it| it.level >= DISK_TOPICS_LEVEL)
+        });
+        let calls = others.map(|broker| {
+            self.router.call_broker(broker, METADATA_GROUP, DiskTopics::clone(&topics), deadline)
+        });
+        drop(join_all(calls).await);
     }
 
     async fn broadcast_disk_usage(&self, report: DiskUsageReport) {
@@ -127,7 +179,7 @@ impl Replicas {
         let disk = if broker == self.router.id() {
             Some(self.store.space().into())
         } else {
-            self.disks.get(broker)
+            self.disks.usage.get(broker)
         };
         disk.filter(|disk| disk.state != DiskState::Ample)
     }
@@ -137,30 +189,98 @@ impl Replicas {
         self.low_disk_usage(broker).is_some_and(|report| report.state == DiskState::Full)
     }
 
-    /// Rejects records for a partition whose replicas lack the disk space for them.
-    pub(super) fn check_disk_space(&self, target: &Target) -> Result<(), Error> {
-        let is_ample = self.store.space().state == DiskState::Ample && self.disks.all_ample();
-        if is_ample {
+    fn are_disks_ample(&self) -> bool {
+        self.store.space().state == DiskState::Ample && self.disks.usage.is_empty()
+    }
+
+    /// Waits for the next check that finds a low or full disk anywhere in the cluster.
+    pub(crate) async fn await_low_disk(&self) {
+        self.disks.found_low.notified().await;
+    }
+
+    /// Returns whether a group has a replica on a low or full disk. The target of a move does not
+    /// count, because it stops copying.
+    pub(crate) fn is_on_low_disk(&self, group: GroupId) -> bool {
+        let is_low = |node: &NodeId| self.low_disk_usage(*node).is_some();
+        self.router.image().placement(group).is_some_and(|it| it.replicas.iter().any(is_low))
+    }
+
+    /// Returns the topics that fill a broker's disk, if it is low or full and has reported them.
+    fn disk_topics(&self, broker: NodeId) -> Option<Arc<DiskTopics>> {
+        self.low_disk_usage(broker)?;
+        if broker == self.router.id() {
+            self.disks.local.latest().map(|latest| latest.topics)
+        } else {
+            self.disks.topics.get(broker)
+        }
+    }
+
+    /// Returns a warning for each low or full disk, which names the visible topics that fill it.
+    #[doc(hidden)]
+    pub fn disk_warnings(&self, is_visible: impl Fn(&str) -> bool) -> Vec<String> {
+        let image = self.router.image();
+        let name_of = |id| Some(image.topic_of(id)?.0.to_string()).filter(|name| is_visible(name));
+        image.brokers().filter_map(|it| self.disk_topics(it.id)?.describe(it.id, name_of)).collect()
+    }
+
+    /// Returns the number of runaway topics on this node's disk.
+    #[doc(hidden)]
+    pub fn runaway_count(&self) -> usize {
+        self.disk_topics(self.router.id()).map_or(0, |topics| topics.runaways.len())
+    }
+
+    /// Rejects records for a partition whose replicas lack the disk space for them. The error names
+    /// no other topic, because the leader does not know which ones the client may describe.
+    pub(super) fn check_disk_space(&self, target: &Target, writer: Writer) -> Result<(), Error> {
+        if self.are_disks_ample() {
             return Ok(());
         }
         if planted!(RoomUnchecked) {
             return Ok(());
         }
+        self.disks.local.measure_if_outdated(&self.router, &self.store);
         let image = self.router.image();
-        let Some(placement) = image.placement(target.group) else { return Ok(()) };
+        let Some((_, _, topic, placement)) = image.group(target.group) else { return Ok(()) };
         let full: Vec<NodeId> =
             placement.replicas.iter().copied().filter(|node| self.is_disk_full(*node)).collect();
-        if !rejects_writes(self.router.id(), placement.replicas.len(), &full) {
+        let (brokers, advice) = if rejects_writes(self.router.id(), placement.replicas.len(), &full)
+        {
+            (full, "add a broker, or shorten the retention of the largest topics or trim them")
+        } else if writer == Writer::Client
+            && let Some(brokers) = self.disks_rejecting(topic.id, &placement.replicas)
+        {
+            let advice = "this topic grows fastest and is rejected first; add a broker, or shorten \
+                          its retention or trim it";
+            (brokers, advice)
+        } else {
             return Ok(());
-        }
-        let disks: Vec<String> = full
+        };
+        let disks: Vec<String> = brokers
             .iter()
             .filter_map(|node| Some(describe_disk(*node, self.low_disk_usage(*node)?)))
             .collect();
-        let message =
-            format!("{}: {}; trim or delete topics to free space", target.name, disks.join(", "));
+        let message = format!("{}: {}; {advice}", target.name, disks.join(", "));
         Err(Error::new(ErrorKind::DiskFull, message).with_retry_after(RETRY_AFTER))
     }
+
+    /// Returns the brokers on which a topic is a runaway, if that stops a partition on `replicas`.
+    fn disks_rejecting(&self, topic: Uuid, replicas: &[NodeId]) -> Option<Vec<NodeId>> {
+        let is_filled =
+            |node: &NodeId| self.disk_topics(*node).is_some_and(|it| it.runaways.contains(&topic));
+        let filled: Vec<NodeId> = replicas.iter().copied().filter(is_filled).collect();
+        if filled.is_empty() {
+            return None;
+        }
+        let low = replicas.iter().filter(|node| self.low_disk_usage(**node).is_some()).count();
+        let leader_low_for = self.disks.local.latest().map(|latest| latest.low_since.elapsed());
+        rejects_runaway(replicas.len(), low, leader_low_for).then_some(filled)
+    }
+}
+
+/// Returns whether the leader rejects a runaway topic when `low` replicas have reported a low or
+/// full disk. A minority does not suffice, because the partition continues even if those are full.
+fn rejects_runaway(replicas: usize, low: usize, leader_low_for: Option<Duration>) -> bool {
+    replicas - low <= replicas / 2 || leader_low_for.is_some_and(|time| time < REPORT_DELAY)
 }
 
 /// Returns whether the leader rejects records when the disks of the `full` replicas are full.
@@ -212,6 +332,21 @@ mod tests {
             (5, vec![2, 3, 4], true),
         ] {
             assert_eq!(rejects_writes(NodeId(1), replicas, &nodes(&full)), expected, "{full:?}");
+        }
+    }
+
+    #[test]
+    fn a_runaway_is_rejected_unless_a_quorum_is_known_to_have_space() {
+        for (replicas, low, leader_low_for, expected) in [
+            (1, 1, Some(REPORT_DELAY), true),
+            (3, 1, None, false),
+            (3, 1, Some(Duration::ZERO), true),
+            (3, 1, Some(REPORT_DELAY), false),
+            (3, 2, None, true),
+            (5, 2, None, false),
+        ] {
+            let is_rejected = rejects_runaway(replicas, low, leader_low_for);
+            assert_eq!(is_rejected, expected, "{low} of {replicas}, {leader_low_for:?}");
         }
     }
 

@@ -111,7 +111,7 @@ impl Replicas {
             settings.check_not_registry("write to")?;
         }
         if partition.is_leader() {
-            self.check_disk_space(target)?;
+            self.check_disk_space(target, writer)?;
         }
         let in_sync_min = settings.in_sync_min();
         if acks == Acks::Quorum && lacks_in_sync(&partition, in_sync_min) {

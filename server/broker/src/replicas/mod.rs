@@ -23,6 +23,7 @@
 //!     │                             records against it
 //!     ├── normalize, decoding ── validates and converts batches according to the topic's settings
 //!     ├── admission, disks ── concurrency limits and disk space checks
+//!     ├── disk_topics, runaway ── the topics that fill a low disk, and which are rejected first
 //!     └── hosted ── which local replicas are open, and which metadata revision they reflect
 //! ```
 
@@ -34,6 +35,7 @@ mod copied_transactions;
 mod copy;
 mod counts;
 mod decoding;
+mod disk_topics;
 mod disks;
 mod follower_leases;
 mod forwarded;
@@ -50,6 +52,7 @@ mod nearest;
 mod normalize;
 mod oldest;
 mod request;
+mod runaway;
 mod schema_ids;
 mod schema_log;
 mod serve;
@@ -68,6 +71,7 @@ pub use copied_transactions::EndCopied;
 pub(super) use copied_transactions::{CopyTransactions, ReadWithMarkers};
 pub(super) use copy::CopyBatches;
 pub(super) use counts::{CountRecords, Counted, SkipRecords};
+pub(super) use disk_topics::DiskTopics;
 pub(super) use disks::describe_disk;
 pub(super) use follower_leases::ConfirmFollower;
 pub(super) use held_back::GetHeldBack;
@@ -129,7 +133,7 @@ pub struct Replicas {
     /// When the local leaders were last examined, and whether all of them had a quorum.
     quorum_check: Mutex<Option<(Instant, bool)>>,
     copies: Copies,
-    /// The disk usage of other brokers.
+    /// The low disks of the cluster, and the topics that fill them.
     disks: Disks,
     hosted: HostedReplicas,
     /// The replicated state of each partition that is open on this node.

@@ -43,7 +43,7 @@ type StepResult = Result<Step, TieringError>;
 
 impl Tiering {
     /// Starts the maintenance of every partition at each check, unless it is still running. So a
-    /// slow upload delays no other partition.
+    /// slow upload delays no other partition. Partitions on a low disk start every second.
     pub(super) async fn maintain_all(&self) {
         let turns = Semaphore::new(CONCURRENT_PARTITIONS_MAX);
         let mut running = FuturesUnordered::new();
@@ -58,6 +58,17 @@ impl Tiering {
                         debug_assert!(was_busy, "invariant violated: {group} was maintained twice");
                     }
                     () = &mut pause => break,
+                    () = self.replicas.await_low_disk() => {
+                        for partition in self.led_partitions() {
+                            let group = partition.raft_group().id();
+                            // A failed step keeps its usual retry interval.
+                            let has_failed = partition.tier().upload_error.lock().is_some();
+                            let is_due = !has_failed && self.replicas.is_on_low_disk(group);
+                            if is_due && busy.insert(group) {
+                                running.push(self.catch_up(partition, &turns));
+                            }
+                        }
+                    }
                 }
             }
             let partitions = self.led_partitions();
@@ -312,8 +323,12 @@ impl Tiering {
         let tier = partition.tier().snapshot();
         let watermark = partition.raft_group().watermark();
         let start = tier.evicted.max(watermark.log_start.get());
+        // On a low disk, uploaded records are only a cache. A topic whose uploads are stopped keeps
+        // them, because its tier may be about to end, which deletes the evicted records.
+        let needs_space =
+            policy.uploads && self.replicas.is_on_low_disk(partition.raft_group().id());
         // With equal limits, retention deletes the records from both tiers at once.
-        if start >= tier.end || policy.local_retention == policy.retention {
+        if start >= tier.end || (policy.local_retention == policy.retention && !needs_space) {
             return Ok(Step::Idle);
         }
         // The objects may come from the wrong replica, and an eviction deletes every other copy.
@@ -327,7 +342,12 @@ impl Tiering {
             log_start: Offset::new(start),
             high_watermark: watermark.high_watermark,
         };
-        let Some(due) = policy.local_retention.trim_to(local, self.cluster.now_ms()) else {
+        let due = if needs_space {
+            Some(Offset::new(tier.end))
+        } else {
+            policy.local_retention.trim_to(local, self.cluster.now_ms())
+        };
+        let Some(due) = due else {
             return Ok(Step::Idle);
         };
         // In a wrong location every object is missing, and none may be retracted for that.

@@ -5,7 +5,6 @@
 
 use super::{Tiering, check_interval};
 use server_core::partition::Partition;
-use server_core::tasks::blocking;
 use std::ops::Range;
 
 impl Tiering {
@@ -21,9 +20,8 @@ impl Tiering {
             });
             *self.segment_times.lock() = times.collect();
             for partition in partitions.into_iter().filter(|it| self.is_due_for_sealing(it)) {
-                let log = partition.raft_group().log().clone();
                 // A log that fails stops its replica, which reports the cause.
-                drop(blocking(move || log.seal()).await);
+                drop(partition.raft_group().seal().await);
             }
         }
     }

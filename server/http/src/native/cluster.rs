@@ -2,6 +2,7 @@
 //! `POST /v1/cluster/finalize`.
 
 use super::topic::TimeParams;
+use crate::auth::RequestPrincipal;
 use crate::extract::QueryParams;
 use crate::state::HttpState;
 use crate::tier_health;
@@ -12,6 +13,7 @@ use protocol::api::{BrokerView, ClusterView, HealthReport};
 use serde::{Deserialize, Serialize};
 use server_broker::BLOCKING_AGE_MS;
 use server_core::error::Error;
+use server_core::security::ResourceKind;
 use server_core::security::tls::BrokerCertificates;
 use utoipa::{IntoParams, ToSchema};
 
@@ -81,6 +83,7 @@ pub(super) async fn brokers(State(state): State<HttpState>) -> Json<Brokers> {
 )]
 pub(super) async fn health(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     QueryParams(query): QueryParams<HealthParams>,
 ) -> Json<HealthReport> {
     let health = state.broker.cluster().health_report(query.blocking_age_ms());
@@ -88,6 +91,8 @@ pub(super) async fn health(
     let schedules = state.broker.queues().schedule_warnings();
     let (mut health, tiers, limits, schedules) =
         join4(health, tiers, state.broker.limit_warnings(), schedules).await;
+    let is_visible = |topic: &str| principal.sees(ResourceKind::Topic, topic);
+    health.warnings.extend(state.broker.replicas().disk_warnings(is_visible));
     health.warnings.extend(limits.into_iter().chain(schedules));
     tier_health::add_problems(&mut health, &tiers);
     Json(health)

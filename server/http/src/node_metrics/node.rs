@@ -38,6 +38,9 @@ impl Collector for NodeMetrics {
         pipeline(&mut out, &self.broker.pipeline_counters())?;
         storage(&mut out, &metrics.storage)?;
         disk(&mut out, &metrics)?;
+        let help = "Topics that are filling the low data disk, and are rejected first";
+        let runaways = to_u64(self.broker.replicas().runaway_count());
+        gauge(&mut out, "storage_runaway_topics", help, runaways)?;
         let help = "Size of the database in state/, including the space that it has freed";
         gauge(&mut out, "storage_state_bytes", help, self.broker.state_bytes())?;
         transport(&mut out, &metrics.transport)

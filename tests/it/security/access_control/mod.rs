@@ -3,6 +3,7 @@
 mod acls;
 mod caching;
 mod certificates;
+mod disks;
 mod event_source;
 pub mod node;
 pub mod provider;

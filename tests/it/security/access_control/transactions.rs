@@ -7,7 +7,7 @@ use protocol::kafka::ErrorCode;
 use reqwest::Client;
 use serde_json::{Value, json};
 
-async fn allow(node: &Node, operation: &str, resource: &str, name: &str) {
+pub(super) async fn allow(node: &Node, operation: &str, resource: &str, name: &str) {
     let cluster = node.send_as_admin("GET /v1/cluster", Value::Null).await["cluster_id"].take();
     let acl = json!({
         "principal": "User:alice", "host": "*", "permission": "ALLOW", "operation": operation,

@@ -172,7 +172,7 @@ impl Serve<ClaimKey> for Replicas {
                 return Err(out_of_sequence(target, rejection).into());
             }
             topic.settings.check_not_registry("write to")?;
-            self.check_disk_space(target)?;
+            self.check_disk_space(target, Writer::Client)?;
             self.copies.admit_writer(&target.name, topic.id, deadline).await?;
         }
         match partition.claim_key(claim, &producers, deadline).await {
