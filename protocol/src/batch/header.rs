@@ -42,6 +42,9 @@ pub(super) const CONTROL: i16 = 1 << 5;
 /// bit.
 const KNOWN_ATTRIBUTES: i16 = CODEC_MASK | TRANSACTIONAL | CONTROL | LOG_APPEND_TIME;
 
+/// How far a base timestamp may precede the max timestamp for [`record_timestamp`] to use it.
+const TRUSTED_SPREAD_MS_MAX: i64 = 1000;
+
 /// The header fields, in wire order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
@@ -303,6 +306,19 @@ pub fn record_count(batch: &[u8]) -> u32 {
     Header::read(batch).and_then(|header| header.checked_record_count()).unwrap_or(0)
 }
 
+/// Returns the timestamp of the record at `offset_delta`, if the 61-byte header determines it.
+pub fn record_timestamp(batch: &[u8], offset_delta: u64) -> Option<i64> {
+    let header = Header::read(batch).ok()?;
+    if header.record_count == 1 || header.log_append_time().is_some() {
+        return Some(header.max_timestamp);
+    }
+    // The format defines the base as the first record's timestamp. Only the maximum is validated,
+    // so a base that is far from it is not trusted.
+    let spread_ms = header.max_timestamp.checked_sub(header.base_timestamp)?;
+    let is_trusted = (0..=TRUSTED_SPREAD_MS_MAX).contains(&spread_ms);
+    (offset_delta == 0 && is_trusted).then_some(header.base_timestamp)
+}
+
 /// The producer and sequence number range of a batch from an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Sequenced {
@@ -392,6 +408,21 @@ mod tests {
         assert_eq!(parsed.check_crc(&bytes), Ok(()));
         assert_eq!(parsed.check_appendable(false), Ok(()));
         assert_eq!(summary(&bytes), Ok((5, 7)));
+    }
+
+    #[test]
+    fn a_header_gives_only_the_timestamps_that_it_determines() {
+        for (header, offset_delta, expected) in [
+            (HEADER, 0, Some(6)),
+            (HEADER, 1, None),
+            (Header { record_count: 1, ..HEADER }, 3, Some(7)),
+            (Header { attributes: LOG_APPEND_TIME, ..HEADER }, 3, Some(7)),
+            (Header { max_timestamp: 5000, ..HEADER }, 0, None),
+            (Header { base_timestamp: 8, ..HEADER }, 0, None),
+            (Header { base_timestamp: i64::MIN, ..HEADER }, 0, None),
+        ] {
+            assert_eq!(record_timestamp(&sealed(header), offset_delta), expected, "{header:?}");
+        }
     }
 
     #[test]

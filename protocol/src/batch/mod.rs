@@ -42,6 +42,8 @@ pub use build::BatchBuilder;
 pub use compression::{Compression, UnknownCompression};
 pub use encoded::EncodedRecord;
 pub use error::BatchError;
+#[doc(hidden)]
+pub use header::record_timestamp;
 pub use header::{HEADER_BYTES, Sequenced, is_empty, record_count, stamped_prefix, summary};
 pub use marker::{Decision, is_control, is_transactional};
 pub use record::{DELIVER_AT_HEADER, HeaderRefs, Record, RecordHeader, RecordRef};

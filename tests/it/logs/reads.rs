@@ -105,11 +105,31 @@ async fn count(cluster: &Cluster, name: &str, reader: impl Future<Output = u64>)
     case
 }
 
-/// Restarts the node, and returns the counts of each kind of reader.
-async fn count_readers(cluster: &mut Cluster, group: &str) -> [Value; 6] {
-    cluster.terminate(0).await;
-    cluster.start_node(0);
-    cluster.wait_until_healthy().await;
+/// Returns the lowest of three counts.
+///
+/// Every ten seconds, the node reads batch headers to count records and to measure lag. The counts
+/// of one reader follow each other directly, so that this cannot coincide with all of them.
+async fn lowest(mut count: impl AsyncFnMut(usize) -> Value) -> Value {
+    let mut lowest = count(0).await;
+    for attempt in 1..3 {
+        let again = count(attempt).await;
+        if again["bytes"].as_f64() < lowest["bytes"].as_f64() {
+            lowest = again;
+        }
+    }
+    lowest
+}
+
+/// Returns the counts of each kind of reader.
+async fn count_readers(cluster: &mut Cluster) -> [Value; 6] {
+    let after_restart = lowest(async |_| {
+        cluster.terminate(0).await;
+        cluster.start_node(0);
+        cluster.wait_until_healthy().await;
+        let reader = consume(cluster, "small", 50 * MIB, all_at(130));
+        count(cluster, "segments that are not open", reader).await
+    })
+    .await;
     let http = cluster.http(0);
     let member = json!({ "topics": ["large"], "member_id": "m", "auto_offset_reset": "earliest" });
     // No partition reaches its end. After one that has, a poll reads several at once on a guess.
@@ -122,17 +142,19 @@ async fn count_readers(cluster: &mut Cluster, group: &str) -> [Value; 6] {
     };
     let small = || consume(cluster, "small", 50 * MIB, all_at(130));
     let large = |max_bytes| consume(cluster, "large", max_bytes, all_at(4));
+    let all_partitions = || pages("/v1/topics/large/records");
     [
-        count(cluster, "segments that are not open", small()).await,
-        count(cluster, "batches of 16 KiB", small()).await,
-        count(cluster, "batches of 500 KB", large(50 * MIB)).await,
-        count(cluster, "a response limit of 1 MiB", large(MIB)).await,
-        count(cluster, "HTTP, all partitions", pages("/v1/topics/large/records")).await,
-        {
-            http.call(&format!("POST /v1/groups/{group}/members"), &member).await;
-            let poll = format!("/v1/groups/{group}/members/m/records?wait_ms=1000");
+        after_restart,
+        lowest(async |_| count(cluster, "batches of 16 KiB", small()).await).await,
+        lowest(async |_| count(cluster, "batches of 500 KB", large(50 * MIB)).await).await,
+        lowest(async |_| count(cluster, "a response limit of 1 MiB", large(MIB)).await).await,
+        lowest(async |_| count(cluster, "HTTP, all partitions", all_partitions()).await).await,
+        lowest(async |group| {
+            http.call(&format!("POST /v1/groups/g{group}/members"), &member).await;
+            let poll = format!("/v1/groups/g{group}/members/m/records?wait_ms=1000");
             count(cluster, "HTTP, a group", pages(&poll)).await
-        },
+        })
+        .await,
     ]
 }
 
@@ -142,16 +164,25 @@ async fn catching_up_stays_within_its_budget() {
     let mut cluster = Cluster::start(uncached(1)).await;
     fill(&cluster, "small", 130, 16 << 10).await;
     fill(&cluster, "large", 4, 500_000).await;
-    // The node reads each segment once in the background, so the lowest of three counts is judged.
-    let mut cases = count_readers(&mut cluster, "a").await;
-    for group in ["b", "c"] {
-        for (case, again) in cases.iter_mut().zip(count_readers(&mut cluster, group).await) {
-            if again["bytes"].as_f64() < case["bytes"].as_f64() {
-                *case = again;
-            }
-        }
-    }
-    check("read", &cases);
+    check("read", &count_readers(&mut cluster).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+async fn lag_is_measured_without_reading_the_oldest_batch() {
+    let cluster = Cluster::start(uncached(1)).await;
+    let http = cluster.http(0);
+    let config = json!({ "max.message.bytes": (16 * MIB).to_string() });
+    http.create_topic("t", json!({ "config": config })).await;
+    cluster.wait_until_healthy().await;
+    let value = "x".repeat(8 << 20);
+    append(&mut Connection::connect(&cluster.nodes[0].kafka).await, "t", 0, &[&value, "y"]).await;
+    let before = bytes_read(&cluster);
+    let member = json!({ "topics": ["t"], "member_id": "m", "auto_offset_reset": "earliest" });
+    http.call("POST /v1/groups/g/members", &member).await;
+    http.wait_for_metrics(&[r#"ottla_group_lag_records{group="g",topic="t"} 2"#]).await;
+    let read = bytes_read(&cluster) - before;
+    assert!(read < value.len() as u64, "{read} bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]

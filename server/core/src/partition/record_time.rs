@@ -5,29 +5,48 @@ use super::{Partition, PartitionReadError};
 use crate::memory::decompression;
 use crate::tasks::blocking;
 use protocol::api::Isolation;
+use protocol::batch::record_timestamp;
 use raft::Offset;
 use storage::Log;
 
 impl Partition {
     /// Returns the timestamp of the record at `offset`, corrected by what the log knows about its
-    /// append time. Any replica can read it, and reads one batch.
+    /// append time. Any replica can read it. It reads the batch only if the header is not enough.
     #[doc(hidden)]
     pub async fn record_time(&self, offset: u64) -> Result<Option<i64>, PartitionReadError> {
+        let tier = self.tier().snapshot();
+        let tiered_ms = tier.objects_from(offset).first().and_then(|object| object.appended_ms);
+        let log = self.group.log().clone();
+        let times = blocking(move || {
+            (header_timestamp(&log, offset), tiered_ms.or_else(|| last_append_ms(&log, offset)))
+        });
+        let (timestamp, appended_by_ms) =
+            times.await.map_err(|error| PartitionReadError::Broken(error.to_string()))?;
+        if timestamp.is_some() {
+            return Ok(plausible_time(timestamp, appended_by_ms));
+        }
         let offsets = Offset::new(offset)..self.group.watermark().high_watermark;
         let read = LoadedRead { offsets, bytes_max: 1, stored: None };
         let stored = self.read_stored(read, Isolation::Uncommitted).await?;
         let Some(batch) = stored.batches.into_iter().next() else { return Ok(None) };
-        let tier = self.tier().snapshot();
-        let tiered_ms = tier.objects_from(offset).first().and_then(|object| object.appended_ms);
-        let log = self.group.log().clone();
         let time = blocking(move || {
             let timestamp = decompression::decode(&batch).ok().and_then(|records| {
                 Some(records.iter_from(offset.cast_signed()).next()?.ok()?.timestamp)
             });
-            plausible_time(timestamp, tiered_ms.or_else(|| last_append_ms(&log, offset)))
+            plausible_time(timestamp, appended_by_ms)
         });
         time.await.map_err(|error| PartitionReadError::Broken(error.to_string()))
     }
+}
+
+/// Returns the timestamp of the record at `offset`, if a local batch header determines it.
+fn header_timestamp(log: &Log, offset: u64) -> Option<i64> {
+    // A pack is read as a whole, so its headers cost as much as its records.
+    if log.packs().is_some_and(|packs| offset < packs.end().get()) {
+        return None;
+    }
+    let entry = log.batch_headers(Offset::new(offset), Offset::new(offset + 1), 1).ok()?.pop()?;
+    record_timestamp(&entry.payload, offset.checked_sub(entry.header.base_offset.get())?)
 }
 
 /// Returns the time of the last append to the pack or segment that holds `offset`.
