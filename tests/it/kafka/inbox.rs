@@ -3,6 +3,7 @@
 
 use super::{Connection, produce_request};
 use crate::harness::embedded::{Cluster, eventually, stable_leaders};
+use crate::harness::http::metric_value;
 use crate::harness::records::batch_of;
 use protocol::kafka::produce::{PartitionProduceData, Request};
 use protocol::kafka::{ErrorCode, init_producer_id};
@@ -84,11 +85,18 @@ impl KeyedProducer {
 async fn batches_that_share_rounds_and_waves_keep_the_order_of_their_requests() {
     let cluster = Cluster::start_with(3, stable_leaders).await;
     let mut producer = KeyedProducer::start(&cluster, 36).await;
+    // On a loaded machine, slow round trips widen the replication window, and then a leader holds
+    // no batch by itself.
+    cluster.broker(0).force_pacing();
+    let paced = async || {
+        metric_value(&cluster.client(0).metrics().await, "ottla_raft_proposals_paced_total")
+    };
+    let paced_before = paced().await;
     for _ in 0..5 {
         let requests = [1, 3, 1, 1, 2].map(|batches| producer.request(batches));
         producer.pipeline(&requests).await;
     }
-    assert!(!cluster.client(0).metrics().await.contains("ottla_raft_proposals_paced_total 0"));
+    assert!(paced().await > paced_before);
     cluster.stop().await;
 }
 
