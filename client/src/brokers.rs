@@ -1,7 +1,9 @@
 //! Administrative calls for brokers: drain, empty and remove them, and move replicas between them.
 
 use super::{Call, Client, Error};
-use protocol::api::{BrokerView, MoveView, PlannedMove, RecoveryView, StopView, TopicSummary};
+use protocol::api::{
+    BrokerView, FailureReport, MoveView, PlannedMove, RecoveryView, StopView, TopicSummary,
+};
 use protocol::{PartitionId, TopicName};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
@@ -50,6 +52,17 @@ pub struct MoveTo {
     pub replicas: Vec<u64>,
 }
 
+/// The result of [`Client::balance_report`].
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct BalanceReport {
+    /// The moves that were started, or would be in a dry run.
+    pub moves: Vec<PlannedMove>,
+    /// The reasons why further moves cannot start. Brokers before version 0.6 report none.
+    #[serde(default)]
+    pub obstacles: Vec<String>,
+}
+
 /// The response to a reassignment request.
 #[derive(Deserialize)]
 struct ReassignmentResponse {
@@ -81,15 +94,30 @@ impl Client {
         self.call(&Call::get(format!("/v1/brokers/{broker}/safe-to-stop"))).await?.json()
     }
 
+    /// Predicts the effects if `brokers` and all brokers of `racks` fail together. If both are
+    /// empty, there is one scenario for each broker and each rack.
+    ///
+    /// Brokers before version 0.6 respond with the error code 404.
+    pub async fn what_if(&self, brokers: &[u64], racks: &[String]) -> Result<FailureReport, Error> {
+        let brokers = brokers.iter().map(|broker| format!("broker={broker}"));
+        let racks = racks.iter().map(|rack| format!("rack={}", protocol::path::segment(rack)));
+        let query = brokers.chain(racks).collect::<Vec<_>>().join("&");
+        self.call(&Call::get(format!("/v1/cluster/what-if?{query}"))).await?.json()
+    }
+
     /// Moves replicas to less loaded brokers. With `dry_run`, only returns the planned moves.
     pub async fn balance(&self, dry_run: bool) -> Result<Vec<PlannedMove>, Error> {
+        Ok(self.balance_report(dry_run).await?.moves)
+    }
+
+    /// Balances like [`Client::balance`], and also returns why further moves cannot start.
+    pub async fn balance_report(&self, dry_run: bool) -> Result<BalanceReport, Error> {
         let body = serde_json::json!({ "dry_run": dry_run });
         let call = Call::new(Method::POST, "/v1/cluster/balance")
             .json(&body)
             .repeatable()
             .forward_timeout();
-        let ReassignmentResponse { moves } = self.call(&call).await?.json()?;
-        Ok(moves)
+        self.call(&call).await?.json()
     }
 
     /// Recovers the partitions that lost their quorum because the `lost` brokers are permanently
@@ -128,6 +156,18 @@ impl Client {
         }
         let MovesResponse { moves } = self.call(&Call::get("/v1/moves")).await?.json()?;
         Ok(moves)
+    }
+
+    /// Lists the reasons why necessary moves, such as repairs, cannot start.
+    ///
+    /// Brokers before version 0.6 respond with the error code 404.
+    pub async fn move_obstacles(&self) -> Result<Vec<String>, Error> {
+        #[derive(Deserialize)]
+        struct ObstaclesResponse {
+            obstacles: Vec<String>,
+        }
+        let response = self.call(&Call::get("/v1/moves/obstacles")).await?;
+        Ok(response.json::<ObstaclesResponse>()?.obstacles)
     }
 
     /// Starts moving partitions to other brokers. For a dry run, only returns the planned moves.

@@ -76,7 +76,7 @@ mod transaction_admin;
 mod users;
 
 pub use address::address;
-pub use brokers::{Handshake, MovePlan, MoveTo};
+pub use brokers::{BalanceReport, Handshake, MovePlan, MoveTo};
 pub use call::{Call, CallKind, CallResponse};
 pub use connect_error::ConnectError;
 pub use consumer::Consumer;

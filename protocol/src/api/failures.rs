@@ -24,12 +24,19 @@ pub struct FailureScenario {
     /// Whether the metadata group would lose its quorum.
     pub metadata_stops: bool,
     /// The partitions (`topic-partition`) and coordinators (`coordinator n`) that would accept no
-    /// writes.
+    /// writes. It lists at most 1,000, and omits topics that the caller may not describe.
     #[cfg_attr(feature = "openapi", schema(value_type = Vec<String>))]
     pub stopped: Vec<RaftGroupName>,
-    /// The stopped partitions and coordinators that would have no replica left.
+    /// The number of stopped partitions and coordinators, including those that are not listed.
+    pub stopped_count: u64,
+    /// The number of stopped partitions and coordinators whose replication factor is 1.
+    pub unreplicated_count: u64,
+    /// The stopped partitions and coordinators that would have no replica left, with the limits of
+    /// `stopped`.
     #[cfg_attr(feature = "openapi", schema(value_type = Vec<String>))]
     pub without_copy: Vec<RaftGroupName>,
+    /// The number of those without a replica, including those that are not listed.
+    pub without_copy_count: u64,
     /// The number of partitions and coordinators that would lose a replica but keep a quorum.
     pub under_replicated: u64,
     /// Whether the remaining brokers could replace the lost replicas: `fits`, `lacks_space`,

@@ -42,6 +42,7 @@ mod topics;
 mod transactions;
 mod trim;
 mod users;
+mod what_if;
 
 use super::boxed::routes;
 use super::state::HttpState;
@@ -65,6 +66,8 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(cluster::finalize))
         .routes(routes!(cluster_config::show, cluster_config::alter))
         .routes(routes!(moves::balance))
+        .routes(routes!(moves::obstacles))
+        .routes(routes!(what_if::what_if))
         .routes(routes!(comparison::comparable_logs, comparison::compare_replicas))
         .routes(routes!(comparison::repair_replicas))
         .routes(routes!(recovery::recover))

@@ -67,6 +67,16 @@ struct PartitionWanted {
 pub(super) struct Planned {
     /// The moves. Partitions that already have the requested replicas are omitted.
     moves: Vec<PlannedMove>,
+    /// For a balance request, the reasons why further moves cannot start. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    obstacles: Vec<String>,
+}
+
+/// The reasons why necessary moves cannot start.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct MoveObstacles {
+    /// One sentence for each reason. The wording may change.
+    obstacles: Vec<String>,
 }
 
 /// The replica moves in progress.
@@ -100,6 +110,17 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Moves> {
     Json(Moves { moves: state.broker.cluster().moves().await })
 }
 
+/// Lists the reasons why necessary moves cannot start.
+///
+/// Covers repairs, the spread over racks and the relief of low disks. Queries every broker.
+#[utoipa::path(
+    get, path = "/v1/moves/obstacles", tag = "cluster",
+    responses((status = 200, description = "The obstacles", body = MoveObstacles))
+)]
+pub(super) async fn obstacles(State(state): State<HttpState>) -> Json<MoveObstacles> {
+    Json(MoveObstacles { obstacles: state.broker.cluster().placement_obstacles().await })
+}
+
 /// Starts moving partitions to other brokers.
 ///
 /// Responds once the reassignment is recorded; `GET /v1/moves` reports its progress. During the
@@ -127,7 +148,7 @@ pub(super) async fn begin(
         let deadline = state.deadline(query.timeout_ms)?;
         cluster.move_replicas(request, deadline).await.map_err(as_body_error)?
     };
-    Ok(Json(Planned { moves }))
+    Ok(Json(Planned { moves, obstacles: Vec::new() }))
 }
 
 fn move_request(body: MovesWanted) -> Result<MoveRequest, Error> {
@@ -166,8 +187,7 @@ fn move_request(body: MovesWanted) -> Result<MoveRequest, Error> {
 
 /// Moves replicas to less loaded brokers.
 ///
-/// The cluster also does this automatically while all brokers are up and no other move is in
-/// progress.
+/// The cluster also does this automatically.
 #[utoipa::path(
     post, path = "/v1/cluster/balance", tag = "cluster", params(TimeParams), request_body = BalanceWanted,
     responses((status = 200, description = "The moves that were started, or would be in a dry run", body = Planned))
@@ -184,7 +204,7 @@ pub(super) async fn balance(
     } else {
         cluster.move_replicas(request, state.deadline(query.timeout_ms)?).await?
     };
-    Ok(Json(Planned { moves }))
+    Ok(Json(Planned { moves, obstacles: cluster.placement_obstacles().await }))
 }
 
 /// Cancels moves, leaving the replicas on their original brokers.
@@ -207,5 +227,5 @@ pub(super) async fn call_off(
     let deadline = state.deadline(query.timeout_ms)?;
     let request = MoveRequest::CallOff(partitions);
     let moves = state.broker.cluster().move_replicas(request, deadline).await?;
-    Ok(Json(Planned { moves }))
+    Ok(Json(Planned { moves, obstacles: Vec::new() }))
 }

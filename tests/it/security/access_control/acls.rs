@@ -125,3 +125,22 @@ async fn topic_settings_need_their_own_permissions_on_every_route() {
     assert!(shows_settings("/v1/topics/t").await && shows_settings("/topics/t").await);
     assert_eq!(change().await.status(), 200);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prediction_counts_hidden_topics_without_naming_them() {
+    let node = Node::start(&[]).await;
+    node.cluster.create_default_topic("secret").await;
+    let bob = node.add_user("bob").await;
+    node.run("acl allow bob describe --topic t").await;
+    assert_eq!(node.status(&bob, "/v1/cluster/what-if").await, 403);
+    node.run("acl allow bob describe --cluster").await;
+    let line = "GET /v1/cluster/what-if";
+    let all = node.send_as_admin(line, Value::Null).await;
+    let seen: Value = node.send(&bob, line, Value::Null).await.json().await.unwrap();
+    assert!(seen.to_string().contains("\"t-0\"") && !seen.to_string().contains("secret"), "{seen}");
+    let stopped = all["scenarios"][0]["stopped"].as_array().unwrap();
+    assert!(stopped.contains(&json!("secret-0")), "{all}");
+    for count in ["stopped_count", "without_copy_count", "unreplicated_count"] {
+        assert_eq!(seen["scenarios"][0][count], stopped.len(), "{seen}");
+    }
+}
