@@ -15,7 +15,7 @@
 //!   transaction  list, describe, abort
 //!   schema       list, describe, get, register, check, delete, compatibility, mode
 //!   config       cluster-wide broker settings that need no restart
-//!   cluster      health, info, safe-to-stop, balance, finalize
+//!   cluster      health, info, safe-to-stop, what-if, balance, finalize
 //!   top, events  live activity and recent events
 //!   broker       list, drain, undrain, decommission, replace, recommission, remove
 //!   partition    move, move-leader, moves, cancel

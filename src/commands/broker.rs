@@ -13,10 +13,12 @@ use clap::{Args, Subcommand};
 use client::{Client, MovePlan};
 use protocol::api::{BrokerView, PartitionView};
 use std::time::Duration;
-use tokio::time::interval;
+use tokio::time::{Instant, interval};
 
 /// The polling interval while waiting for a decommissioned broker to be removed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval between queries for the obstacles to moves, each of which reaches every broker.
+const OBSTACLES_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The subcommands of `ottla broker`.
 #[derive(Debug, Subcommand)]
@@ -177,13 +179,21 @@ async fn decommission(
     output.flush()?;
     let mut ticker = interval(POLL_INTERVAL);
     let wait = Wait::begin(format!("broker {broker} to be removed"));
+    let mut obstacles_due = Instant::now();
     loop {
         let cluster = client.cluster().await?;
         if cluster.brokers.iter().all(|view| view.id != broker) {
             break;
         }
-        let cause = no_controller(&cluster);
-        wait.set_cause(cause.as_deref().unwrap_or("all of its replicas must move first"));
+        if let Some(cause) = no_controller(&cluster) {
+            wait.set_cause(cause);
+        } else if Instant::now() >= obstacles_due {
+            let mut causes = vec!["all of its replicas must move first".to_owned()];
+            // They only explain the wait, and an older broker lacks the route.
+            causes.extend(client.move_obstacles().await.unwrap_or_default());
+            wait.set_cause(causes.join("; "));
+            obstacles_due = Instant::now() + OBSTACLES_INTERVAL;
+        }
         await_moves(client, output, |moving| moving.from.contains(&broker)).await?;
         ticker.tick().await;
     }

@@ -4,13 +4,14 @@
 use super::compare::{self, CompareArgs};
 use super::declaration::{self, ApplyArgs, ExportArgs};
 use super::moves::{WaitFlag, await_moves, format_planned_moves};
+use super::what_if::{self, WhatIfArgs};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, GREEN, Output, RED};
 use crate::cli::table::Table;
 use crate::cli::wait::Wait;
 use clap::{Args, Subcommand};
-use client::{Call, Client};
+use client::{BalanceReport, Call, Client};
 use copy::text::first_names;
 use protocol::api::{ClusterView, HealthReport, RaftGroupName, StopView};
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,12 @@ pub(crate) enum ClusterCommand {
     Info,
     /// Check whether a broker can be stopped safely; if not, print the reasons and exit with code 7
     SafeToStop(SafeToStopArgs),
+    /// Predict which partitions would stop if brokers or racks failed, and whether the repair fits
+    ///
+    /// The named brokers and racks fail together. Without any, each broker and each rack fails on
+    /// its own. Exits with code 7 if anything would stop or a repair would lack disk space, and
+    /// with code 1 if the space is unknown.
+    WhatIf(WhatIfArgs),
     /// Compare the replicas of every log, or repair them; if any differ, exit with code 7
     Compare(CompareArgs),
     /// Move replicas to less loaded brokers; the cluster also does this automatically when it is
@@ -86,16 +93,8 @@ pub(crate) async fn run(
             Ok(Exit::Done)
         }
         ClusterCommand::SafeToStop(args) => safe_to_stop(args, client, output).await,
-        ClusterCommand::Balance(BalanceArgs { dry_run, wait }) => {
-            let moves = client.balance(dry_run).await?;
-            output.done(&moves, |moves| format_planned_moves(moves))?;
-            if wait.wait {
-                output.flush()?;
-                await_moves(client, output, |moving| moves.iter().any(|it| it.name == moving.name))
-                    .await?;
-            }
-            Ok(Exit::Done)
-        }
+        ClusterCommand::WhatIf(args) => what_if::run(&args, client, output).await,
+        ClusterCommand::Balance(args) => balance(args, client, output).await,
         ClusterCommand::Compare(args) => compare::run(args, client, output).await,
         ClusterCommand::Export(args) => declaration::export(&args, client, output).await,
         ClusterCommand::Apply(args) => declaration::apply(&args, client, output).await,
@@ -118,6 +117,30 @@ pub(crate) async fn run(
             Ok(if health.healthy { Exit::Done } else { Exit::Unhealthy })
         }
     }
+}
+
+async fn balance(
+    BalanceArgs { dry_run, wait }: BalanceArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let BalanceReport { moves, obstacles, .. } = client.balance_report(dry_run).await?;
+    output.done(&moves, |moves| {
+        if moves.is_empty() && !obstacles.is_empty() {
+            "no move can start".to_owned()
+        } else {
+            format_planned_moves(moves)
+        }
+    })?;
+    output.flush()?;
+    // Scripts read the JSON output as an array of moves, so it has no place for these.
+    for obstacle in obstacles {
+        output.warn(obstacle);
+    }
+    if wait.wait {
+        await_moves(client, output, |moving| moves.iter().any(|it| it.name == moving.name)).await?;
+    }
+    Ok(Exit::Done)
 }
 
 /// The response to a check of whether a broker can be stopped.

@@ -4,6 +4,7 @@
 mod access;
 mod addresses;
 mod checklist;
+mod failures;
 mod memory;
 
 use super::{bundle, kernel, security};
@@ -257,6 +258,7 @@ async fn check_cluster(client: &Client, is_optional: bool) -> Vec<Finding> {
     findings.push(check_versions(&view));
     findings.extend(memory::check_brokers(client, &view).await);
     findings.extend(checklist::check(client, &view).await);
+    findings.extend(failures::check(client, &view).await);
     findings.extend(access::check(client).await);
     findings.extend(check_events(client).await);
     findings.extend(addresses::check(client, &view).await);

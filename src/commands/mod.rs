@@ -44,3 +44,4 @@ pub(crate) mod tour;
 pub(crate) mod transaction;
 pub(crate) mod user;
 pub(crate) mod version;
+mod what_if;

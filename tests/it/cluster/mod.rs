@@ -11,3 +11,4 @@ mod racks;
 pub mod stalls;
 pub mod start_stop;
 pub mod upgrade;
+mod what_if;
