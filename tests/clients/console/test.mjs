@@ -22,6 +22,7 @@ import { decodedRecords } from './schemas.mjs';
 import { HOSTILE, seed, traffic } from './seed.mjs';
 import { subjects } from './subjects.mjs';
 import { transactions } from './transactions.mjs';
+import { whatIf } from './what-if.mjs';
 
 const { values, positionals } = parseArgs({
     allowPositionals: true,
@@ -87,6 +88,7 @@ try {
     await recordTools(browser, base);
     await memberIdentities(page, base);
     await steadyRates(page);
+    await whatIf(page, base);
     await aBrokerDies(page, base, others[0]);
     await failedBroker(browser, base, others[0].id);
     await allPages(base, 'dark');

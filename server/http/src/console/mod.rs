@@ -70,7 +70,7 @@ const SOURCES: &[(&str, &[u8])] = files! {
     "pages/scheduled-jobs.js" "pages/schema-editor.js" "pages/schema-text.js" "pages/schemas.js" "pages/search.js"
     "pages/security.js" "pages/settings.js" "pages/subject.js" "pages/subject-changes.js"
     "pages/tail.js" "pages/timeline.js" "pages/topic.js" "pages/topic-queues.js" "pages/topic-tiering.js" "pages/topics.js"
-    "pages/transactions.js" "pages/window.js"
+    "pages/transactions.js" "pages/what-if.js" "pages/window.js"
     "renderer/dom.js" "renderer/hooks.js" "renderer/template.js" "renderer/tree.js"
 };
 

@@ -10,6 +10,7 @@ import { html, useEffect, useState } from '../html.js';
 import { useLive } from '../live.js';
 import { Action, Empty, Failure, Pill } from '../parts.js';
 import { SettingsTable } from './settings.js';
+import { WhatIf } from './what-if.js';
 
 /** The maximum number of partitions that a dialog names. */
 const NAMED_MAX = 10;
@@ -102,6 +103,7 @@ export default function Brokers({ cluster, may }) {
         <div class="cards" style=${{ gridTemplateColumns: 'repeat(auto-fill, minmax(min(100%, 340px), 1fr))' }}>
             ${cluster.brokers.map((/** @type {any} */ broker) => html`<${Broker} key=${broker.id} broker=${broker} cluster=${cluster} activity=${activity.data} may=${may} change=${want} />`)}
         </div>
+        ${may.cluster('describe') && html`<${WhatIf} brokers=${cluster.brokers} />`}
         ${
             settings.data &&
             html`<section class="fields"><h2>Dynamic cluster settings</h2>

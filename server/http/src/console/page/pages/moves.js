@@ -8,16 +8,22 @@ import { useLive } from '../live.js';
 import { Action, Empty, Failure, Meter } from '../parts.js';
 import { Table } from '../table.js';
 
+/** The reasons why necessary moves cannot start.
+ * @param {{ obstacles?: string[] }} props */
+const Obstacles = ({ obstacles = [] }) =>
+    obstacles.length > 0 &&
+    html`<div class="notice" role="status">Some replicas need to move, but cannot:<ul>${obstacles.map((text) => html`<li>${text}</li>`)}</ul></div>`;
+
 /** What would even out the brokers, and the button that does it.
  * @param {{ close: () => void, changed: () => void }} props */
 function Balance({ close, changed }) {
     const [plan, setPlan] = useState(
-        /** @type {{ moves: any[] | null, error: Error | null }} */ ({ moves: null, error: null }),
+        /** @type {{ moves: any[] | null, obstacles?: string[], error: Error | null }} */ ({ moves: null, error: null }),
     );
     const ask = (/** @type {boolean} */ isTrial) => call('POST', 'v1/cluster/balance', { body: { dry_run: isTrial } });
     useEffect(() => {
         ask(true).then(
-            (answer) => setPlan({ moves: answer.moves, error: null }),
+            (answer) => setPlan({ moves: answer.moves, obstacles: answer.obstacles, error: null }),
             (error) => setPlan({ moves: null, error }),
         );
     }, []);
@@ -25,13 +31,14 @@ function Balance({ close, changed }) {
         await ask(false);
         changed();
     };
-    const { moves, error } = plan;
+    const { moves, obstacles, error } = plan;
     return html`<${Action} title="Balance the brokers" action="Start moves" run=${run} close=${close} disabled=${!moves?.length}>
         <${Failure} error=${error} />
+        <${Obstacles} obstacles=${obstacles} />
         ${
             moves &&
             (moves.length === 0
-                ? html`<p>The brokers are already balanced, so no replicas need to move.</p>`
+                ? !obstacles?.length && html`<p>The brokers are already balanced, so no replicas need to move.</p>`
                 : html`<p>${plural(moves.length, 'partition')} would move:</p>
             <ul>${moves.slice(0, 20).map((move) => html`<li>${move.name}: ${move.from.join(', ')} → ${move.to.join(', ')}</li>`)}</ul>`)
         }
@@ -41,6 +48,7 @@ function Balance({ close, changed }) {
 export default function Moves({ may }) {
     const mayAlter = mayWrite && may.cluster('alter');
     const moves = useLive('v1/moves', 2000);
+    const blocked = useLive('v1/moves/obstacles', 10_000);
     const [shown, show] = useState(/** @type {any} */ (null));
     const close = () => show(null);
     const rows = moves.data?.moves ?? [];
@@ -75,6 +83,7 @@ export default function Moves({ may }) {
     return html`
         <div class="head"><h1>Moves</h1>${mayAlter && html`<div class="end"><button onClick=${() => show('balance')}>Balance …</button></div>`}</div>
         ${moves.data && html`<${Failure} error=${moves.error} />`}
+        <${Obstacles} obstacles=${blocked.data?.obstacles} />
         ${
             rows.length === 0
                 ? html`<${Empty} live=${moves}>No moves are in progress. Replicas move when a broker is decommissioned, replaced or added.</${Empty}>`
