@@ -13,3 +13,4 @@ pub mod slow_nodes;
 mod stalls;
 pub mod start_stop;
 pub mod upgrade;
+mod what_if;
