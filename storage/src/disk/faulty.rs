@@ -45,7 +45,7 @@ pub struct SyncCounts {
     pub filesystem: u64,
 }
 
-/// The capacity that the disk reports.
+/// The capacity that the disk reports, unless it was given a size.
 const TOTAL_BYTES: u64 = 1 << 40;
 
 /// An in-memory disk with fault injection. Clones share the same disk.
@@ -131,6 +131,12 @@ impl FaultyDisk {
     /// Makes writes fail with `ENOSPC` after `bytes` more bytes. `None` removes the limit.
     pub fn limit_space(&self, bytes: Option<u64>) {
         self.lock().free_bytes = bytes;
+    }
+
+    /// Makes [`Disk::room`] report a capacity of `bytes`, of which each file takes its full length.
+    /// Only [`FaultyDisk::limit_space`] makes writes fail.
+    pub fn set_size(&self, bytes: u64) {
+        self.lock().size = Some(bytes);
     }
 
     /// Makes opening a file fail with `EMFILE` while `count` files are open. `None` removes the
@@ -299,9 +305,11 @@ impl Disk for FaultyDisk {
     }
 
     fn room(&self, _dir: &Path) -> io::Result<FileSystemSize> {
+        let machine = self.begin_call()?;
+        let unused = machine.size.map(|size| size.saturating_sub(machine.used_bytes()));
         Ok(FileSystemSize {
-            total: TOTAL_BYTES,
-            free: self.begin_call()?.free_bytes.unwrap_or(TOTAL_BYTES),
+            total: machine.size.unwrap_or(TOTAL_BYTES),
+            free: machine.free_bytes.or(unused).unwrap_or(TOTAL_BYTES),
         })
     }
 }
@@ -569,6 +577,19 @@ mod tests {
             kept += usize::from(content(&after.power_cut()) == b"here");
         }
         assert!((1..50).contains(&kept), "{kept} of 50");
+    }
+
+    #[test]
+    fn a_disk_with_a_size_counts_its_files_across_restarts() {
+        let (disk, file) = disk_with_file(1);
+        disk.set_size(100);
+        write(&*file, 0, b"here").unwrap();
+        file.sync_data().unwrap();
+        let disk = disk.process_killed().power_cut();
+        let room = || disk.room(Path::new("/")).map(|it| (it.total, it.free)).unwrap();
+        assert_eq!(room(), (100, 96));
+        disk.remove(Path::new(FILE_A)).unwrap();
+        assert_eq!(room(), (100, 100));
     }
 
     #[test]

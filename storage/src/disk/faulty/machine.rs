@@ -40,6 +40,7 @@ pub(super) struct SimulatedMachine {
     pub(super) syncs: SyncBehavior,
     pub(super) failing_syncs: u32,
     pub(super) sync_delay: Duration,
+    pub(super) size: Option<u64>,
     pub(super) free_bytes: Option<u64>,
     /// The number of open handles, which `open_files_max` limits.
     pub(super) open_files: u64,
@@ -111,6 +112,12 @@ impl SimulatedMachine {
         }
     }
 
+    /// Returns the space that the files with a name take.
+    pub(super) fn used_bytes(&self) -> u64 {
+        let files = self.entries.values().filter_map(|entry| self.files.get(&entry.file()?));
+        files.map(|file| file.reserved.max(to_u64(file.volatile.len()))).sum()
+    }
+
     /// Consumes free space for a preallocation.
     pub(super) fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         match &mut self.free_bytes {
@@ -170,6 +177,7 @@ impl SimulatedMachine {
             pending: std::mem::take(&mut self.pending),
             files,
             next_id: self.next_id,
+            size: self.size,
             free_bytes: self.free_bytes,
             ..Self::default()
         }
@@ -194,6 +202,7 @@ impl SimulatedMachine {
         }
         Self {
             seed: rng.next(),
+            size: self.size,
             is_mount: self.is_mount,
             durable_entries: entries.clone(),
             entries,
