@@ -7,6 +7,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// A network or disk fault that can be repaired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,7 +122,8 @@ impl RepairAction {
                 }
             }
             Self::Disk(node) => {
-                let Machine { disk, cycle_ms_max, .. } = machine(node);
+                let machine @ Machine { disk, cycle_ms_max, .. } = machine(node);
+                machine.stall_disk(Duration::ZERO);
                 cycle_ms_max.store(CYCLE_MS_MAX, Ordering::Relaxed);
                 disk.fail_syncs(0);
                 disk.fail_reads(0);

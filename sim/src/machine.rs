@@ -20,8 +20,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage::disk::FaultyDisk;
 use storage::{CommitCycles, EngineKind, SpaceOptions, Store, StoreOptions};
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -72,6 +72,8 @@ pub struct Machine {
     pub disk: FaultyDisk,
     /// The longest commit cycle, in milliseconds.
     pub cycle_ms_max: Arc<AtomicU64>,
+    /// The time before which no commit cycle finishes.
+    stalled_until: watch::Sender<Instant>,
     seed: u64,
     starts: u64,
 }
@@ -80,7 +82,22 @@ impl Machine {
     /// Creates a machine with an empty disk.
     pub fn new(id: NodeId, engine: EngineKind, seed: u64) -> Self {
         let cycle_ms_max = Arc::new(AtomicU64::new(CYCLE_MS_MAX));
-        Self { id, engine, disk: FaultyDisk::new(seed), cycle_ms_max, seed, starts: 0 }
+        let stalled_until = watch::Sender::new(Instant::now());
+        Self {
+            id,
+            engine,
+            disk: FaultyDisk::new(seed),
+            cycle_ms_max,
+            stalled_until,
+            seed,
+            starts: 0,
+        }
+    }
+
+    /// Lets no commit cycle finish for `time` from now, also after a restart. This replaces an
+    /// earlier stall.
+    pub fn stall_disk(&self, time: Duration) {
+        self.stalled_until.send_replace(Instant::now() + time);
     }
 
     /// Returns the data directory. The path is relative so that it is identical in every run.
@@ -133,6 +150,7 @@ impl Machine {
             cycles,
             work,
             cycle_ms_max: Arc::clone(&self.cycle_ms_max),
+            stalled_until: self.stalled_until.subscribe(),
             rng: StdRng::seed_from_u64(self.seed ^ (self.starts << 32)),
             killed: death.clone(),
         };
@@ -215,6 +233,7 @@ struct CommitCycleTask {
     cycles: CommitCycles,
     work: Arc<Notify>,
     cycle_ms_max: Arc<AtomicU64>,
+    stalled_until: watch::Receiver<Instant>,
     rng: StdRng,
     killed: CancellationToken,
 }
@@ -236,8 +255,19 @@ impl CommitCycleTask {
             }
             let duration_ms = self.rng.random_range(0..=self.cycle_ms_max.load(Ordering::Relaxed));
             self.killed.run_until_cancelled(sleep(Duration::from_millis(duration_ms))).await;
+            self.killed.run_until_cancelled(end_of_stall(&mut self.stalled_until)).await;
             due = self.cycles.run();
         }
+    }
+}
+
+async fn end_of_stall(stalled_until: &mut watch::Receiver<Instant>) {
+    loop {
+        let until = *stalled_until.borrow_and_update();
+        if until <= Instant::now() {
+            return;
+        }
+        let Ok(Ok(())) = timeout_at(until, stalled_until.changed()).await else { return };
     }
 }
 

@@ -122,6 +122,8 @@ const TABLE: &[(&str, &[Symptoms])] = &[
     ("packs-purged", &[&["has lost records", "replicas differ"]]),
     ("late-call-applied", &[&["is not linearizable"]]),
     ("retry-repartitioned", &[&["idempotence-broken"]]),
+    ("space-ignored", &[&["a repair made the disk"]]),
+    ("spread-not-restored", &[&["is in too few of the"]]),
     ("packs-lost-unseen", &[&["replicas differ"]]),
 ];
 

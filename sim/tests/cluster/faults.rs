@@ -12,6 +12,7 @@ simulation::faults! {
     ClientCut   = 6 "client-cut"    "the link between the clients and a node is cut in one or both directions";
     Reset       = 4 "reset"         "every connection is reset";
     SlowDisk    = 5 "slow-disk"     "a node's commit cycles are slow";
+    StalledDisk = 3 "stalled-disk"  "a disk completes no write for up to half a minute";
     FailedSync  = 2 "failed-sync"   "a disk fails to sync";
     FailedWrite = 2 "failed-write"  "a disk fails after a partial write";
     FailedRead  = 2 "failed-read"   "a disk fails to read";

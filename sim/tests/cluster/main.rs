@@ -9,6 +9,8 @@
 //!     ├── member ── a node: the server on a machine
 //!     ├── operation ── lost disks, brokers that join and leave, upgrades
 //!     ├── drill ─── guarantees that histories cannot show
+//!     ├── placement ── the rack spread, and a repair that does not fit
+//!     ├── stalls ── a leader whose disk stalls
 //!     ├── transaction_drill ── rare interleavings of transactions
 //!     ├── queue_drill ── failures while a record of a queue is in a particular state
 //!     ├── late_calls ── changes of offsets that a stalled link delivers late
@@ -52,7 +54,9 @@ mod sasl;
 #[path = "../../../tests/it/combined/crossings/scenario.rs"]
 mod scenario;
 
-use cluster::{Cluster, QueueDrill, TierDrill, TransactionDrill, is_tiered, runs_late_calls};
+use cluster::{
+    Cluster, Drill, QueueDrill, TierDrill, TransactionDrill, is_tiered, runs_late_calls,
+};
 use faults::State;
 use futures::FutureExt;
 use raft::NodeId;
@@ -62,6 +66,7 @@ use round::Round;
 use simulation::{Run, Simulation, Summary};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 fn main() -> ExitCode {
     let simulation = Simulation {
@@ -89,12 +94,20 @@ async fn simulate(run: Run) -> Summary {
     cluster.settle().await;
     let mut totals = round::Totals::default();
     let drills = TransactionDrill::selected();
+    let general_drills = Drill::selected();
     let queue_drills = QueueDrill::selected();
     let tier_drills = TierDrill::selected();
     while trace.seconds() < time.as_secs_f64() {
         if runs_late_calls() {
             cluster.late_call_drill(totals.rounds).await;
             totals.rounds += 1;
+        } else if !general_drills.is_empty() {
+            for drill in &general_drills {
+                cluster.drill(*drill, totals.rounds).await;
+                totals.rounds += 1;
+            }
+            // A drill that does not apply to this cluster takes no time.
+            tokio::time::sleep(Duration::from_secs(1)).await;
         } else if drills.is_empty() && queue_drills.is_empty() && tier_drills.is_empty() {
             Round::random(&mut rng, totals.rounds).run(&mut cluster, &mut totals).await;
         }

@@ -36,6 +36,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The range of clock rates, as the length of a second in percent. The leader lease tolerates a
 /// drift of one sixth.
 const CLOCK_RATES: RangeInclusive<u32> = 93..=107;
+/// The range of disk sizes, in GiB.
+const DISK_GIB: RangeInclusive<u64> = 1..=8;
 /// The environment variable that makes every node pace small batches.
 const PACING_VARIABLE: &str = "SIM_PACING";
 /// The environment variable that replaces the rounds of a run by the crossings.
@@ -71,6 +73,18 @@ pub struct Topology {
     pub security: Option<ClusterFolder>,
     /// The location of tiered storage, in the tiered mode.
     pub bucket: Option<Bucket>,
+    /// The number of racks, to which the nodes belong in turn.
+    pub racks: u64,
+}
+
+impl Topology {
+    /// Returns a node's rack. The first is that of the clients, whose reads its followers serve.
+    pub fn rack_of(&self, node: NodeId) -> String {
+        match (node.0 - 1) % self.racks {
+            0 => jepsen::cluster::RACK.to_owned(),
+            number => format!("rack-{number}"),
+        }
+    }
 }
 
 /// Returns a node's HTTP address.
@@ -113,7 +127,7 @@ fn config(member: &Member, topology: &Topology) -> Config {
         peer: peer_of(machine.id),
         initial,
         join,
-        rack: Some(jepsen::cluster::RACK.to_owned()),
+        rack: Some(topology.rack_of(machine.id)),
         feature_level: member.level,
         heartbeat: scaled(timing.heartbeat),
         election_min: scaled(timing.election_min),
@@ -128,7 +142,7 @@ fn config(member: &Member, topology: &Topology) -> Config {
         // Check often, so that compaction and retention run within a round.
         retention_check: Duration::from_millis(500),
         coordinators: 2,
-        // Disable automatic balancing, so that only faults move replicas.
+        // Disable automatic balancing, so that replicas stay in place once the cluster has settled.
         balance_every: Duration::ZERO,
         ..Config::default()
     }
@@ -136,8 +150,11 @@ fn config(member: &Member, topology: &Topology) -> Config {
 
 impl Member {
     pub fn new(id: NodeId, engine: EngineKind, seed: u64, level: u32) -> Self {
-        let clock_rate = StdRng::seed_from_u64(seed).random_range(CLOCK_RATES);
-        Self { machine: Machine::new(id, engine, seed), process: None, level, clock_rate }
+        let mut rng = StdRng::seed_from_u64(seed);
+        let clock_rate = rng.random_range(CLOCK_RATES);
+        let machine = Machine::new(id, engine, seed);
+        machine.disk.set_size(rng.random_range(DISK_GIB) << 30);
+        Self { machine, process: None, level, clock_rate }
     }
 
     /// Starts a process.

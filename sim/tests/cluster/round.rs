@@ -209,7 +209,8 @@ impl Round {
         if config.workload == Workload::Schemas {
             self.delete_registry(cluster).await;
         }
-        cluster.drill(&TopicName::new(&format!("drill-{}", self.number)).unwrap()).await;
+        let drill = cluster.draw_drill();
+        cluster.drill(drill, self.number).await;
         if config.workload == Workload::Group {
             cluster.late_call_drill(self.number).await;
         }

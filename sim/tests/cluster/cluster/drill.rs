@@ -1,7 +1,7 @@
 //! Drills: checks of guarantees that client histories cannot show. One drill runs after each round,
 //! on a cluster that has recovered but still carries the state from all earlier faults.
 
-use super::{CHANGE_TIMEOUT, Cluster};
+use super::{CHANGE_TIMEOUT, Cluster, selected_drills};
 use crate::faults::State;
 use crate::member::Member;
 use crate::outside::AttackPorts;
@@ -36,7 +36,7 @@ const FIRST_PARTITION: PartitionId = PartitionId(0);
 
 /// The guarantee that a drill checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Drill {
+pub enum Drill {
     /// A secured cluster rejects unauthorized clients, and an unsecured one rejects a non-member on
     /// the peer port.
     Attack,
@@ -60,9 +60,13 @@ enum Drill {
     /// Records that a disk falsely reported as flushed, and lost in a power cut, are restored from
     /// the other replicas.
     LyingDisk,
+    /// A leader whose disk has stalled loses its leadership, and is not in sync.
+    StalledLeader,
+    /// A repair makes no disk low, and begins once there is room.
+    NoRoom,
 }
 
-const DRILLS: [(Drill, &str); 10] = [
+const DRILLS: [(Drill, &str); 12] = [
     (Drill::Attack, "attack"),
     (Drill::Copy, "copy"),
     (Drill::Claim, "claim"),
@@ -73,15 +77,39 @@ const DRILLS: [(Drill, &str); 10] = [
     (Drill::BitRot, "rot"),
     (Drill::Scrub, "scrub"),
     (Drill::LyingDisk, "lying-disk"),
+    (Drill::StalledLeader, "stalled-leader"),
+    (Drill::NoRoom, "no-room"),
 ];
 
+impl Drill {
+    /// Returns the drills that the environment selects to run instead of rounds.
+    pub fn selected() -> Vec<Self> {
+        selected_drills("SIM_DRILL", &DRILLS.map(|(drill, _)| drill), Self::name)
+    }
+
+    fn name(self) -> &'static str {
+        DRILLS.iter().find(|(drill, _)| *drill == self).unwrap().1
+    }
+}
+
 impl Cluster {
-    /// Runs one random drill, using a temporary topic named `topic`.
-    pub async fn drill(&mut self, topic: &TopicName) {
-        let (drill, name) = *DRILLS.choose(&mut self.rng).unwrap();
-        let needs_segments =
-            matches!(drill, Drill::Descriptors | Drill::BitRot | Drill::Scrub | Drill::LyingDisk);
+    pub fn draw_drill(&mut self) -> Drill {
+        DRILLS.choose(&mut self.rng).unwrap().0
+    }
+
+    /// Runs a drill, if it applies to this cluster. `number` makes its topic unique.
+    pub async fn drill(&mut self, drill: Drill, number: u64) {
+        let topic = &TopicName::new(&format!("drill-{number}")).unwrap();
+        let name = drill.name();
+        let needs_segments = matches!(
+            drill,
+            Drill::Descriptors | Drill::BitRot | Drill::Scrub | Drill::LyingDisk | Drill::NoRoom
+        );
         if needs_segments && self.engine != EngineKind::Segment {
+            return;
+        }
+        // A repair needs a node without a replica.
+        if drill == Drill::NoRoom && self.nodes().len() <= 3 {
             return;
         }
         // Generations keep passing through the journal. A disk that loses some of its records then
@@ -105,6 +133,8 @@ impl Cluster {
             Drill::BitRot => self.bit_rot(node, topic).await,
             Drill::Scrub => self.scrub(node, topic).await,
             Drill::LyingDisk => self.lose_flushed_records(node, topic).await,
+            Drill::StalledLeader => self.stall_leader(node, topic).await,
+            Drill::NoRoom => self.repair_without_room(node, topic).await,
         }
         self.settle().await;
         self.compare_replicas().await;
@@ -116,14 +146,19 @@ impl Cluster {
     }
 
     /// Returns the Raft group and the replicas of the topic's first partition.
-    fn placement(&self, node: NodeId, topic: &TopicName) -> (GroupId, Vec<NodeId>) {
+    pub(super) fn placement(&self, node: NodeId, topic: &TopicName) -> (GroupId, Vec<NodeId>) {
         let image = self.broker(node).cluster().metadata();
         let partition = &image.topic(topic).unwrap().partitions[0];
         (partition.group, partition.replicas.clone())
     }
 
     /// Appends `count` large records through `node`.
-    async fn produce(&self, node: NodeId, topic: &TopicName, count: u32) -> Result<(), ErrorKind> {
+    pub(super) async fn produce(
+        &self,
+        node: NodeId,
+        topic: &TopicName,
+        count: u32,
+    ) -> Result<(), ErrorKind> {
         for _ in 0..count {
             let produce = Produce {
                 topic: topic.clone(),
@@ -264,11 +299,14 @@ impl Cluster {
     }
 
     async fn fill_disks(&self, node: NodeId, topic: &TopicName) {
-        // Leave too little space for producers, but enough for followers.
-        let reserve = self.processes().map(|(_, it)| it.life.store.space().least).max().unwrap();
-        for (free, expected) in [(Some(reserve / 4 * 3), Err(ErrorKind::DiskFull)), (None, Ok(()))]
-        {
-            self.members.values().for_each(|member| member.machine.disk.limit_space(free));
+        for (is_full, expected) in [(true, Err(ErrorKind::DiskFull)), (false, Ok(()))] {
+            let mut free = Vec::new();
+            for (id, process) in self.processes() {
+                // Leave too little space for producers, but enough for followers.
+                let limit = is_full.then_some(process.life.store.space().least / 4 * 3);
+                self.members[&id].machine.disk.limit_space(limit);
+                free.push(limit);
+            }
             sleep(DETECTION_TIME).await;
             assert_eq!(self.produce(node, topic, 1).await, expected, "with {free:?} bytes free");
         }

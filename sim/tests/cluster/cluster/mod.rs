@@ -7,11 +7,14 @@ mod disasters;
 mod drill;
 mod late_calls;
 mod operation;
+mod placement;
 mod queue_drill;
+mod stalls;
 mod tier_drill;
 mod tiering;
 mod transaction_drill;
 
+pub use drill::Drill;
 pub use late_calls::runs_late_calls;
 pub use operation::Operation;
 pub use queue_drill::QueueDrill;
@@ -50,6 +53,8 @@ use uuid::Uuid;
 
 /// The machine that hosts all clients. Lower ids are for nodes.
 const CLIENTS: NodeId = NodeId(100);
+/// The numbers of racks, which the seeds take in turn.
+const RACK_COUNTS: [u64; 5] = [1, 3, 3, 2, 3];
 /// How long the cluster may take to recover after all faults are repaired.
 const RECOVERY_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long a node may have stopped or damaged replicas before it is restarted.
@@ -98,6 +103,9 @@ impl Cluster {
         let wires = SimNetwork::new(rng.random(), &machines, Arc::clone(&trace));
         wires.join(CLIENTS, &CancellationToken::new());
         let outside = ClientNetworks::new(wires.listen(CLIENTS, 0), security.as_ref());
+        // The crossings read from every follower, so all must be in the clients' rack.
+        let turn = usize::try_from(run.seed).unwrap() % RACK_COUNTS.len();
+        let racks = if runs_crossings() { 1 } else { RACK_COUNTS[turn] };
         let member =
             |id: &NodeId| (*id, Member::new(*id, engine, seed ^ (id.0 << 48), FEATURE_LEVEL));
         Self {
@@ -110,6 +118,7 @@ impl Cluster {
                 peer_port: PEER_PORT,
                 security,
                 bucket: (is_tiered() || runs_crossings()).then(|| Bucket::new(seed)),
+                racks,
             },
             agenda: Agenda::default(),
             memberships: Memberships::default(),
@@ -230,6 +239,7 @@ impl Cluster {
             Fault::PairCut => self.inject_breakage(node, InfraFault::PairCut),
             Fault::SlowLinks => self.inject_breakage(node, InfraFault::SlowLinks),
             Fault::SlowDisk => self.inject_breakage(node, InfraFault::SlowDisk),
+            Fault::StalledDisk => self.stall_disk(node),
             Fault::FailedSync => self.inject_breakage(node, InfraFault::FailedSync),
             Fault::FailedWrite => self.inject_breakage(node, InfraFault::FailedWrite),
             Fault::FailedRead => self.inject_breakage(node, InfraFault::FailedRead),
@@ -251,6 +261,14 @@ impl Cluster {
         let skew_ms: i64 = self.rng.random_range(-600_000..skew_max);
         process.life.store.clock().set_skew(skew_ms);
         self.clock_shift_ms = self.clock_shift_ms.max(skew_ms.unsigned_abs());
+    }
+
+    /// Stalls a disk. The stall also ends by itself, because no repair runs while the simulator
+    /// waits for a process to start or to stop.
+    fn stall_disk(&mut self, node: NodeId) {
+        const STALL_MS: Range<u64> = 1000..30_000;
+        self.members[&node].machine.stall_disk(Duration::from_millis(STALL_MS.end));
+        self.schedule(Repair::Mend(RepairAction::Disk(node)), STALL_MS);
     }
 
     /// Injects a link or disk fault, and schedules its repair.
@@ -441,7 +459,7 @@ impl Cluster {
         if states.is_empty() { vec![State::Calm] } else { states }
     }
 
-    /// Repairs all faults, and waits until the cluster reports that it is healthy.
+    /// Repairs all faults, and waits until the cluster is healthy and spread over its racks.
     pub async fn settle(&mut self) {
         let deadline = Instant::now() + RECOVERY_TIMEOUT;
         loop {
@@ -492,7 +510,7 @@ impl Cluster {
             return Some("the nodes have different metadata revisions".to_owned());
         }
         assert!(images.iter().all(|image| *image == images[0]), "metadata differs at one revision");
-        None
+        brokers.iter().find_map(|(_, broker)| self.narrow_group(broker))
     }
 }
 
