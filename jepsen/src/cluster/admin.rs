@@ -185,7 +185,7 @@ impl Admin {
         self.http.request(method, self.url(id, path)).timeout(scaled_by_load(timeout))
     }
 
-    async fn get<T: DeserializeOwned>(&self, id: u8, path: &str) -> Result<T, String> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, id: u8, path: &str) -> Result<T, String> {
         let response = self.request(Method::GET, id, path).send().await;
         let response = response.and_then(reqwest::Response::error_for_status);
         let response = response.map_err(|error| error_chain(&error))?;
@@ -381,6 +381,15 @@ impl Admin {
             if moves.is_empty() { Ok(()) } else { Err(format!("{} moves pending", moves.len())) }
         })
         .await
+    }
+
+    /// Checks that a dry run of balancing through node `id` finds nothing to move.
+    pub(crate) async fn balanced(&self, id: u8) -> Result<(), String> {
+        let request = self.request(Method::POST, id, "/v1/cluster/balance");
+        let request = request.json(&json!({"dry_run": true}));
+        let plan = async { request.send().await?.error_for_status()?.json().await };
+        let MovesView { moves } = plan.await.map_err(|error| error_chain(&error))?;
+        if moves.is_empty() { Ok(()) } else { Err(format!("balancing plans {}", json!(moves))) }
     }
 
     /// Checks whether `node` can be stopped without loss of availability. The error lists the

@@ -34,6 +34,8 @@ use ::client::Security;
 /// The rack of every node. With a single rack, any replica may serve a read that names it, and
 /// placement is unaffected.
 pub const RACK: &str = "test";
+/// The number of racks of a cluster that has zones.
+pub(crate) const ZONES: u8 = 3;
 
 /// The shared secret for peer authentication. The `stranger` fault uses it too, to connect as a
 /// non-member.
@@ -84,6 +86,8 @@ pub struct Cluster {
     guest_count: AtomicU8,
     /// Whether each node starts in a rack of its own instead of [`RACK`].
     has_separate_racks: AtomicBool,
+    /// Whether the nodes are spread over [`ZONES`] racks, with one replica of a partition in each.
+    pub(crate) has_zones: bool,
     /// The network links between all hosts.
     pub links: Arc<Links>,
     /// The admin client that observes the cluster.
@@ -135,6 +139,7 @@ impl Cluster {
             guest,
             guest_count: AtomicU8::new(0),
             has_separate_racks: AtomicBool::new(false),
+            has_zones: false,
             links: Arc::clone(&environment.links),
             admin: Admin::new(addresses, source, &security)?,
             security,
@@ -153,6 +158,15 @@ impl Cluster {
     /// Returns the number of node failures that the cluster tolerates.
     pub fn minority(&self) -> usize {
         self.nodes.len().saturating_sub(1) / 2
+    }
+
+    /// Returns the replication factor of the workload's topic.
+    pub(crate) fn replication_factor(&self) -> usize {
+        match self.nodes.len() {
+            _ if self.has_zones => ZONES.into(),
+            5.. => 5,
+            nodes => nodes.min(3),
+        }
     }
 
     /// Returns the ids of all nodes.
@@ -216,8 +230,10 @@ impl Cluster {
             push_flag("initial", members.collect::<Vec<_>>().join(","));
         }
         push_flag("engine", self.product.engine.clone());
-        // Disable automatic balancing, so that only faults move replicas.
-        push_flag("balance-every-ms", "0".to_owned());
+        // By default, only faults move replicas.
+        if !self.product.flags.iter().any(|flag| flag.starts_with("--balance-every-ms")) {
+            push_flag("balance-every-ms", "0".to_owned());
+        }
         push_flag(
             "cluster-secret-file",
             site.data.with_file_name(SECRET_FILE).display().to_string(),
@@ -246,6 +262,8 @@ impl Cluster {
     pub(crate) fn rack_of(&self, id: u64) -> String {
         if self.has_separate_racks.load(Ordering::Relaxed) {
             format!("{RACK}-{id}")
+        } else if self.has_zones {
+            format!("zone-{}", zone_of(id))
         } else {
             RACK.to_owned()
         }
@@ -313,7 +331,7 @@ impl Cluster {
         }
         let mut timeout = ScaledDeadline::after(timeout);
         self.wait_healthy(&mut timeout).await?;
-        let replicas = self.nodes.len().min(if self.nodes.len() >= 5 { 5 } else { 3 });
+        let replicas = self.replication_factor();
         let created = timeout.until(async || {
             self.admin.create_topic(&self.product.topic, self.product.partitions, replicas).await
         });
@@ -414,6 +432,11 @@ impl Cluster {
 /// Returns the name that histories use for a node.
 pub fn name_of(id: u8) -> String {
     Host::Node(id).to_string()
+}
+
+/// Returns the number of a node's rack in a cluster that has zones.
+pub(crate) fn zone_of(id: u64) -> u64 {
+    id % u64::from(ZONES)
 }
 
 fn name_of_u64(id: u64) -> String {

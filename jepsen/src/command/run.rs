@@ -12,7 +12,9 @@ use jepsen::cluster::TIER_LOCATION;
 use jepsen::doctor::{Findings, Prerequisite};
 use jepsen::environment::Kind as Ground;
 use jepsen::fault::Kind;
-use jepsen::run::{Profile, RunOutcome, SCENARIOS, Scenario, Schedule, Settings, run};
+use jepsen::run::{
+    Profile, RunOutcome, SCENARIOS, Scenario, Schedule, Settings, UNATTENDED, run, run_unattended,
+};
 
 use jepsen::soak::Plan;
 use jepsen::workload::Workload;
@@ -331,8 +333,14 @@ pub(crate) fn scenario(arguments: ScenarioArguments) -> ExitCode {
         for scenario in SCENARIOS {
             print_line(format_args!("{:<18} {}", scenario.name, scenario.about));
         }
+        print_line(format_args!(
+            "{UNATTENDED:<18} six brokers in three racks, 70 % full, lose a broker, then a rack"
+        ));
         return ExitCode::SUCCESS;
     };
+    if name == UNATTENDED {
+        return unattended(common).map_or_else(report_failure, |outcome| check_run(&outcome));
+    }
     let seed = common.seed();
     let settings = common.supported_faults().and_then(|supported| {
         let scenario = Scenario::named(&name).map_err(io::Error::other)?;
@@ -347,6 +355,14 @@ pub(crate) fn scenario(arguments: ScenarioArguments) -> ExitCode {
         common.settings(supported.environment, seed, time, schedule)
     });
     execute(settings)
+}
+
+fn unattended(common: CommonArguments) -> io::Result<RunOutcome> {
+    let seed = common.seed();
+    let environment = common.supported_faults()?.environment;
+    let settings = common.settings(environment, seed, Duration::ZERO, Schedule::default())?;
+    print_line(format_args!("seed {seed}, filling the disks; {}", settings.dir.display()));
+    run_unattended(&settings)
 }
 
 fn execute(settings: io::Result<Settings>) -> ExitCode {

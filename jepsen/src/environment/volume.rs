@@ -104,6 +104,12 @@ impl Volume {
         Ok(stats.f_bavail * stats.f_frsize)
     }
 
+    /// Returns the share of the file system that is not available, in percent.
+    pub(crate) fn used_percent(&self) -> io::Result<u64> {
+        let stats = statvfs(&self.mount)?;
+        Ok((stats.f_blocks - stats.f_bavail) * 100 / stats.f_blocks)
+    }
+
     /// Creates or grows the filler file until only `left` bytes are free. Returns the number of
     /// bytes added.
     pub fn fill(&self, left: u64) -> io::Result<u64> {

@@ -22,17 +22,19 @@ enum Line {
 
 /// Reads all replicas of the main topic from a node's disk. Each partition is identified by its
 /// records, which name the partition that they were written for. A partition of `tiered_topic` may
-/// have no local records, so its name counts too.
+/// have no local records, so its name counts too. `only` restricts the dump to one log.
 pub(super) fn dump(
     binary: &Path,
     node: &str,
     data: &Path,
     engine: &str,
     tiered_topic: Option<&str>,
+    only: Option<&str>,
 ) -> io::Result<Vec<DumpedReplica>> {
     let mut child = Command::new(binary)
         .args(["log", "dump", "--records", "--format", "json", "--engine", engine, "--data"])
         .arg(data)
+        .args(only.map(|log| format!("--log={log}")))
         .stdout(Stdio::piped())
         .spawn()?;
     let lines = BufReader::new(child.stdout.take().expect("standard output is piped"));

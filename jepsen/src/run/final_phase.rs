@@ -16,6 +16,7 @@ use crate::client::Client;
 use crate::cluster::{Cluster, name_of};
 use crate::environment::ProcessState;
 use crate::fault::InjectionError;
+use crate::history::Key;
 use crate::history::transaction::FinalState;
 use crate::timeouts::ScaledDeadline;
 use crate::workload::{
@@ -164,27 +165,41 @@ impl FinalPhase {
     async fn compare_disks(&mut self) -> Result<(), InjectionError> {
         let mut deadline = ScaledDeadline::after(self.timeout);
         loop {
+            let view = self.cluster.view().await;
             for id in self.cluster.ids() {
                 let result = self.cluster.terminate(id).await;
                 result.map_err(|error| InjectionError::Lasting(error.to_string()))?;
             }
             let mut disks = Vec::new();
             for id in self.reader.client.nodes() {
-                disks.push((id, self.dump(id).await?));
+                let mut copies = Vec::new();
+                if self.cluster.has_zones {
+                    // Printing the filler of the unattended scenario would take minutes.
+                    for (key, _) in view.iter().filter(|(_, it)| it.replicas.contains(&id.into())) {
+                        copies.extend(self.dump(id, Some(*key)).await?);
+                    }
+                } else {
+                    copies = self.dump(id, None).await?;
+                }
+                disks.push((id, copies));
             }
-            let partitions = self.cluster.keys().count();
-            match disks.iter().find(|(_, copies)| copies.len() != partitions) {
+            let holders = |key: Key| -> Vec<u8> {
+                let holders = disks.iter().filter(|(_, on)| on.iter().any(|(it, _)| it.key == key));
+                holders.map(|(id, _)| *id).collect()
+            };
+            let replicas = self.cluster.replication_factor();
+            match self.cluster.keys().find(|key| holders(*key).len() != replicas) {
                 None => {
                     for (id, copies) in disks {
                         self.reader.record_dumps(id, copies);
                     }
                     return Ok(());
                 }
-                Some((id, copies)) if deadline.is_expired() => {
-                    let found: Vec<u32> = copies.iter().map(|(replica, _)| replica.key.0).collect();
-                    let name = name_of(*id);
-                    let reason =
-                        format!("the disk of {name} has replicas of only partitions {found:?}");
+                Some(key) if deadline.is_expired() => {
+                    let found = holders(key);
+                    let reason = format!(
+                        "partition {key} has {replicas} replicas, but is on disks {found:?}"
+                    );
                     return Err(InjectionError::Lasting(reason));
                 }
                 Some(_) => self.heal().await?,
@@ -192,14 +207,16 @@ impl FinalPhase {
         }
     }
 
-    /// Reads the replicas on a node's disk.
-    async fn dump(&self, id: u8) -> Result<Vec<DumpedReplica>, InjectionError> {
+    /// Reads the replicas on a node's disk, or only that of one partition.
+    async fn dump(&self, id: u8, only: Option<Key>) -> Result<Vec<DumpedReplica>, InjectionError> {
         let data = self.cluster.node(id).site.data.clone();
         let name = name_of(id);
         let product = self.cluster.product.clone();
+        let only = only.map(|key| format!("{}-{key}", product.topic));
         let tiered = self.cluster.bucket.is_some().then_some(product.topic);
-        let read_disk =
-            move || dump(&product.binary, &name, &data, &product.engine, tiered.as_deref());
+        let read_disk = move || {
+            dump(&product.binary, &name, &data, &product.engine, tiered.as_deref(), only.as_deref())
+        };
         let copies = tokio::task::spawn_blocking(read_disk).await;
         copies.map_err(io::Error::other)?.map_err(|error| {
             InjectionError::Lasting(format!("the disk of {} cannot be read: {error}", name_of(id)))

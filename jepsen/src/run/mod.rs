@@ -26,6 +26,7 @@ mod real_readers;
 mod scenario;
 pub mod schedule;
 mod tiering;
+mod unattended;
 
 use std::fs;
 use std::io;
@@ -41,12 +42,14 @@ pub use final_reader::FinalReader;
 pub use profile::Profile;
 pub use scenario::{SCENARIOS, Scenario};
 pub use schedule::Schedule;
+pub use unattended::{UNATTENDED, run_unattended};
 
 #[doc(hidden)]
 pub use crate::compat::run::*;
 
 pub(crate) use executor::inject;
 pub(crate) use progress::print_progress;
+pub(crate) use unattended::{LOW_DISK, NARROW_SPREAD};
 
 use crate::client::{Client, Failure};
 use crate::cluster::{Cluster, ServerUnderTest, TIER_LOCATION};
@@ -62,6 +65,7 @@ use crate::workload::{
 use executor::FaultExecutor;
 use final_phase::{DEGRADED_HEAL_TIMEOUT, FinalPhase, HEAL_TIMEOUT};
 use progress::{STATUS_INTERVAL, print_status};
+use unattended::Filler;
 
 /// The topic that the workload uses.
 const TOPIC: &str = "jepsen";
@@ -129,13 +133,30 @@ pub struct RunOutcome {
     pub lasting: Vec<String>,
 }
 
+/// The source of a run's faults.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Script {
+    Schedule,
+    Unattended,
+}
+
 /// Executes a run, and returns after all its resources are released.
 pub fn run(settings: &Settings) -> io::Result<RunOutcome> {
-    in_environment(settings, async |environment| run_in(settings, environment).await)
+    in_environment(settings, async |environment| {
+        run_in(settings, environment, Script::Schedule).await
+    })
 }
 
 /// Builds the environment of `settings`, runs `work` in it, and cleans it up.
 pub(crate) fn in_environment<T>(
+    settings: &Settings,
+    work: impl AsyncFnOnce(Environment) -> io::Result<T>,
+) -> io::Result<T> {
+    in_environment_of(VOLUME_BYTES, settings, work)
+}
+
+fn in_environment_of<T>(
+    volume_bytes: u64,
     settings: &Settings,
     work: impl AsyncFnOnce(Environment) -> io::Result<T>,
 ) -> io::Result<T> {
@@ -147,7 +168,7 @@ pub(crate) fn in_environment<T>(
         nodes: settings.nodes,
         dir: settings.dir.join("nodes"),
         logs: settings.dir.clone(),
-        volume_bytes: VOLUME_BYTES,
+        volume_bytes,
         seed: settings.seed,
     };
     let result = Environment::build(&plan, Arc::clone(&janitor)).and_then(|environment| {
@@ -161,11 +182,21 @@ pub(crate) fn in_environment<T>(
     result
 }
 
-async fn run_in(settings: &Settings, mut environment: Environment) -> io::Result<RunOutcome> {
+async fn run_in(
+    settings: &Settings,
+    mut environment: Environment,
+    script: Script,
+) -> io::Result<RunOutcome> {
     let _listeners = environment.open_listeners()?;
     let source = environment.source(Host::Clients);
-    let cluster = Arc::new(Cluster::prepare(&mut environment, server_under_test(settings))?);
+    let mut cluster = Cluster::prepare(&mut environment, server_under_test(settings))?;
+    cluster.has_zones = script == Script::Unattended;
+    let cluster = Arc::new(cluster);
     cluster.bootstrap(BOOTSTRAP_TIMEOUT).await?;
+    let filler = match script {
+        Script::Schedule => None,
+        Script::Unattended => Some(Filler::fill(&cluster, source).await?),
+    };
 
     let history = settings.dir.join("history.ndjson");
     let recorder = Arc::new(Recorder::begin(&history, &header(settings, &environment, &cluster))?);
@@ -198,7 +229,10 @@ async fn run_in(settings: &Settings, mut environment: Environment) -> io::Result
         dir: settings.dir.clone(),
     });
     let faults = Box::pin(async {
-        let failures = FaultExecutor::new(settings, context).run().await?;
+        let failures = match filler {
+            Some(filler) => unattended::inject(&cluster, &recorder, filler, settings.seed).await?,
+            None => FaultExecutor::new(settings, context).run().await?,
+        };
         if failures.is_empty() {
             goals::wait_reached(settings.workload, &recorder, &client, &keys).await;
         }

@@ -1,5 +1,6 @@
 //! Scenarios: fixed fault schedules of a kind that has broken other systems.
 
+use super::UNATTENDED;
 use super::schedule::{PlannedFault, Schedule};
 use crate::fault::Kind;
 
@@ -14,7 +15,7 @@ pub struct Scenario {
     faults: &'static [(u64, Kind, u64)],
 }
 
-/// All available scenarios.
+/// All scenarios but [`UNATTENDED`], which needs a cluster of its own.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "rotated-quorum",
@@ -66,7 +67,8 @@ impl Scenario {
     pub fn named(name: &str) -> Result<&'static Self, String> {
         let found = SCENARIOS.iter().find(|scenario| scenario.name == name);
         found.ok_or_else(|| {
-            let names: Vec<_> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
+            let names: Vec<_> =
+                SCENARIOS.iter().map(|scenario| scenario.name).chain([UNATTENDED]).collect();
             format!("unknown scenario {name:?}; expected one of {}", names.join(", "))
         })
     }

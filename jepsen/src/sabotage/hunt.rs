@@ -12,7 +12,7 @@ use crate::environment::Kind;
 use crate::fault;
 use crate::history::Reader;
 use crate::index::Index;
-use crate::run::{Schedule, Settings, run};
+use crate::run::{Schedule, Settings, UNATTENDED, run, run_unattended};
 use crate::workload::Workload;
 
 /// The number of clients per run.
@@ -86,6 +86,13 @@ impl BugSearch<'_> {
         }
     }
 
+    fn unattended_failure(&self) -> Option<&'static str> {
+        match self {
+            Self::Bug(trial) => trial.unattended_failure(),
+            Self::Control(..) => None,
+        }
+    }
+
     fn schedule(&self, seed: u64) -> Schedule {
         match self {
             Self::Bug(trial) => trial.schedule(seed),
@@ -108,6 +115,7 @@ impl BugSearch<'_> {
             seconds: 0.0,
             seed: setup.seed,
         };
+        last.faults.extend(self.unattended_failure().map(|_| UNATTENDED));
         if let Some(unsupported) = kinds.iter().find(|kind| !setup.possible.contains(kind)) {
             last.words = format!("{unsupported} is not supported in this environment");
             return last;
@@ -175,7 +183,9 @@ impl BugSearch<'_> {
             variables.push((TIER_LOCATION.to_owned(), setup.dir.display().to_string()));
         }
         let dir_name = format!("{}-{seed}", self.name().replace([' ', '(', ')'], ""));
-        let outcome = run(&Settings {
+        let expected = self.unattended_failure();
+        let execute = if expected.is_some() { run_unattended } else { run };
+        let outcome = execute(&Settings {
             is_closed: schedule.kinds().contains(&fault::Kind::Trespass),
             seed,
             time: Duration::from_secs(load),
@@ -194,8 +204,12 @@ impl BugSearch<'_> {
             required: schedule.kinds(),
             schedule,
         })?;
-        let summary = check_history(&outcome.history)?;
-        let failures = outcome.lasting.into_iter().map(|reason| (Symptom::DoesNotHeal, reason));
+        let mut summary = check_history(&outcome.history)?;
+        let is_symptom = |reason: &String| expected.is_none_or(|part| reason.contains(part));
+        let (lasting, unrelated): (Vec<_>, Vec<_>) =
+            outcome.lasting.into_iter().partition(is_symptom);
+        summary.reasons.extend(unrelated);
+        let failures = lasting.into_iter().map(|reason| (Symptom::DoesNotHeal, reason));
         let anomalies = summary.anomalies.keys().map(|name| {
             let first = summary.shown.iter().find(|anomaly| anomaly.name == *name);
             let description = first.map_or_else(String::new, |anomaly| anomaly.what.clone());

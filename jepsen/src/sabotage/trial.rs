@@ -7,6 +7,7 @@ use std::fmt;
 use crate::check::Name;
 use crate::fault::Kind;
 use crate::run::schedule::{PlannedFault, Schedule};
+use crate::run::{LOW_DISK, NARROW_SPREAD, UNATTENDED};
 use crate::workload::Workload;
 
 /// A symptom of a bug.
@@ -164,6 +165,10 @@ const MOVE_SYMPTOMS: &[Symptom] = &[
 
 /// The symptom of an unauthorized operation that succeeded.
 const UNAUTHORIZED: &[Symptom] = &[Symptom::Anomaly(Name::RightsExceeded)];
+
+/// The bugs whose trial is the unattended scenario, each with a part of the failure that shows it.
+const UNATTENDED_FAILURES: [(&str, &str); 2] =
+    [("space-ignored", LOW_DISK), ("spread-not-restored", NARROW_SPREAD)];
 
 /// All trials, in execution order.
 pub const TRIALS: &[Trial] = &[
@@ -387,6 +392,8 @@ pub const TRIALS: &[Trial] = &[
         &[(1_500, Kind::Guest, 300)],
         &[Symptom::Anomaly(Name::RemovedReturned)],
     ),
+    log("space-ignored", &[], &[Symptom::DoesNotHeal]),
+    log("spread-not-restored", &[], &[Symptom::DoesNotHeal]),
     log("reuse-wiped-id", &[(1_500, Kind::Wipe, 300)], &[Symptom::DoesNotHeal]),
     idempotent(
         "duplicate-on-retry",
@@ -501,6 +508,7 @@ impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut faults: Vec<&str> = self.acts.iter().map(|(_, kind, _)| kind.name()).collect();
         faults.dedup();
+        faults.extend(self.unattended_failure().map(|_| UNATTENDED));
         let faults = if faults.is_empty() { "load only".to_owned() } else { faults.join(", ") };
         let symptoms: Vec<String> = self.signs.iter().map(Symptom::to_string).collect();
         write!(f, "{:<22} {faults}: {}", self.bug, symptoms.join(" or "))
@@ -511,6 +519,11 @@ impl Trial {
     /// Returns the trial for the bug with this name.
     pub fn of(bug: &str) -> Option<&'static Self> {
         TRIALS.iter().find(|trial| trial.bug == bug)
+    }
+
+    /// Returns a part of the expected failure, if the trial is the unattended scenario.
+    pub(super) fn unattended_failure(&self) -> Option<&'static str> {
+        UNATTENDED_FAILURES.iter().find(|(bug, _)| *bug == self.bug).map(|(_, failure)| *failure)
     }
 
     /// Returns the trial's schedule. The seed determines only the targets of the faults.
@@ -550,9 +563,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
     /// they are detected by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 42] = [
-        Bug::SpaceIgnored,
-        Bug::SpreadNotRestored,
+    const DETECTED_ELSEWHERE: [Bug; 40] = [
         Bug::PacksLostUnseen,
         Bug::ExpiredUncompacted,
         Bug::PacksPurged,
