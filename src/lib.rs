@@ -261,13 +261,13 @@ impl Cli {
         let Self { global, command } = self;
         if let Command::Server(args) = command {
             let code = commands::server::run(*args).await;
-            cli::output::log_queue::flush();
+            output::log_queue::flush();
             return code;
         }
         if let Command::Dev(args) = command {
             let mut output = global.output();
             let result = Box::pin(commands::dev::run(*args, global.timeout, &mut output)).await;
-            cli::output::log_queue::flush();
+            output::log_queue::flush();
             return output.finish(result).into();
         }
         init_client_logging();

@@ -3,7 +3,7 @@
 use crate::FlushPolicy;
 use crate::engine::{Engine, Frame, SegmentId};
 use crate::log::LogCore;
-use crate::{GroupId, Index, planted};
+use crate::{Index, planted};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -49,10 +49,6 @@ impl PendingWrites {
             sync_deadline: None,
             urgency: SyncUrgency::Never,
         }
-    }
-
-    pub(super) fn group(&self) -> GroupId {
-        self.log.group()
     }
 
     /// Buffers `frames`, so that consecutive frames of one segment are written in a single call.

@@ -23,17 +23,14 @@ pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        wait_for_disk(|| {
-            let file = OpenOptions::new().read(true).write(true).create_new(true).open(path);
-            Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
-        })
+        let file =
+            wait_for_disk(|| OpenOptions::new().read(true).write(true).create_new(true).open(path));
+        Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        wait_for_disk(|| {
-            let file = OpenOptions::new().read(true).write(true).open(path);
-            Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
-        })
+        let file = wait_for_disk(|| OpenOptions::new().read(true).write(true).open(path));
+        Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -124,22 +121,20 @@ impl DiskFile for RealFile {
     }
 
     fn read_at(&self, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<usize> {
-        wait_for_disk(|| {
-            let mut total = 0;
-            while !buffer.is_empty() {
-                match FileExt::read_at(&self.0, buffer, offset) {
-                    Ok(0) => break,
-                    Ok(read) => {
-                        total += read;
-                        offset = offset.saturating_add(u64::try_from(read).unwrap_or(u64::MAX));
-                        buffer = buffer.get_mut(read..).unwrap_or_default();
-                    }
-                    Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                    Err(error) => return Err(error),
+        let mut total = 0;
+        while !buffer.is_empty() {
+            match wait_for_disk(|| FileExt::read_at(&self.0, buffer, offset)) {
+                Ok(0) => break,
+                Ok(read) => {
+                    total += read;
+                    offset = offset.saturating_add(u64::try_from(read).unwrap_or(u64::MAX));
+                    buffer = buffer.get_mut(read..).unwrap_or_default();
                 }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
             }
-            Ok(total)
-        })
+        }
+        Ok(total)
     }
 
     /// Reads into uninitialized capacity, because zeroing the buffer first would cost about a tenth

@@ -2,6 +2,7 @@
 
 use crate::logs::{batch, data, done, options, position};
 use std::cell::RefCell;
+use std::hint::black_box;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::thread::Builder;
@@ -40,8 +41,8 @@ fn observe_then(work: &mut dyn FnMut()) {
     let (finish, finished) = mpsc::channel();
     let observe = move || {
         set_disk_wait_hook(|_| panic!("an observer uses the disk"));
-        drop((store.counters(), store.memory(), store.space(), store.commit_progress()));
-        drop((log.state(), log.corruption(), log.estimate_bytes(Index::ZERO..Index::new(40))));
+        black_box((store.counters(), store.memory(), store.space(), store.commit_progress()));
+        black_box((log.state(), log.corruption(), log.estimate_bytes(Index::ZERO..Index::new(40))));
         log.save_committed(Some(position(1, 0))).unwrap();
         finish.send(()).unwrap();
     };

@@ -150,10 +150,10 @@ impl Cluster {
             let Some(message) = condition.describe(*node) else { continue };
             match condition.impairment {
                 Some(Impairment::StalledDisk) => {
-                    health.add_problem(HealthProblemKind::Disk, message)
+                    health.add_problem(HealthProblemKind::Disk, message);
                 }
                 Some(Impairment::Starved) => {
-                    health.add_problem(HealthProblemKind::Starved, message)
+                    health.add_problem(HealthProblemKind::Starved, message);
                 }
                 None => health.warnings.push(message),
             }
