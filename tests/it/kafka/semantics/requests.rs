@@ -58,7 +58,7 @@ impl Connection {
     }
 
     /// Returns the metadata of the partitions of a topic.
-    pub(super) async fn partitions(
+    pub async fn partitions(
         &mut self,
         topic: &str,
     ) -> Vec<api::metadata::ResponsePartition> {
