@@ -18,7 +18,7 @@ use std::time::Duration;
 use protocol::api::HealthView;
 use reqwest::Method;
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{RunOutcome, Script, Settings, in_environment_of, print_progress, run_in};
 use crate::cluster::{Cluster, ZONES, name_of, zone_of};
@@ -40,7 +40,8 @@ const NODES: u8 = 2 * ZONES;
 const RATE_MAX: u32 = 30;
 const REPAIR_AFTER: Duration = Duration::from_secs(5);
 const BALANCE_EVERY: Duration = Duration::from_secs(2);
-/// The time without a move after which the cluster has done all that it is going to do.
+/// The time without a move after which an outage may end. Like the nodes' timers, it does not grow
+/// with the load on the machine.
 const QUIET_TIME: Duration = REPAIR_AFTER.saturating_mul(2);
 /// How long the cluster may take to reach the goal of a phase.
 const PHASE_TIMEOUT: Duration = Duration::from_mins(2);
@@ -155,7 +156,7 @@ impl Outages<'_> {
         let up: Vec<u8> = self.cluster.ids().filter(|id| !self.down.contains(id)).collect();
         let quiet_time = if self.down.is_empty() { BALANCE_EVERY } else { QUIET_TIME };
         let mut deadline = ScaledDeadline::after(PHASE_TIMEOUT);
-        let mut quiet = ScaledDeadline::after(quiet_time);
+        let mut moved_at = Instant::now();
         let mut last = Placement::default();
         for node in up.iter().copied().cycle() {
             let reached = match Placement::read(self.cluster, node).await {
@@ -163,10 +164,10 @@ impl Outages<'_> {
                     let writable = now.writable(filler::TOPIC, &self.down);
                     self.filler.probe(node, &writable).await.map_err(failure)?;
                     if now != last || now.is_moving(&self.down) {
-                        quiet = ScaledDeadline::after(quiet_time);
+                        moved_at = Instant::now();
                     }
                     last = now;
-                    if quiet.is_expired() {
+                    if moved_at.elapsed() >= quiet_time {
                         self.check_quiet(node, &last).await.and_then(|()| goal(&last))
                     } else {
                         Err(format!("replicas are still moving: {}", last.describe_moves()))
