@@ -4,8 +4,8 @@
 //! |---|---|---|
 //! | `ENOSPC`, `EDQUOT` | [`Fault::NoSpace`] | the log stops, and is reopened once space is available |
 //! | `EMFILE`, `ENFILE` | [`Fault::NoDescriptors`] | the log stops, and is reopened once files have been closed |
-//! | a checksum mismatch, or a truncated or missing file | [`Fault::Damaged`] | an operator must intervene |
-//! | anything else (`EIO`) | [`Fault::Device`] | an operator must intervene |
+//! | a checksum mismatch, or a truncated or missing file | [`Fault::Damaged`] | the replica moves to another node, or an operator intervenes |
+//! | anything else (`EIO`) | [`Fault::Device`] | the replica moves to another node, or an operator intervenes |
 
 use rustix::io::Errno;
 use std::fmt;

@@ -280,7 +280,11 @@ async fn an_underloaded_broker_receives_replicas_automatically() {
     })
     .await;
     wait_for_moves(&cluster, 0).await;
-    assert_eq!(ottla_json(&cluster, 0, &["cluster", "balance"]).await, json!([]));
+    // The preferred leaders are evened out after the replicas.
+    eventually("the cluster is balanced", async || {
+        (ottla_json(&cluster, 0, &["cluster", "balance"]).await == json!([])).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

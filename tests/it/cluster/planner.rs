@@ -164,7 +164,7 @@ async fn topics_are_created_and_grown_while_one_of_three_brokers_is_down() {
     let mut cluster = Cluster::start(Options::with_nodes(3)).await;
     cluster.kill(2);
     ottla_json(&cluster, 0, &["topic", "create", "t", "-p", "2"]).await;
-    ottla_json(&cluster, 0, &["topic", "alter", "t", "--partitions", "3"]).await;
+    ottla_json(&cluster, 0, &["topic", "add-partitions", "t", "--partitions", "3"]).await;
     cluster.produce_until_accepted(0, "t", &[json!({ "partition": 2, "value": "v" })]).await;
 
     cluster.start_node(2);

@@ -10,10 +10,12 @@
 //! moves: an even number of replicas indicates that one is missing.
 //!
 //! A damaged replica that still runs counts towards its group's quorum. It is replaced only while
-//! no other replica is stopped or damaged.
+//! no other replica is stopped or damaged, and a broker can take the new one. After an I/O error,
+//! that must be a spare broker.
 
 use super::Cluster;
 use super::calls::Change;
+use super::snapshots::MEASURE_TIMEOUT;
 use crate::planner::requests::{self, MoveRequest};
 use raft::{Fault, GroupId, Member};
 use server_core::metadata::{Image, Placement};
@@ -23,6 +25,8 @@ use tokio::time::{Instant, sleep};
 
 /// The interval between checks for damaged replicas.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The further pause after a request, for which the controller measures every log.
+const REQUEST_PAUSE: Duration = Duration::from_secs(4);
 
 impl Cluster {
     /// Requests the replacement of local replicas that have been damaged for `repair-after-ms`.
@@ -61,13 +65,24 @@ impl Cluster {
                 continue;
             }
             let request = MoveRequest::Rebuild(due);
-            if requests::plan(&image, &self.snapshot(&image), &request)
-                .is_ok_and(|plan| !plan.is_empty())
-                && let Some(reason) = self.try_change(Change::Move(request)).await
-            {
-                tracing::debug!(why = reason, "cannot replace damaged replicas yet");
+            let plan = requests::plan(&image, &self.snapshot(&image), &request);
+            if plan.is_ok_and(|plan| !plan.is_empty()) {
+                if let Some(reason) = self.try_change(Change::Move(request)).await {
+                    tracing::debug!(why = reason, "cannot replace damaged replicas yet");
+                }
+                sleep(REQUEST_PAUSE).await;
             }
         }
+    }
+
+    /// Returns whether the local replica of `group` has a place to be rebuilt.
+    async fn can_be_rebuilt(&self, image: &Image, group: GroupId) -> bool {
+        let node = self.router.id();
+        let snapshot = self.snapshot_with_logs(image, MEASURE_TIMEOUT).await;
+        let request = MoveRequest::Rebuild(vec![(group, image.member(group, node))]);
+        let plan = requests::plan(image, &snapshot, &request).unwrap_or_default();
+        let is_ample = self.replicas.low_disk_usage(node).is_none();
+        plan.iter().any(|target| is_ample || !target.replicas.len().is_multiple_of(2))
     }
 
     /// Returns the groups whose local replica still runs although its log is partly damaged, with a
@@ -94,6 +109,13 @@ impl Cluster {
         if !others.iter().all(|node| reports.is_replica_healthy(*node, group)) {
             tracing::warn!(
                 "{} is damaged on this node and is not replaced: another of its replicas is damaged, stopped or unreachable",
+                image.name_of(group)
+            );
+            return false;
+        }
+        if !self.can_be_rebuilt(image, group).await {
+            tracing::warn!(
+                "{} is damaged on this node and is not replaced: no broker can take a new replica",
                 image.name_of(group)
             );
             return false;

@@ -7,7 +7,7 @@
 use super::Cluster;
 use super::calls::{Change, GetReplicaEnds, ReplicaEnd};
 use super::snapshots::MEASURE_TIMEOUT;
-use crate::planner::{Projection, Purpose, Snapshot, placements};
+use crate::planner::{Condition, Projection, Purpose, Snapshot, placements};
 use crate::routing::{NotServed, Serve, Target};
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -15,7 +15,7 @@ use protocol::api::{RecoveryView, SurvivorView};
 use raft::{Group, GroupId, NodeId};
 use serde_json::{Value, json};
 use server_core::error::{Error, ErrorKind};
-use server_core::metadata::{Image, METADATA_GROUP, NewPlacement, Placement};
+use server_core::metadata::{BrokerState, Image, METADATA_GROUP, NewPlacement, Placement};
 use server_core::tasks::blocking;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -256,14 +256,22 @@ fn plan(
             continue;
         };
         let group = placement.group;
-        let remains = |node| !lost.contains(&node) && snapshot.is_live(image, node);
+        let remains = |node| {
+            !lost.contains(&node)
+                && snapshot.broker(node).condition <= Condition::Impaired
+                && image.state_of(node) == BrokerState::Active
+        };
         // The other brokers of the group come first, because a new replica reuses their space.
         let others = placement.candidates().into_iter().filter(|it| it != survivor && remains(*it));
         let kept = [*survivor].into_iter().chain(others).take(placement.replicas.len());
         projection.set_target(group, kept.collect());
-        while projection.target(group).len() < placement.replicas.len()
-            && let Ok(next) = projection.choose(group, None, Purpose::Explicit, remains)
-        {
+        while projection.target(group).len() < placement.replicas.len() {
+            // Only this move records the replication factor, so it is better to wait for space.
+            let is_unused =
+                |node: &NodeId| remains(*node) && !projection.target(group).contains(node);
+            let fallback = image.brokers().map(|broker| broker.id).find(is_unused);
+            let chosen = projection.choose(group, None, Purpose::Explicit, remains);
+            let Some(next) = chosen.ok().or(fallback) else { break };
             projection.assign(group, None, next);
         }
         let mut replicas = projection.target(group).to_vec();

@@ -56,6 +56,10 @@ impl Cluster {
         let failures = failures(&image, brokers, racks)?;
         let _permit = self.planning.prediction_lock.acquire().await;
         let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
+        if let Some((node, _)) = snapshot.brokers.iter().find(|(_, it)| it.is_report_late) {
+            let message = format!("broker {node} has not reported its logs in time; retry");
+            return Err(Error::new(ErrorKind::NotReady, message));
+        }
         let (voters, _) = self.metadata.members();
         let predicting = blocking(move || {
             let mut report = FailureReport::default();

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A pause is this many times as long as its round, which measures every log of the cluster.
-const PAUSE_FACTOR: u32 = 4;
+const PAUSE_FACTOR: u32 = 9;
 /// The time a broker has to measure its logs.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of one metadata change.
@@ -40,7 +40,10 @@ impl Cluster {
                     let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
                     match self.start_moves(snapshot, goals).await {
                         Ok(unmet) => obstacles = unmet,
-                        Err(error) => tracing::debug!(why = ?error, "cannot start moves yet"),
+                        Err(error) => {
+                            tracing::debug!(why = ?error, "cannot start moves yet");
+                            obstacles.clone_from(&self.planning.obstacles.lock());
+                        }
                     }
                 }
             }
@@ -87,10 +90,9 @@ impl Cluster {
         self.planning.history.lock().add_to(&mut snapshot);
         let image = self.image();
         let mut placed_at = image.revision();
-        let plan = run_planner(Arc::clone(&image), snapshot, goals).await;
+        let mut plan = run_planner(Arc::clone(&image), snapshot, goals).await;
         let mut obstacles = plan.obstacles();
-        self.planning.history.lock().avoid(plan.failed_targets, Instant::now());
-        for (reason, moves) in plan.moves {
+        for (reason, moves) in std::mem::take(&mut plan.moves) {
             let groups = moves.len();
             if reason == Reason::Repair && moves.iter().any(|it| image.is_coordinator(it.group)) {
                 tracing::debug!(target: "server_broker::cluster::redundancy", "adding replicas to coordinators");
@@ -102,13 +104,14 @@ impl Cluster {
                     placed_at = revision;
                 }
                 // The later moves rely on these, so the next round plans them again.
-                Err(Refusal::Stale) => break,
+                Err(Refusal::Stale) => return Ok(obstacles),
                 Err(Refusal::Rejected(error)) => {
                     obstacles.push(format!("cannot {reason}: {}", error.message));
-                    break;
+                    return Ok(obstacles);
                 }
             }
         }
+        self.planning.history.lock().observe_plan(&plan, Instant::now());
         Ok(obstacles)
     }
 

@@ -45,8 +45,9 @@ pub(crate) struct DiskReport {
     state: DiskState,
     is_stopping: bool,
     log_bytes: Vec<(GroupId, u64)>,
-    /// The replicas that an I/O error has stopped.
+    /// The replicas that have an I/O error.
     failed: BTreeSet<GroupId>,
+    has_had_io_errors: bool,
 }
 
 plain_messages!(GetDisk, DiskReport);
@@ -86,6 +87,9 @@ impl Cluster {
             let descriptors =
                 self.liveness.descriptors(node).unwrap_or_else(capacity::descriptor_limit);
             facts.open_replicas_max = capacity::replicas_for(descriptors);
+            if node == self.router.id() {
+                facts.failed = self.replicas_with_io_errors();
+            }
             if let Some(usage) = self.replicas.low_disk_usage(node) {
                 facts.disk_state = usage.state;
                 // This report lacks the threshold, which is at least the free space of a low disk.
@@ -113,6 +117,10 @@ impl Cluster {
         let mut snapshot = self.snapshot(image);
         let groups = placements(image).map(|placement| placement.group).collect();
         let reports = self.gather_status_within(image, Some(groups), timeout).await;
+        for (node, broker) in &mut snapshot.brokers {
+            broker.is_report_late =
+                broker.condition == Condition::Up && reports.unresponsive.contains(node);
+        }
         let mut incomplete: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
         for placement in placements(image) {
             let mut log = LogFacts::default();
@@ -143,7 +151,7 @@ impl Cluster {
         let mut queries = Vec::new();
         for (node, broker) in &mut snapshot.brokers {
             let is_old = image.version_of(*node).is_some_and(|it| it.level < DISK_SIZES_LEVEL);
-            if broker.condition == Condition::Up && !is_old {
+            if broker.condition == Condition::Up && !broker.is_report_late && !is_old {
                 let call = GetDisk { groups: groups.remove(node).unwrap_or_default() };
                 queries.push(async move {
                     (*node, broker, self.query_disk(*node, call, deadline).await)
@@ -158,6 +166,7 @@ impl Cluster {
             broker.disk = Some(report.disk);
             broker.disk_state = report.state;
             broker.failed = report.failed;
+            broker.has_had_io_errors = report.has_had_io_errors;
             if report.is_stopping {
                 broker.condition = Condition::Stopping;
             }
@@ -197,13 +206,22 @@ impl Cluster {
         }
         let store = self.replicas.store();
         let space = store.space();
+        let mut faults = Fault::ALL.into_iter().zip(store.counters().faults);
         DiskReport {
             disk: Disk { total: space.total, free: space.free, low: store.low_threshold() },
             state: space.state,
             is_stopping: self.is_stopping(self.router.id()),
             log_bytes,
-            failed: node.stopped_by(Fault::Device).into_iter().collect(),
+            failed: self.replicas_with_io_errors(),
+            has_had_io_errors: faults.any(|(fault, count)| fault == Fault::Device && count > 0),
         }
+    }
+
+    fn replicas_with_io_errors(&self) -> BTreeSet<GroupId> {
+        let node = self.router.node();
+        let mut open = node.faulty_groups();
+        open.retain(|group| group.log().fault() == Some(Fault::Device));
+        open.iter().map(raft::Group::id).chain(node.stopped_by(Fault::Device)).collect()
     }
 }
 

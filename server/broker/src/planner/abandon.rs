@@ -1,7 +1,7 @@
 //! Ends automatic moves whose target has failed or would run low, and repairs whose broker is back.
 //!
-//! A move waits for a target that is merely down, because a restart should not discard a long copy.
-//! Only an operator ends an operator's move.
+//! A move waits for a target that is down or impaired, because a restart or a short stall should
+//! not discard a long copy. Only an operator ends an operator's move.
 
 use super::outcome::Reason;
 use super::projection::{Projection, Purpose};
@@ -62,7 +62,7 @@ fn has_failed(projection: &Projection<'_>, group: GroupId, node: NodeId) -> bool
         broker.disk.is_some_and(|disk| disk.free < disk.low.saturating_add(usage.incoming_bytes));
     let lacks_space = will_be_low || broker.disk_state != DiskState::Ample;
     (lacks_space && !planted!(SpaceIgnored))
-        || matches!(broker.condition, Condition::Impaired | Condition::Lost)
+        || broker.condition == Condition::Lost
         || broker.failed.contains(&group)
 }
 

@@ -105,7 +105,20 @@ fn place_on_fittest(
     new: NewPartitions<'_>,
     worst_allowed: Fitness,
 ) -> Result<Vec<Vec<NodeId>>, Error> {
-    let fitness = |node| fitness(image, snapshot, node);
+    let fit: Vec<NodeId> = image
+        .brokers()
+        .map(|it| it.id)
+        .filter(|node| fitness(image, snapshot, *node) == Fitness::Fit)
+        .collect();
+    // A tight disk still works, so avoiding it is worth neither a rack nor uneven leaders.
+    let is_dispensable = |node| {
+        let rack = image.rack_of(node);
+        fit.len() >= new.factor && fit.iter().any(|other| image.rack_of(*other) == rack)
+    };
+    let fitness = |node| match fitness(image, snapshot, node) {
+        class if class == Fitness::Tight && !is_dispensable(node) => Fitness::Fit,
+        class => class,
+    };
     let mut candidates = placement::candidates(image, new.growing);
     let mut classes: Vec<Fitness> = candidates.iter().map(|broker| fitness(broker.node)).collect();
     classes.sort_unstable();
@@ -172,6 +185,7 @@ fn check_replica_limit(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::planner::model::Model;
     use crate::planner::{BrokerFacts, Disk};
 
     fn place_on(
@@ -199,7 +213,6 @@ mod tests {
             BrokerFacts::new(Condition::Lost),
             BrokerFacts { disk_state: DiskState::Full, ..up() },
             BrokerFacts { disk_state: DiskState::Low, ..up() },
-            BrokerFacts { disk: Some(Disk { total: 1000, free: 100, low: 50 }), ..up() },
         ] {
             let mut snapshot = Snapshot::with_live(&[1, 3, 4]);
             snapshot.brokers.insert(NodeId(2), unfit.clone());
@@ -210,6 +223,18 @@ mod tests {
             let placement = place_on(3, &snapshot, 12).unwrap();
             assert!(placement.iter().all(|it| it[1..].contains(&NodeId(2))), "{unfit:?}");
             assert_eq!(placement.iter().filter(|it| it[0] == NodeId(1)).count(), 6, "{unfit:?}");
+        }
+    }
+
+    #[test]
+    fn a_tight_disk_is_avoided_unless_its_rack_needs_it() {
+        for (racks, is_used) in [("----", false), ("abcc", false), ("aabc", true)] {
+            let model = Model::new(racks, 100);
+            let mut snapshot = model.snapshot();
+            snapshot.brokers.get_mut(&NodeId(4)).unwrap().disk =
+                Some(Disk { total: 1000, free: 100, low: 50 });
+            let placement = place_coordinators(&model.image, &snapshot, 8, 3).unwrap();
+            assert_eq!(placement.concat().contains(&NodeId(4)), is_used, "{racks}");
         }
     }
 

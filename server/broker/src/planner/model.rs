@@ -120,7 +120,7 @@ impl Model {
             for NewPlacement { group, replicas } in moves {
                 let current = self.image.placement(*group).unwrap();
                 assert_eq!(replicas.len(), current.replicas.len(), "{reason}");
-                assert!(snapshot.has_quorum(*group), "{reason}");
+                assert!(snapshot.has_quorum(*group) || reason.cause() == MoveCause::Decommission);
                 if reason.cause() == MoveCause::Balance {
                     assert!(
                         self.rack_count(replicas) >= self.rack_count(&current.replicas),

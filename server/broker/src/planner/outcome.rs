@@ -11,7 +11,9 @@ pub(crate) struct MovePlan {
     /// The new targets. No group occurs twice.
     pub(crate) moves: BTreeMap<Reason, Vec<NewPlacement>>,
     /// The brokers that failed to take a replica, which should get no other for a while.
-    pub(crate) failed_targets: BTreeSet<NodeId>,
+    pub(super) failed_targets: BTreeSet<NodeId>,
+    /// The brokers whose disks the moves make ample, with their current free space.
+    pub(super) relieved: BTreeMap<NodeId, u64>,
     pub(super) unmet: BTreeMap<(Reason, Obstacle), Shortfall>,
 }
 

@@ -14,9 +14,11 @@ use storage::{DiskState, planted};
 
 /// The fixed weight of a replica, because it also costs memory, files and heartbeats.
 const REPLICA_BYTES: u64 = 16 << 20;
-/// The maximum number of groups that move at a time for spread, relief or balance. A later plan
-/// continues from the result.
+/// The maximum number of groups that move at a time for spread or balance. A later plan continues
+/// from the result.
 const OPTIONAL_MOVES_MAX: usize = 256;
+/// The number of further moves for the relief of low disks, which must not wait for the others.
+const RELIEF_MOVES_MAX: usize = 256;
 
 /// The purpose of a new replica. Each demands more of a broker than the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +50,8 @@ pub(super) struct Usage {
     pub(super) outgoing_bytes: u64,
     /// The number of replicas that are open while the moves run.
     open_replicas: usize,
+    /// The bytes that moves, even abandoned ones, are copying to the broker.
+    joining_bytes: u64,
 }
 
 /// A plan under construction.
@@ -95,6 +99,9 @@ impl<'a> Projection<'a> {
             let usage = self.usage.entry(*node).or_default();
             usage.log_bytes += self.snapshot.bytes(group);
             usage.incoming_bytes += self.snapshot.bytes_to_copy(group, *node);
+            if placement.joining.contains(node) && self.snapshot.has_quorum(group) {
+                usage.joining_bytes += self.snapshot.bytes_to_copy(group, *node);
+            }
             if pending.is_some_and(|it| !it.target.contains(node)) {
                 self.count_departure(group, *node);
             }
@@ -121,6 +128,7 @@ impl<'a> Projection<'a> {
         usage.open_replicas += 1;
         usage.log_bytes += bytes;
         usage.incoming_bytes += to_copy;
+        usage.joining_bytes += to_copy;
         usage.outgoing_bytes = usage.outgoing_bytes.saturating_sub(bytes - to_copy);
     }
 
@@ -203,9 +211,11 @@ impl<'a> Projection<'a> {
             Err(Obstacle::Busy(node, "failed to take a replica recently"))
         } else if purpose >= Purpose::Protect && !broker.failed.is_empty() {
             unavailable("has I/O errors")
+        } else if purpose == Purpose::Balance && broker.has_had_io_errors {
+            unavailable("has had I/O errors since it started")
         } else if purpose >= Purpose::Protect && broker.disk.is_none() {
             Err(Obstacle::Closed(node, "must be upgraded to report its free space"))
-        } else if purpose == Purpose::Repair && broker.disk.is_none() && usage.incoming_bytes > 0 {
+        } else if purpose == Purpose::Repair && broker.disk.is_none() && usage.joining_bytes > 0 {
             Err(Obstacle::Busy(node, "takes one replica at a time until it is upgraded"))
         } else {
             Ok(())
@@ -291,11 +301,13 @@ impl<'a> Projection<'a> {
                 && broker.disk_state == DiskState::Ample
                 && !self.snapshot.is_in_sync(group, *node)
         };
-        if self.snapshot.held.contains(&group) {
+        let is_full = |node: &NodeId| self.snapshot.broker(*node).disk_state == DiskState::Full;
+        let replicas = recorded_target(self.image, group);
+        if self.snapshot.held.contains(&group) && !replicas.iter().any(is_full) {
             Err(Obstacle::Held)
         } else if !self.snapshot.has_quorum(group) {
             Err(Obstacle::NoQuorum)
-        } else if recorded_target(self.image, group).iter().any(lags_without_cause) {
+        } else if replicas.iter().any(lags_without_cause) {
             Err(Obstacle::OutOfSync)
         } else {
             Ok(())
@@ -304,6 +316,10 @@ impl<'a> Projection<'a> {
 
     pub(super) fn allows_optional_move(&self) -> bool {
         self.optional_moves < OPTIONAL_MOVES_MAX
+    }
+
+    pub(super) fn allows_relief_move(&self) -> bool {
+        self.optional_moves < OPTIONAL_MOVES_MAX + RELIEF_MOVES_MAX
     }
 
     /// Records why a group moves. The first reason counts, unless it only ended another move.
@@ -322,6 +338,10 @@ impl<'a> Projection<'a> {
 
     pub(super) fn record_failed_target(&mut self, node: NodeId) {
         self.plan.failed_targets.insert(node);
+    }
+
+    pub(super) fn record_relief(&mut self, node: NodeId) {
+        self.plan.relieved.extend(self.snapshot.broker(node).disk.map(|disk| (node, disk.free)));
     }
 
     /// Returns the groups whose target has changed.

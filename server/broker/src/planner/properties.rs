@@ -133,6 +133,7 @@ fn assert_no_move_helps(model: &Model) {
                 let source = model.disk(*from, false);
                 let is_stuck_low = model.is_up(*from)
                     && source.free < source.low
+                    && model.log_bytes[group] >= source.total / 50
                     && image.moves().next().is_none();
                 assert!(!is_stuck_low || model.rack_count(&moved) < moved.len(), "{context}");
             }

@@ -67,7 +67,13 @@ fn place(
     purpose: Purpose,
     reason: Reason,
 ) {
-    match choose(projection, group, from, purpose) {
+    // An operator follows a decommission in the list of moves, so its move starts and waits.
+    let chosen = if projection.snapshot.has_quorum(group) || reason == Reason::Decommission {
+        projection.choose(group, from, purpose, |_| true)
+    } else {
+        Err(Obstacle::NoQuorum)
+    };
+    match chosen {
         Ok(to) => {
             projection.assign(group, from, to);
             projection.record_reason(group, reason);
@@ -78,24 +84,15 @@ fn place(
     }
 }
 
-fn choose(
-    projection: &Projection<'_>,
-    group: GroupId,
-    from: Option<NodeId>,
-    purpose: Purpose,
-) -> Result<NodeId, Obstacle> {
-    if !projection.snapshot.has_quorum(group) {
-        return Err(Obstacle::NoQuorum);
-    }
-    projection.choose(group, from, purpose, |_| true)
-}
-
 /// Adds both replicas or neither, because two replicas tolerate no more failures than one. Health
 /// has its own warning for such coordinators, so no unmet need is recorded.
 fn replicate_coordinator(projection: &mut Projection<'_>, group: GroupId, position: usize) {
+    if !projection.snapshot.has_quorum(group) {
+        return;
+    }
     let original = projection.target(group).to_vec();
     while projection.target(group).len() < COORDINATOR_REPLICAS {
-        let Ok(to) = choose(projection, group, None, Purpose::Repair) else {
+        let Ok(to) = projection.choose(group, None, Purpose::Repair, |_| true) else {
             return projection.set_target(group, original);
         };
         projection.assign(group, None, to);

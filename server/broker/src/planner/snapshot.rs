@@ -12,8 +12,10 @@ pub(crate) struct Snapshot {
     pub(crate) brokers: BTreeMap<NodeId, BrokerFacts>,
     /// The measured groups. No automatic move starts for a group that is missing here.
     pub(crate) logs: BTreeMap<GroupId, LogFacts>,
-    /// The groups that an operator has placed recently. Only a repair moves them.
+    /// The groups that an operator has placed recently. Only a repair or a full disk moves them.
     pub(crate) held: BTreeSet<GroupId>,
+    /// The brokers whose last relief has not changed their free space yet.
+    pub(crate) awaiting_relief: BTreeSet<NodeId>,
     /// The nodes that belong to the cluster and have not registered yet.
     pub(crate) unregistered: Vec<NodeId>,
     /// The configured maximum number of replicas per broker.
@@ -27,11 +29,13 @@ pub(crate) struct BrokerFacts {
     pub(crate) disk_state: DiskState,
     /// `None` if the disk was not measured. A broker below feature level 7 cannot measure it.
     pub(crate) disk: Option<Disk>,
-    /// Whether the broker can measure its disk, but did not do so in time.
+    /// Whether the broker is up, but did not report its logs or its disk in time.
     pub(crate) is_report_late: bool,
+    /// Whether any I/O error has occurred since the broker started.
+    pub(crate) has_had_io_errors: bool,
     /// Whether a move to the broker was abandoned recently.
     pub(crate) is_avoided: bool,
-    /// The groups whose replica on this broker an I/O error has stopped.
+    /// The groups whose replica on this broker has an I/O error.
     pub(crate) failed: BTreeSet<GroupId>,
     /// The metadata revision at which the broker last returned from being lost.
     pub(crate) returned_at: Option<u64>,
@@ -81,6 +85,7 @@ impl BrokerFacts {
             disk: None,
             is_report_late: false,
             is_avoided: false,
+            has_had_io_errors: false,
             failed: BTreeSet::new(),
             returned_at: None,
             open_replicas_max: usize::MAX,

@@ -7,7 +7,10 @@ use protocol::api::RepairOutlook;
 use raft::{GroupId, NodeId};
 use server_core::metadata::{Command, MoveCause, NewPlacement, placement};
 use std::time::Duration;
+use storage::DiskState;
 use tokio::time::Instant;
+
+type Event = fn(&mut Model);
 
 /// Returns brokers of 100 GiB with one evenly placed topic.
 fn cluster(racks: &str, partitions: usize, bytes: u64) -> Model {
@@ -142,13 +145,13 @@ fn balancing_leaves_each_partition_a_replica_in_its_leader_rack() {
 #[test]
 fn a_move_is_abandoned_if_it_is_automatic_and_harmful_or_needless() {
     let grow = |model: &mut Model| drop(model.add_topic(vec![nodes(&[4])], 90 * GIB));
-    let cases: [(MoveCause, fn(&mut Model), bool); 9] = [
+    let cases: [(MoveCause, Event, bool); 9] = [
         (MoveCause::Repair, |_| {}, false),
         (MoveCause::Repair, grow, true),
         (MoveCause::Operator, grow, false),
         (MoveCause::Balance, |it| it.broker(4).condition = Condition::Down, false),
         (MoveCause::Balance, |it| it.broker(4).condition = Condition::Lost, true),
-        (MoveCause::Balance, |it| it.broker(4).condition = Condition::Impaired, true),
+        (MoveCause::Balance, |it| it.broker(4).condition = Condition::Impaired, false),
         (MoveCause::Balance, |it| it.broker(4).failed = [GroupId::new(1)].into(), true),
         (MoveCause::Repair, |it| it.broker(3).returned_at = Some(100), true),
         // The broker returned before this repair, which therefore replaces a damaged replica.
@@ -167,7 +170,7 @@ fn a_move_that_restores_the_replication_factor_is_redirected_but_never_abandoned
     let mut model = Model::new("---", 100);
     model.add_topic(vec![nodes(&[1])], GIB);
     move_first_group(&mut model, &[1, 2, 3], MoveCause::Repair);
-    model.broker(3).condition = Condition::Impaired;
+    model.broker(3).condition = Condition::Lost;
     assert!(model.plan().moves.is_empty());
     model.add_broker('-', 100);
     assert_eq!(model.plan().moves[&Reason::Repair][0].replicas, nodes(&[1, 2, 4]));
@@ -229,6 +232,58 @@ fn an_operators_move_is_undone_only_after_the_repair_delay() {
         history.add_to(&mut snapshot);
         assert_eq!(plan(&model.image, &snapshot, Goals::ALL).moves.len(), moves);
     }
+}
+
+#[test]
+fn relief_has_its_own_limit_on_moves() {
+    let mut model = Model::new("aabc", 100);
+    model.add_topic(vec![nodes(&[1, 2, 3]); 300], 0);
+    model.add_topic(vec![nodes(&[1]); 2], 48 * GIB);
+    let moves = model.plan().moves;
+    assert_eq!((moves[&Reason::Spread].len(), moves[&Reason::Relief(NodeId(1))].len()), (256, 1));
+}
+
+#[test]
+fn small_and_held_logs_leave_only_a_full_disk() {
+    let mut model = Model::new("--", 100);
+    model.add_topic(vec![nodes(&[1]); 5], 1 << 20);
+    model.add_topic(vec![nodes(&[1])], 97 * GIB);
+    model.held.insert(GroupId::new(1));
+    for (state, expected) in [(DiskState::Low, 0), (DiskState::Full, 5)] {
+        let mut snapshot = model.snapshot();
+        snapshot.brokers.get_mut(&NodeId(1)).unwrap().disk_state = state;
+        let plan = plan(&model.image, &snapshot, Goals { protect: true, balance: false });
+        assert_eq!((plan.moves.values().flatten().count(), plan.obstacles().len()), (expected, 1));
+    }
+}
+
+#[test]
+fn a_relief_is_not_repeated_until_it_has_freed_space() {
+    let mut model = Model::new("--", 100);
+    model.add_topic(vec![nodes(&[1]); 33], 3 * GIB);
+    let goals = Goals { protect: true, balance: false };
+    let mut history = History::default();
+    history.observe_plan(&plan(&model.image, &model.snapshot(), goals), Instant::now());
+    for (freed, is_repeated) in [(0, false), (GIB, true)] {
+        *model.disk_bytes.get_mut(&NodeId(1)).unwrap() += freed;
+        let mut snapshot = model.snapshot();
+        history.add_to(&mut snapshot);
+        assert_eq!(!plan(&model.image, &snapshot, goals).moves.is_empty(), is_repeated);
+    }
+}
+
+#[test]
+fn a_disk_with_io_errors_keeps_its_files_until_a_spare_has_them_and_is_not_refilled() {
+    let mut model = cluster("---", 6, GIB);
+    let group = GroupId::new(1);
+    model.broker(3).failed.insert(group);
+    let request = MoveRequest::Rebuild(vec![(group, model.image.member(group, NodeId(3)))]);
+    assert_eq!(requests::plan(&model.image, &model.snapshot(), &request), Ok(Vec::new()));
+    model.add_broker('-', 100);
+    model.broker(4).has_had_io_errors = true;
+    assert!(model.plan().moves.is_empty());
+    let moves = requests::plan(&model.image, &model.snapshot(), &request).unwrap();
+    assert_eq!(moves[0].replicas, nodes(&[1, 2, 4]));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Predicts the effect of a failure, by planning its repair on a copy of the snapshot.
 
-use super::outcome::{Obstacle, Reason};
+use super::outcome::Obstacle;
 use super::projection::Projection;
 use super::snapshot::{Condition, Snapshot, placements};
 use super::{abandon, repair};
@@ -87,13 +87,10 @@ fn outlook(image: &Image, after: &Snapshot) -> (RepairOutlook, u64) {
     abandon::plan(&mut projection);
     repair::plan(&mut projection);
     let unmet = projection.finish().unmet;
-    let blocked_by = |obstacle| {
-        let keys = [(Reason::Repair, obstacle), (Reason::Decommission, obstacle)];
-        keys.iter().filter_map(|key| unmet.get(key)).map(|it| it.bytes).reduce(u64::saturating_add)
-    };
-    if let Some(bytes) = blocked_by(Obstacle::NoSpace) {
+    let without_space = unmet.iter().filter(|((_, obstacle), _)| *obstacle == Obstacle::NoSpace);
+    if let Some(bytes) = without_space.map(|(_, it)| it.bytes).reduce(u64::saturating_add) {
         (RepairOutlook::LacksSpace, bytes)
-    } else if blocked_by(Obstacle::NoQuorum).is_some() {
+    } else if after.logs.values().any(|log| !log.has_quorum) {
         (RepairOutlook::NeedsRecovery, 0)
     } else if unmet.is_empty() {
         (RepairOutlook::Fits, 0)

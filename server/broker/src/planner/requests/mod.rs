@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{BrokerState, Image, MoveCause, NewPlacement, Placement};
 use std::collections::BTreeSet;
-use storage::DiskState;
 
 /// The supported replication factors. They are odd, because an even count tolerates no additional
 /// failure.
@@ -312,6 +311,7 @@ fn plan_rebuild(projection: &mut Projection<'_>, group: GroupId, member: Member)
     let Some(placement) = image.placement(group) else { return };
     let mut replicas = projection.target(group).to_vec();
     let node = member.node;
+    let broker = snapshot.broker(node);
     // Ignore a newer replica on the same node. Never drop the only copy, and drop one replica of a
     // group at a time.
     let is_current = replicas.contains(&node) && image.member(group, node) == member;
@@ -328,8 +328,8 @@ fn plan_rebuild(projection: &mut Projection<'_>, group: GroupId, member: Member)
         {
             projection.set_target(group, placement.replicas.clone());
         }
-        // A low disk could not take the replica again.
-        Err(_) if snapshot.broker(node).disk_state != DiskState::Ample => {}
+        // The files may be intact, and the disk may be unable to store them again.
+        Err(_) if broker.failed.contains(&group) || broker.is_report_late => {}
         Err(_) => {
             replicas.retain(|replica| *replica != node);
             projection.set_target(group, replicas);
