@@ -24,6 +24,7 @@ async fn a_runaway_topic_is_rejected_alone_until_space_is_freed() {
         eprintln!("skipped: a small file system cannot be mounted here (needs root)");
         return;
     };
+    std::fs::write(disk.path().join("ballast"), vec![0_u8; 20 << 20]).unwrap();
     let site = Site { cluster: start_on_disk(&disk, 20 << 20).await };
     let cluster = &site.cluster;
     let worker = Worker(cluster.http(0));

@@ -16,7 +16,6 @@
 use super::Replicas;
 use super::calls::{DiskUsageReport, ReportDiskUsage};
 use super::disk_topics::{DiskTopics, LocalTopics};
-use super::request::Writer;
 use crate::routing::Target;
 use futures::future::{join, join_all};
 use parking_lot::Mutex;
@@ -41,6 +40,15 @@ const REPORT_TTL: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long the reports of disks that became low together with this node's may take to arrive.
 const REPORT_DELAY: Duration = Duration::from_secs(3);
+
+/// Determines how early a write is rejected for lack of space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Priority {
+    /// A low disk rejects it if its topic is a runaway.
+    Normal,
+    /// Only a full disk rejects it.
+    High,
+}
 
 /// The disks of the cluster that are low or full.
 #[derive(Debug, Default)]
@@ -231,7 +239,11 @@ impl Replicas {
 
     /// Rejects records for a partition whose replicas lack the disk space for them. The error names
     /// no other topic, because the leader does not know which ones the client may describe.
-    pub(super) fn check_disk_space(&self, target: &Target, writer: Writer) -> Result<(), Error> {
+    pub(super) fn check_disk_space(
+        &self,
+        target: &Target,
+        priority: Priority,
+    ) -> Result<(), Error> {
         if self.are_disks_ample() {
             return Ok(());
         }
@@ -246,7 +258,7 @@ impl Replicas {
         let (brokers, advice) = if rejects_writes(self.router.id(), placement.replicas.len(), &full)
         {
             (full, "add a broker, or shorten the retention of the largest topics or trim them")
-        } else if writer == Writer::Client
+        } else if priority == Priority::Normal
             && let Some(brokers) = self.disks_rejecting(topic.id, &placement.replicas)
         {
             let advice = "this topic grows fastest and is rejected first; add a broker, or shorten \

@@ -4,6 +4,7 @@
 //! group's inbox; the usual batch gets there without waiting. *Finishing* it turns the outcome into
 //! a result. In between, a request can wait for all its batches at once.
 
+use super::disks::Priority;
 use super::normalize::normalize_batch;
 use super::request::Writer;
 use super::{AppendBatch, Durability, GetTail, Produced, Replicas};
@@ -111,7 +112,8 @@ impl Replicas {
             settings.check_not_registry("write to")?;
         }
         if partition.is_leader() {
-            self.check_disk_space(target, writer)?;
+            let priority = if writer == Writer::Client { Priority::Normal } else { Priority::High };
+            self.check_disk_space(target, priority)?;
         }
         let in_sync_min = settings.in_sync_min();
         if acks == Acks::Quorum && lacks_in_sync(&partition, in_sync_min) {

@@ -1,6 +1,7 @@
 //! The calls for idempotency keys, and how a partition's leader serves them. They need feature
 //! level 7.
 
+use crate::replicas::disks::Priority;
 use crate::replicas::leader_append::{durability, out_of_sequence};
 use crate::replicas::request::Writer;
 use crate::replicas::{AppendBatch, GetTail, Produced, Replicas};
@@ -172,7 +173,8 @@ impl Serve<ClaimKey> for Replicas {
                 return Err(out_of_sequence(target, rejection).into());
             }
             topic.settings.check_not_registry("write to")?;
-            self.check_disk_space(target, Writer::Client)?;
+            // A claim is small, and may precede a dead letter or records for another partition.
+            self.check_disk_space(target, Priority::High)?;
             self.copies.admit_writer(&target.name, topic.id, deadline).await?;
         }
         match partition.claim_key(claim, &producers, deadline).await {
