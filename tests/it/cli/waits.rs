@@ -23,7 +23,7 @@ async fn run_to_end(server: &str, line: &str) -> (i32, String, String) {
 }
 
 /// A command that is still running. It is killed on drop.
-pub struct Running {
+struct Running {
     child: Child,
     stderr: Lines<BufReader<ChildStderr>>,
     seen: Vec<String>,
@@ -36,12 +36,12 @@ impl Running {
         Self { child, stderr, seen: Vec::new() }
     }
 
-    pub fn start(server: &str, line: &str) -> Self {
+    fn start(server: &str, line: &str) -> Self {
         Self::spawn(patient_command(server, line))
     }
 
     /// Reads standard error until a line contains `text`.
-    pub async fn expect(&mut self, text: &str) {
+    async fn expect(&mut self, text: &str) {
         while !self.seen.last().is_some_and(|line| line.contains(text)) {
             let line =
                 timeout(DEADLINE, self.stderr.next_line()).await.ok().and_then(|it| it.unwrap());

@@ -1,6 +1,5 @@
 //! The predicted effects of failures, and the obstacles to repairs, as an operator sees them.
 
-use crate::cli::waits::Running;
 use crate::harness::cli::{ottla_json, run_at, run_on_node};
 use crate::harness::http::send;
 use crate::harness::{Cluster, Options, eventually};
@@ -75,6 +74,10 @@ async fn a_repair_that_does_not_fit_is_predicted_and_then_explained() {
     cluster.kill(2);
     expect(&cluster, "cluster balance --dry-run", 0, "no move can start warning:").await;
     assert_eq!(ottla_json(&cluster, 0, &["cluster", "balance", "--dry-run"]).await, json!([]));
-    let mut leaving = Running::start(&cluster.nodes[0].http, "broker decommission 3 --wait");
-    leaving.expect("all of its replicas must move first; ").await;
+    expect(&cluster, "broker decommission 3", 5, "enough disk space").await;
+    eventually("the obstacle is listed", async || {
+        let listed = cluster.get(1, "/v1/moves/obstacles").await?;
+        listed["obstacles"].to_string().contains("enough disk space").then_some(())
+    })
+    .await;
 }

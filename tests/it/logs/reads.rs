@@ -108,7 +108,7 @@ async fn count(cluster: &Cluster, name: &str, reader: impl Future<Output = u64>)
 /// Returns the lowest of three counts.
 ///
 /// Every ten seconds, the node reads batch headers to count records and to measure lag. The counts
-/// of one reader follow each other directly, so that this cannot coincide with all of them.
+/// of one reader follow each other directly, so that they do not all meet that work.
 async fn lowest(mut count: impl AsyncFnMut(usize) -> Value) -> Value {
     let mut lowest = count(0).await;
     for attempt in 1..3 {
