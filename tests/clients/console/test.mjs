@@ -88,7 +88,7 @@ try {
     await recordTools(browser, base);
     await memberIdentities(page, base);
     await steadyRates(page);
-    await whatIf(page, base);
+    await whatIf(await browser.open(), base);
     await aBrokerDies(page, base, others[0]);
     await failedBroker(browser, base, others[0].id);
     await allPages(base, 'dark');

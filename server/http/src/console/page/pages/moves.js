@@ -12,7 +12,7 @@ import { Table } from '../table.js';
  * @param {{ obstacles?: string[] }} props */
 const Obstacles = ({ obstacles = [] }) =>
     obstacles.length > 0 &&
-    html`<div class="notice" role="status">Some replicas need to move, but cannot:<ul>${obstacles.map((text) => html`<li>${text}</li>`)}</ul></div>`;
+    html`<div class="notice" role="status"><strong>Blocked moves</strong><ul>${obstacles.map((text) => html`<li>${text}</li>`)}</ul></div>`;
 
 /** What would even out the brokers, and the button that does it.
  * @param {{ close: () => void, changed: () => void }} props */

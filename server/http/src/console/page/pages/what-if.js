@@ -58,7 +58,7 @@ export function WhatIf({ brokers }) {
         <p class="faint">The numbers count partitions and group coordinators. Brokers that are down now stay down in every row.</p>
         ${
             brokers.length > 1 &&
-            html`<div class="bar" role="group" aria-label="Brokers that fail together"><span>Fail together:</span>
+            html`<div class="bar" style=${{ columnGap: '24px' }} role="group" aria-label="Brokers that fail together"><span>Fail together:</span>
             ${brokers.map(({ id }) => html`<label class="check" key=${id}><input type="checkbox" checked=${selected.includes(id)} onChange=${() => toggle(id)} />Broker ${id}</label>`)}</div>`
         }
         ${
