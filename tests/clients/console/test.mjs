@@ -64,6 +64,7 @@ try {
     const base = `http://${first.http}`;
     await renderer(browser, base);
     await seed(base);
+    await whatIf(await browser.open(), base);
 
     await allPages(base, 'light');
 
@@ -88,7 +89,6 @@ try {
     await recordTools(browser, base);
     await memberIdentities(page, base);
     await steadyRates(page);
-    await whatIf(await browser.open(), base);
     await aBrokerDies(page, base, others[0]);
     await failedBroker(browser, base, others[0].id);
     await allPages(base, 'dark');

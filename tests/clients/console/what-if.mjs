@@ -5,9 +5,10 @@
 export async function whatIf(page, base) {
     await page.goto(`${base}/#/brokers`);
     const failures = page.getByRole('region', { name: 'Failures' });
-    await failures.getByRole('row', { name: /^Broker 3 continues none none \d+ waits no spare broker/ }).waitFor();
+    await failures.getByRole('row', { name: /^Broker \d continues none none \d+ waits no spare broker/ }).first().waitFor();
+    await failures.getByRole('row', { name: /^Broker \d continues 1 strange-0 1 strange-0/ }).waitFor();
     for (const name of ['Broker 1', 'Broker 2']) await page.getByRole('checkbox', { name }).check();
-    await failures.getByRole('row', { name: /^Brokers 1, 2 stops \d+ .* none 0 needs recovery/ }).waitFor();
+    await failures.getByRole('row', { name: /^Brokers 1, 2 stops \d+ orders-0, .* 0 needs recovery/ }).waitFor();
     await page.context().close();
     console.log('console: what if (one broker may fail, but not two)');
 }
