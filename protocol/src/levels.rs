@@ -69,12 +69,16 @@ pub const JOB_CONTROL_LEVEL: u32 = 6;
 
 /// The permits that keep a call between brokers from taking effect late.
 pub const PERMITS_LEVEL: u32 = 7;
+/// The calls that report a broker's free space and the planner's obstacles.
+pub const DISK_SIZES_LEVEL: u32 = 7;
 /// Idempotency keys that are bound to a user, a content and a partition count.
 pub const REQUEST_KEYS_LEVEL: u32 = 7;
 /// Topic ids in event ids and responses, which clients send back to any node.
 pub const TOPIC_IDS_LEVEL: u32 = 7;
 /// The call that reports whether a broker has a stalled disk or lacks CPU time.
 pub const CONDITIONS_LEVEL: u32 = 7;
+/// The call that reports the topics that fill a low disk.
+pub const DISK_TOPICS_LEVEL: u32 = 7;
 /// Stream tickets, which every node must accept.
 pub const TICKETS_LEVEL: u32 = 7;
 /// The `cluster_id` parameter in the URL of a redirect.

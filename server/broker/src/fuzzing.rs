@@ -2,7 +2,8 @@
 
 use super::cluster::{
     AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetCondition,
-    GetDifferences, GetDistrusted, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
+    GetDifferences, GetDisk, GetDistrusted, GetInSync, GetObstacles, GetReplicaEnds, GetStatus,
+    Probe, Register,
 };
 use super::comparison::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
@@ -23,9 +24,9 @@ use super::queues::{
 use super::replicas::FindOldest;
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
-    CopyTransactions, CountRecords, EndCopied, FetchBatches, FindKey, GetHeldBack, GetHistory,
-    GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica, ReadWithMarkers,
-    ReportDiskUsage, SkipRecords, TrimLog,
+    CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, GetHeldBack,
+    GetHistory, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica,
+    ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
 use super::routing::{Call, GetLeaders, GetPermit, reencode_reply, reencode_request};
 use super::transactions::{
@@ -150,4 +151,7 @@ pub const CALLS: &[Row] = &[
     codec::<RepairFrom>(),
     codec::<GetDifferences>(),
     codec::<GetDistrusted>(),
+    codec::<GetDisk>(),
+    codec::<GetObstacles>(),
+    codec::<DiskTopics>(),
 ];

@@ -7,6 +7,7 @@ use super::cluster::{
     Probe, Register,
 };
 use super::cluster::{CheckTlsFiles, GetCertificates, GetDifferences, GetDistrusted, ReadProbe};
+use super::cluster::{GetDisk, GetObstacles};
 use super::comparison::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
 };
@@ -23,13 +24,13 @@ use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
-use super::replicas::FindOldest;
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
     CopyTransactions, CountRecords, EndCopied, FetchBatches, FindKey, GetHeldBack, GetHistory,
     GetRevision, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica,
     ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
+use super::replicas::{DiskTopics, FindOldest};
 use super::routing::{
     Call, GetLeaders, GetPermit, NotServed, Peers, Permit, RELAY_KIND, Router, Serve, Target,
     decode_request, encode_not_served, encode_reply, undecodable, with_stages,
@@ -159,6 +160,10 @@ impl PeerService {
                 replicas.record_disk_report(from, raw.decode()?.0);
                 Ok(encode_reply(()))
             }
+            DiskTopics::KIND => {
+                replicas.record_disk_topics(from, raw.decode()?.0);
+                Ok(encode_reply(()))
+            }
             Register::KIND => {
                 let (call, terms) = raw.decode::<Register>()?;
                 check_self_registration(&call, from, disk)?;
@@ -248,6 +253,8 @@ impl PeerService {
             RepairFrom::KIND => raw.serve::<RepairFrom>(comparisons).await,
             GetDifferences::KIND => raw.serve::<GetDifferences>(cluster).await,
             GetDistrusted::KIND => raw.serve::<GetDistrusted>(cluster).await,
+            GetDisk::KIND => raw.serve::<GetDisk>(cluster).await,
+            GetObstacles::KIND => raw.serve::<GetObstacles>(cluster).await,
             GetRevision::KIND => raw.serve::<GetRevision>(replicas).await,
             ChangeSchemas::KIND => raw.serve::<ChangeSchemas>(&components.schemas).await,
             _ => {
