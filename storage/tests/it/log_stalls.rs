@@ -1,6 +1,6 @@
 //! The calls that metrics and heartbeats make return wherever the disk stalls.
 
-use crate::logs::{batch, data, done, options, position};
+use crate::logs::{batch, data, options, position};
 use std::cell::RefCell;
 use std::hint::black_box;
 use std::path::Path;
@@ -30,7 +30,7 @@ fn open(dir: &Path) -> (Store, CommitCycles, Log) {
 
 fn fill(log: &Log) {
     for index in 0..40 {
-        log.append(vec![data(1, index, batch(1, 4000, index))], done().0).unwrap();
+        log.append(vec![data(1, index, batch(1, 4000, index))], Box::new(Result::unwrap)).unwrap();
         log.run_pending();
     }
 }
@@ -59,7 +59,7 @@ fn observers_take_no_lock_that_is_held_during_io() {
     OBSERVED.set(Some((store.clone(), log.clone())));
     set_disk_wait_hook(observe_then);
     fill(&log);
-    log.save_vote(vec![1], done().0).unwrap();
+    log.save_vote(vec![1], Box::new(Result::unwrap)).unwrap();
     log.truncate_after(Some(Index::new(30))).unwrap();
     log.seal().unwrap();
     log.entries(Index::ZERO..Index::new(30), 1 << 20).unwrap();
@@ -82,11 +82,11 @@ fn commits_are_stuck_only_while_work_waits() {
     assert!(is_stuck());
     cycles.run();
     assert!(!is_stuck());
-    log.save_vote(vec![1], done().0).unwrap();
+    log.save_vote(vec![1], Box::new(Result::unwrap)).unwrap();
     assert!(is_stuck());
     let earlier = store.commit_progress();
     cycles.run();
-    log.save_vote(vec![2], done().0).unwrap();
+    log.save_vote(vec![2], Box::new(Result::unwrap)).unwrap();
     assert!(!store.commit_progress().is_stuck_since(earlier));
 }
 
