@@ -20,7 +20,6 @@
 //!     ├── recovery ── groups that lost their quorum permanently
 //!     ├── liveness ── which brokers respond, and whether the controller has a quorum
 //!     ├── condition ── which brokers are stopping, stalled or starved
-//!     │     └── impairment, disk_probe ── the verdict on this node, and flushes of an idle disk
 //!     ├── in_sync ── the in-sync replicas of partitions, from their leaders
 //!     ├── clocks ── the skew-tolerant time for time-based deletion
 //!     ├── status ── the state of every replica, gathered from all brokers
@@ -45,9 +44,7 @@ mod claims;
 mod clocks;
 mod condition;
 mod differences;
-mod disk_probe;
 mod health;
-mod impairment;
 mod in_sync;
 mod inventory;
 mod liveness;

@@ -58,7 +58,9 @@ fn brokers_and_racks(query: Vec<(String, String)>) -> Result<(Vec<NodeId>, Vec<S
             })?),
             "rack" => racks.push(value),
             _ => {
-                return Err(invalid(format!("unknown field `{name}`, expected `broker` or `rack`")));
+                return Err(invalid(format!(
+                    "unknown field `{name}`, expected `broker` or `rack`"
+                )));
             }
         }
     }

@@ -58,10 +58,7 @@ impl Connection {
     }
 
     /// Returns the metadata of the partitions of a topic.
-    pub async fn partitions(
-        &mut self,
-        topic: &str,
-    ) -> Vec<api::metadata::ResponsePartition> {
+    pub async fn partitions(&mut self, topic: &str) -> Vec<api::metadata::ResponsePartition> {
         let topic =
             api::metadata::RequestTopic { name: Some(topic.to_owned()), ..Default::default() };
         let request = api::metadata::Request { topics: Some(vec![topic]), ..Default::default() };

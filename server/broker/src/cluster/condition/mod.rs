@@ -1,17 +1,20 @@
-//! Tracks which brokers are stopping or [impaired](super::impairment).
+//! Tracks which brokers are stopping or [impaired](impairment).
 //!
 //! Each broker assesses itself, and the others poll its verdict, so that all of them agree. The
 //! result is passed to the Raft layer, which applies it to every list of in-sync replicas and to
 //! every leadership transfer.
 
+mod disk_probe;
+mod impairment;
+
 use super::Cluster;
 use super::calls::Probe;
-use super::disk_probe::DiskProbe;
-use super::impairment::{
+use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use disk_probe::DiskProbe;
+use futures::future::{join, join_all};
+use impairment::{
     DISK_SLOW, DISK_STALLED, DelayWindow, Delays, Impairment, SAMPLE_INTERVAL, assess,
 };
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
-use futures::future::{join, join_all};
 use parking_lot::Mutex;
 use protocol::api::{HealthProblemKind, HealthReport};
 use protocol::levels::{CONDITIONS_LEVEL, PROBE_LEVEL};
