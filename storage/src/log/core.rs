@@ -35,6 +35,10 @@ pub(crate) struct LogCore {
     name: String,
     pub(super) shared: Arc<SharedLogResources<LogCore>>,
     pub(super) writer: Mutex<()>,
+    /// Delays the removal of the log. The commit thread cannot use `writer` for that, because an
+    /// append holds it while it waits for the commit queue.
+    removal: Mutex<()>,
+    /// Never held during I/O, because runtime threads take it.
     inner: Mutex<Inner>,
     failure: OnceLock<Failure>,
     /// The most recent failure to read entries that the log contains.
@@ -103,6 +107,7 @@ impl LogCore {
             name: name.to_owned(),
             shared,
             writer: Mutex::new(()),
+            removal: Mutex::new(()),
             inner: Mutex::new(inner),
             failure: OnceLock::new(),
             unreadable: Mutex::default(),
@@ -125,6 +130,12 @@ impl LogCore {
     pub(super) fn lock_writer(&self) -> MutexGuard<'_, ()> {
         // A truncation or a purge reads from the disk under this lock.
         self.writer.try_lock().unwrap_or_else(|| wait_for_disk(|| self.writer.lock()))
+    }
+
+    /// Excludes purges, truncations and the removal of the log, so that they delete a row only
+    /// after the caller has written it. Readers continue.
+    pub(super) fn lock_rows(&self) -> [MutexGuard<'_, ()>; 2] {
+        [self.lock_writer(), self.removal.lock()]
     }
 
     pub(super) fn state(&self) -> LogState {
@@ -199,6 +210,7 @@ impl LogCore {
 
     /// Closes a log that is being removed.
     pub(crate) fn mark_removed(&self) {
+        let _removal = self.removal.lock();
         let reason = format!("log of {} was removed", self.name);
         drop(self.failure.set(Failure { reason, fault: None }));
         let mut inner = self.lock();

@@ -55,8 +55,7 @@ impl LogCore {
             return Ok(());
         }
         let Some(index) = self.pack_index_at(position)? else { return Ok(()) };
-        // This excludes a purge, and lets readers continue while the state store waits.
-        let _writer = self.lock_writer();
+        let _rows = self.lock_rows();
         if !is_usable(&index, self.lock().purged) {
             return Ok(());
         }

@@ -115,6 +115,7 @@ impl LogCore {
     /// Updates the catalogue after a segment was rewritten, and evicts its stale entries from the
     /// tail cache.
     fn record_rewrite(&self, updated: &SealedSegmentMeta) -> io::Result<()> {
+        let _rows = self.lock_rows();
         let mut inner = self.lock();
         let last = updated.end.position.index;
         let below = last.next().min(inner.watermarks.written());
@@ -122,8 +123,7 @@ impl LogCore {
         let current = inner.catalogue.sealed_at(last).filter(|sealed| sealed.end == updated.end);
         let Some(current) = current.filter(|_| self.failure().is_none()) else { return Ok(()) };
         *current = updated.clone();
-        // Write the row under the lock. A removal must first take the segment out of the catalogue,
-        // so it deletes the row only after this write.
+        drop(inner);
         self.record_sealed(updated)
     }
 }

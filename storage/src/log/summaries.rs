@@ -163,12 +163,15 @@ impl LogCore {
         );
         for sealed in unmeasured {
             let batch_bytes = self.sum_batch_bytes(sealed.first..sealed.end.first_kept())?;
+            let _rows = self.lock_rows();
             let mut inner = self.lock();
             if let Some(current) =
                 inner.catalogue.sealed_at(sealed.end.position.index).filter(|it| **it == sealed)
             {
                 current.batch_bytes = Some(batch_bytes);
-                self.put_batch_bytes(current)?;
+                let measured = current.clone();
+                drop(inner);
+                self.put_batch_bytes(&measured)?;
             }
         }
         Ok(())

@@ -37,7 +37,9 @@ fn fill(log: &Log) {
 
 /// Makes those calls from another thread, while this one holds its locks and waits for the disk.
 fn observe_then(work: &mut dyn FnMut()) {
-    let Some((store, log)) = OBSERVED.with_borrow(Clone::clone) else { return work() };
+    // After a failure, nothing is observed while the store is dropped.
+    let Some(observed) = OBSERVED.take() else { return work() };
+    let (store, log) = observed.clone();
     let (finish, finished) = mpsc::channel();
     let observe = move || {
         set_disk_wait_hook(|_| panic!("an observer uses the disk"));
@@ -49,6 +51,7 @@ fn observe_then(work: &mut dyn FnMut()) {
     let observer = Builder::new().spawn(observe).unwrap();
     finished.recv_timeout(Duration::from_mins(1)).expect("an observer waits for the disk");
     observer.join().unwrap();
+    OBSERVED.set(Some(observed));
     work();
 }
 

@@ -1,4 +1,4 @@
-//! Tracks which brokers are stopping or [impaired](impairment).
+//! Tracks which brokers are stopping or have an [`impairment`].
 //!
 //! Each broker assesses itself, and the others poll its verdict, so that all of them agree. The
 //! result is passed to the Raft layer, which applies it to every list of in-sync replicas and to
