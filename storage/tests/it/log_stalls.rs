@@ -1,6 +1,6 @@
 //! The calls that metrics and heartbeats make return wherever the disk stalls.
 
-use crate::logs::{batch, data, done, options, position};
+use crate::logs::{batch, data, options, position};
 use std::cell::RefCell;
 use std::hint::black_box;
 use std::path::Path;
@@ -30,14 +30,16 @@ fn open(dir: &Path) -> (Store, CommitCycles, Log) {
 
 fn fill(log: &Log) {
     for index in 0..40 {
-        log.append(vec![data(1, index, batch(1, 4000, index))], done().0).unwrap();
+        log.append(vec![data(1, index, batch(1, 4000, index))], Box::new(Result::unwrap)).unwrap();
         log.run_pending();
     }
 }
 
 /// Makes those calls from another thread, while this one holds its locks and waits for the disk.
 fn observe_then(work: &mut dyn FnMut()) {
-    let Some((store, log)) = OBSERVED.with_borrow(Clone::clone) else { return work() };
+    // After a failure, nothing is observed while the store is dropped.
+    let Some(observed) = OBSERVED.take() else { return work() };
+    let (store, log) = observed.clone();
     let (finish, finished) = mpsc::channel();
     let observe = move || {
         set_disk_wait_hook(|_| panic!("an observer uses the disk"));
@@ -49,6 +51,7 @@ fn observe_then(work: &mut dyn FnMut()) {
     let observer = Builder::new().spawn(observe).unwrap();
     finished.recv_timeout(Duration::from_mins(1)).expect("an observer waits for the disk");
     observer.join().unwrap();
+    OBSERVED.set(Some(observed));
     work();
 }
 
@@ -59,7 +62,7 @@ fn observers_take_no_lock_that_is_held_during_io() {
     OBSERVED.set(Some((store.clone(), log.clone())));
     set_disk_wait_hook(observe_then);
     fill(&log);
-    log.save_vote(vec![1], done().0).unwrap();
+    log.save_vote(vec![1], Box::new(Result::unwrap)).unwrap();
     log.truncate_after(Some(Index::new(30))).unwrap();
     log.seal().unwrap();
     log.entries(Index::ZERO..Index::new(30), 1 << 20).unwrap();
@@ -82,11 +85,11 @@ fn commits_are_stuck_only_while_work_waits() {
     assert!(is_stuck());
     cycles.run();
     assert!(!is_stuck());
-    log.save_vote(vec![1], done().0).unwrap();
+    log.save_vote(vec![1], Box::new(Result::unwrap)).unwrap();
     assert!(is_stuck());
     let earlier = store.commit_progress();
     cycles.run();
-    log.save_vote(vec![2], done().0).unwrap();
+    log.save_vote(vec![2], Box::new(Result::unwrap)).unwrap();
     assert!(!store.commit_progress().is_stuck_since(earlier));
 }
 
