@@ -120,6 +120,39 @@ async fn lowest(mut count: impl AsyncFnMut(usize) -> Value) -> Value {
     lowest
 }
 
+/// Returns the counts of a group, as the mean over its polls of the lowest of three counts.
+///
+/// Each sample of a moving group's lag reads headers, and on a slow machine a sample falls into
+/// every whole run. It meets the same poll of all three only by coincidence.
+async fn count_group_polls(cluster: &Cluster) -> Value {
+    let http = cluster.http(0);
+    let member = json!({ "topics": ["large"], "member_id": "m", "auto_offset_reset": "earliest" });
+    let mut runs = [Vec::new(), Vec::new(), Vec::new()];
+    for (group, polls) in runs.iter_mut().enumerate() {
+        http.call(&format!("POST /v1/groups/g{group}/members"), &member).await;
+        let path = format!("/v1/groups/g{group}/members/m/records?wait_ms=1000");
+        let mut records = 0;
+        while records < 24 {
+            let poll = async {
+                let before = records;
+                while records == before {
+                    records += offsets(&http.json(&path).await).len() as u64;
+                }
+                (records - before) * 500_000
+            };
+            polls.push(count(cluster, "a poll", poll).await);
+        }
+    }
+    let polls = runs.iter().map(Vec::len).min().unwrap();
+    let mean = |counter: &str| {
+        let lowest = |poll: usize| {
+            runs.iter().map(|run| run[poll][counter].as_f64().unwrap()).fold(f64::MAX, f64::min)
+        };
+        (0..polls).map(lowest).sum::<f64>() / f64::from(polls as u32)
+    };
+    json!({ "name": "HTTP, a group", "bytes": mean("bytes"), "calls": mean("calls") })
+}
+
 /// Returns the counts of each kind of reader.
 async fn count_readers(cluster: &mut Cluster) -> [Value; 6] {
     let after_restart = lowest(async |_| {
@@ -131,7 +164,6 @@ async fn count_readers(cluster: &mut Cluster) -> [Value; 6] {
     })
     .await;
     let http = cluster.http(0);
-    let member = json!({ "topics": ["large"], "member_id": "m", "auto_offset_reset": "earliest" });
     // No partition reaches its end. After one that has, a poll reads several at once on a guess.
     let pages = async |path: &str| {
         let mut records = 0;
@@ -149,12 +181,7 @@ async fn count_readers(cluster: &mut Cluster) -> [Value; 6] {
         lowest(async |_| count(cluster, "batches of 500 KB", large(50 * MIB)).await).await,
         lowest(async |_| count(cluster, "a response limit of 1 MiB", large(MIB)).await).await,
         lowest(async |_| count(cluster, "HTTP, all partitions", all_partitions()).await).await,
-        lowest(async |group| {
-            http.call(&format!("POST /v1/groups/g{group}/members"), &member).await;
-            let poll = format!("/v1/groups/g{group}/members/m/records?wait_ms=1000");
-            count(cluster, "HTTP, a group", pages(&poll)).await
-        })
-        .await,
+        count_group_polls(cluster).await,
     ]
 }
 
