@@ -116,7 +116,9 @@ impl MovePlan {
 pub(super) fn format_size(bytes: u64) -> String {
     if bytes >= 10 << 30 {
         format!("{} GiB", bytes.div_ceil(1 << 30))
-    } else {
+    } else if bytes >= 1 << 20 {
         format!("{} MiB", bytes.div_ceil(1 << 20))
+    } else {
+        format!("{} KiB", bytes.div_ceil(1 << 10))
     }
 }

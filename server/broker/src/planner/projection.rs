@@ -187,7 +187,10 @@ impl<'a> Projection<'a> {
     ) -> Result<(), Obstacle> {
         let broker = self.snapshot.broker(node);
         if self.image.state_of(node) != BrokerState::Active {
-            return Err(Obstacle::Closed(node, "is drained and accepts no new replicas"));
+            return Err(Obstacle::Closed(
+                node,
+                "is drained or leaving, and accepts no new replicas",
+            ));
         }
         let unavailable = |state| Err(Obstacle::Unavailable(node, state));
         match broker.condition {

@@ -59,12 +59,12 @@ fn relieve(projection: &mut Projection<'_>, from: NodeId) {
     }
 }
 
-/// Returns the bytes that must still leave a broker.
+/// Returns the bytes that must still leave a broker. Other files may keep its disk low without them.
 fn excess_bytes(projection: &Projection<'_>, node: NodeId) -> u64 {
     let Some(disk) = projection.snapshot.broker(node).disk else { return 0 };
     let usage = projection.usage(node);
     let needed = disk.repair_reserve(usage.log_bytes).saturating_add(usage.incoming_bytes);
-    needed.saturating_sub(disk.free).saturating_sub(usage.outgoing_bytes)
+    needed.saturating_sub(disk.free).saturating_sub(usage.outgoing_bytes).min(usage.log_bytes)
 }
 
 fn destination(
