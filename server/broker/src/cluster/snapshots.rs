@@ -10,6 +10,7 @@ use futures::future::join_all;
 use protocol::levels::DISK_SIZES_LEVEL;
 use raft::{Fault, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
+use server_core::config::Engine;
 use server_core::metadata::{Image, METADATA_GROUP};
 use server_core::tasks::blocking;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,7 @@ impl Call for GetDisk {
 pub(crate) struct DiskReport {
     disk: Disk,
     state: DiskState,
+    uses_sled: bool,
     is_stopping: bool,
     log_bytes: Vec<(GroupId, u64)>,
     /// The replicas that have an I/O error.
@@ -165,6 +167,7 @@ impl Cluster {
             };
             broker.disk = Some(report.disk);
             broker.disk_state = report.state;
+            broker.uses_sled = report.uses_sled;
             broker.failed = report.failed;
             broker.has_had_io_errors = report.has_had_io_errors;
             if report.is_stopping {
@@ -210,6 +213,7 @@ impl Cluster {
         DiskReport {
             disk: Disk { total: space.total, free: space.free, low: store.low_threshold() },
             state: space.state,
+            uses_sled: self.config().engine == Engine::Sled,
             is_stopping: self.is_stopping(self.router.id()),
             log_bytes,
             failed: self.replicas_with_io_errors(),

@@ -58,8 +58,9 @@ pub(super) fn can_revert(image: &Image, placement: &Placement, target: &[NodeId]
 fn has_failed(projection: &Projection<'_>, group: GroupId, node: NodeId) -> bool {
     let broker = projection.snapshot.broker(node);
     let usage = projection.usage(node);
-    let will_be_low =
-        broker.disk.is_some_and(|disk| disk.free < disk.low.saturating_add(usage.incoming_bytes));
+    let will_be_low = broker.disk.is_some_and(|disk| {
+        disk.free < disk.low.saturating_add(broker.space_for(usage.incoming_bytes))
+    });
     let lacks_space = will_be_low || broker.disk_state != DiskState::Ample;
     (lacks_space && !planted!(SpaceIgnored))
         || broker.condition == Condition::Lost

@@ -121,6 +121,7 @@ impl Balancer<'_, '_> {
             projection.is_spare(group, to)
                 && racks::preserves(projection.image, group, projection.target(group), from, to)
                 && projection.check(group, to, Purpose::Balance).is_ok()
+                && projection.check_source(group, from).is_ok()
         };
         let mut best = None;
         for replica in self.movable.get(&from)? {

@@ -25,7 +25,7 @@ pub(crate) struct History {
     placed_at: BTreeMap<GroupId, Instant>,
     failed_at: BTreeMap<NodeId, Instant>,
     /// When each broker was last relieved, and its free space then. Removed replicas free their
-    /// space gradually, and sled may only reuse it, so more moves at once would empty the broker.
+    /// space gradually, so more moves at once could empty the broker.
     relieved_at: BTreeMap<NodeId, (Instant, u64)>,
     impaired_since: BTreeMap<NodeId, Instant>,
     /// The brokers that have been lost, with the revision at which they returned.

@@ -241,7 +241,21 @@ impl<'a> Projection<'a> {
             Purpose::Balance => disk.balance_reserve(log_bytes),
         };
         let incoming = usage.incoming_bytes + self.snapshot.bytes_to_copy(group, node);
-        disk.free >= reserve.saturating_add(incoming)
+        disk.free >= reserve.saturating_add(broker.space_for(incoming))
+    }
+
+    /// Checks that `node` can delete its replica of `group`. sled rewrites the pages from which it
+    /// deletes, so a deletion can fill its disk and stop the broker.
+    pub(super) fn check_source(&self, group: GroupId, node: NodeId) -> Result<(), Obstacle> {
+        let broker = self.snapshot.broker(node);
+        let Some(disk) = broker.disk.filter(|_| broker.uses_sled) else { return Ok(()) };
+        let usage = self.usage(node);
+        let deleted = usage.outgoing_bytes + self.snapshot.bytes(group);
+        let written = broker.space_for(usage.incoming_bytes).saturating_add(deleted);
+        if disk.free >= disk.repair_reserve(usage.log_bytes).saturating_add(written) {
+            return Ok(());
+        }
+        Err(Obstacle::Closed(node, "uses sled, which needs free space to delete; enlarge its disk"))
     }
 
     /// Returns whether `node` could be added to the target of `group`. A replica that a move is

@@ -1,6 +1,7 @@
 //! Moves replicas off low and full disks, until each has room for growth again.
 //!
-//! Each disk gives up only as much as it must, so that one new broker can relieve several.
+//! Each disk gives up only as much as it must, and the one in most need goes next, so that one new
+//! broker relieves several evenly.
 
 use super::outcome::{Obstacle, Reason};
 use super::projection::{Projection, Purpose};
@@ -12,50 +13,79 @@ use storage::DiskState;
 /// Logs that together free less than 1/N of the needed space are not worth moving.
 const NEGLIGIBLE_DIVISOR: u64 = 10;
 
+/// A broker whose disk is low or full.
+struct Source {
+    node: NodeId,
+    is_full: bool,
+    /// The logs that were not considered yet, by size.
+    untried: Vec<(u64, GroupId)>,
+    untried_bytes: u64,
+    obstacles: Vec<Obstacle>,
+}
+
 pub(super) fn plan(projection: &mut Projection<'_>) {
-    let mut sources: Vec<_> = projection.snapshot.brokers.iter().collect();
-    sources.retain(|(_, it)| it.condition == Condition::Up && it.disk_state != DiskState::Ample);
-    sources.sort_by_key(|(_, broker)| broker.disk.map(|disk| disk.free));
-    for (node, _) in sources {
-        relieve(projection, *node);
+    let mut sources = Vec::new();
+    for (node, broker) in &projection.snapshot.brokers {
+        if broker.condition == Condition::Up && broker.disk_state != DiskState::Ample {
+            sources.push(Source::new(projection, *node));
+        }
+    }
+    loop {
+        let open = sources.iter_mut().filter(|source| source.has_next(projection));
+        let Some(source) = open.max_by_key(|it| excess_bytes(projection, it.node)) else { break };
+        source.try_next(projection);
+    }
+    for Source { node, obstacles, .. } in sources {
+        let excess = excess_bytes(projection, node);
+        if excess > 0
+            && let Some(obstacle) = obstacles.into_iter().min()
+        {
+            projection.record_unmet(Reason::Relief(node), obstacle, excess);
+        }
     }
 }
 
-fn relieve(projection: &mut Projection<'_>, from: NodeId) {
-    let Projection { image, snapshot, .. } = *projection;
-    let mut logs: Vec<(u64, GroupId)> = placements(image)
-        .filter(|it| it.replicas.contains(&from) && projection.target(it.group).contains(&from))
-        .filter(|it| !projection.is_busy(it.group))
-        .map(|it| (snapshot.bytes(it.group), it.group))
-        .collect();
-    logs.sort_unstable();
-    let is_full = snapshot.broker(from).disk_state == DiskState::Full;
-    let mut untried_bytes: u64 = logs.iter().map(|(bytes, _)| bytes).sum();
-    let mut excess = excess_bytes(projection, from);
-    let mut obstacles = Vec::new();
-    // Small logs do not relieve a disk, but on a full one they accept records only once they move.
-    while excess > 0
-        && !logs.is_empty()
-        && (is_full || untried_bytes >= excess / NEGLIGIBLE_DIVISOR)
-    {
-        // The smallest log that suffices is copied soonest. Without one, the largest helps most.
-        let next = logs.partition_point(|(bytes, _)| *bytes < excess).min(logs.len() - 1);
-        let (bytes, group) = logs.remove(next);
-        untried_bytes -= bytes;
-        match destination(projection, group, from) {
-            Ok(to) => {
-                projection.assign(group, Some(from), to);
-                projection.record_reason(group, Reason::Relief(from));
-                excess = excess_bytes(projection, from);
-                if excess == 0 {
-                    return projection.record_relief(from);
-                }
-            }
-            Err(obstacle) => obstacles.push(obstacle),
+impl Source {
+    fn new(projection: &Projection<'_>, node: NodeId) -> Self {
+        let Projection { image, snapshot, .. } = *projection;
+        let mut untried: Vec<(u64, GroupId)> = placements(image)
+            .filter(|it| it.replicas.contains(&node) && projection.target(it.group).contains(&node))
+            .filter(|it| !projection.is_busy(it.group))
+            .map(|it| (snapshot.bytes(it.group), it.group))
+            .collect();
+        untried.sort_unstable();
+        Self {
+            node,
+            is_full: snapshot.broker(node).disk_state == DiskState::Full,
+            untried_bytes: untried.iter().map(|(bytes, _)| bytes).sum(),
+            untried,
+            obstacles: Vec::new(),
         }
     }
-    if let Some(obstacle) = obstacles.into_iter().min() {
-        projection.record_unmet(Reason::Relief(from), obstacle, excess);
+
+    fn has_next(&self, projection: &Projection<'_>) -> bool {
+        let excess = excess_bytes(projection, self.node);
+        // Small logs free no space, but they must leave a full disk to accept records again.
+        let is_useful = self.is_full || self.untried_bytes >= excess / NEGLIGIBLE_DIVISOR;
+        excess > 0 && !self.untried.is_empty() && is_useful
+    }
+
+    fn try_next(&mut self, projection: &mut Projection<'_>) {
+        let excess = excess_bytes(projection, self.node);
+        // The smallest log that suffices is copied soonest. Without one, the largest helps most.
+        let sufficient = self.untried.partition_point(|(bytes, _)| *bytes < excess);
+        let (bytes, group) = self.untried.remove(sufficient.min(self.untried.len() - 1));
+        self.untried_bytes -= bytes;
+        match destination(projection, group, self.node) {
+            Ok(to) => {
+                projection.assign(group, Some(self.node), to);
+                projection.record_reason(group, Reason::Relief(self.node));
+                if excess_bytes(projection, self.node) == 0 {
+                    projection.record_relief(self.node);
+                }
+            }
+            Err(obstacle) => self.obstacles.push(obstacle),
+        }
     }
 }
 
@@ -72,6 +102,7 @@ fn destination(
     group: GroupId,
     from: NodeId,
 ) -> Result<NodeId, Obstacle> {
+    projection.check_source(group, from)?;
     let keeps_racks =
         |to| racks::preserves(projection.image, group, projection.target(group), from, to);
     let to = projection.choose(group, Some(from), Purpose::Protect, keeps_racks)?;

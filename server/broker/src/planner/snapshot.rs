@@ -6,6 +6,9 @@ use server_core::metadata::{BrokerState, Image, Placement};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::DiskState;
 
+/// sled takes up to twice the size of a log to store it, and up to its size again to delete it.
+const SLED_SPACE_FACTOR: u64 = 3;
+
 /// The observed state of a cluster.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Snapshot {
@@ -24,11 +27,13 @@ pub(crate) struct Snapshot {
 
 /// The observed state of a broker.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct BrokerFacts {
     pub(crate) condition: Condition,
     pub(crate) disk_state: DiskState,
     /// `None` if the disk was not measured. A broker below feature level 7 cannot measure it.
     pub(crate) disk: Option<Disk>,
+    pub(crate) uses_sled: bool,
     /// Whether the broker is up, but did not report its logs or its disk in time.
     pub(crate) is_report_late: bool,
     /// Whether any I/O error has occurred since the broker started.
@@ -83,6 +88,7 @@ impl BrokerFacts {
             condition,
             disk_state: DiskState::Ample,
             disk: None,
+            uses_sled: false,
             is_report_late: false,
             is_avoided: false,
             has_had_io_errors: false,
@@ -90,6 +96,11 @@ impl BrokerFacts {
             returned_at: None,
             open_replicas_max: usize::MAX,
         }
+    }
+
+    /// Returns the disk space to reserve for `log_bytes` that arrive.
+    pub(super) fn space_for(&self, log_bytes: u64) -> u64 {
+        if self.uses_sled { log_bytes.saturating_mul(SLED_SPACE_FACTOR) } else { log_bytes }
     }
 }
 

@@ -46,6 +46,7 @@ fn widening_move(
         (neighbours, !snapshot.is_in_sync(group, *node), projection.load(*node))
     };
     let from = replicas.iter().copied().max_by_key(urgency).ok_or(Obstacle::NoBroker)?;
+    projection.check_source(group, from)?;
     let widens = |to| racks::widens(image, replicas, from, to);
     Ok((from, projection.choose(group, Some(from), Purpose::Protect, widens)?))
 }

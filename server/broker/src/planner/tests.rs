@@ -84,12 +84,25 @@ fn five_replicas_and_the_metadata_voters_are_spread_evenly() {
 }
 
 #[test]
-fn one_new_broker_relieves_three_full_ones_with_few_moves() {
-    let mut model = cluster("---", 33, 3 * GIB);
-    assert_eq!(model.plan().obstacles().len(), 3);
-    model.add_broker('-', 50);
-    model.settle();
-    assert_eq!(model.replica_counts(), [29, 29, 28, 13]);
+fn one_new_broker_relieves_three_full_ones_evenly() {
+    for (disk_gib, expected) in [(50, [29, 29, 28, 13]), (22, [31, 31, 31, 6])] {
+        let mut model = cluster("---", 33, 3 * GIB);
+        assert_eq!(model.plan().obstacles().len(), 3);
+        model.add_broker('-', disk_gib);
+        model.settle();
+        assert_eq!(model.replica_counts(), expected);
+    }
+}
+
+#[test]
+fn sled_needs_space_to_delete_a_replica_and_more_to_take_one() {
+    for (sled_brokers, expected) in [(1..=3, 0), (4..=4, 5)] {
+        let mut model = cluster("---", 33, 3 * GIB);
+        model.add_broker('-', 50);
+        sled_brokers.for_each(|id| model.broker(id).uses_sled = true);
+        assert_eq!(model.step().obstacles().len(), 3);
+        assert_eq!(model.replica_counts()[3], expected);
+    }
 }
 
 #[test]
