@@ -99,9 +99,11 @@ async fn new_partitions_are_placed_on_responsive_brokers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topic_creation_is_rejected_while_too_few_brokers_are_responsive() {
+async fn topic_creation_is_rejected_while_too_few_brokers_accept_replicas() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client(0);
+    // A broker that is merely down would not block a new topic.
+    client.call("PATCH /v1/brokers/3", &json!({ "state": "draining" })).await;
     cluster.stop_node(2).await;
     let rejected =
         client.request(Method::PUT, "/v1/topics/late").json(&json!({"replication_factor": 3}));

@@ -234,6 +234,10 @@ impl World {
         if self.has(Feature::Pacing) && self.has(Feature::Transactions) {
             self.check_pacing().await;
         }
+        // This copies most logs twice, which takes too long for the seed that every commit runs.
+        if self.has(Feature::Moves) && self.has(Feature::Restarts) && self.seed() != 0 {
+            self.repair_and_balance().await;
+        }
         self.end_all_transactions().await;
         if self.has(Feature::Queues) && self.has(Feature::Schedules) {
             self.change_jobs().await;

@@ -4,6 +4,7 @@ use super::Feature;
 use super::consumers::Read;
 use super::model::{At, Cleanup, Log};
 use super::world::{ARCHIVE, INPUTS, OUTPUT, World};
+use crate::harness::cli::{ottla_json, run_on_node};
 use crate::harness::eventually;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -173,6 +174,29 @@ impl World {
                 self.check_read(self.source_subject(), &read).await;
             }
         }
+    }
+
+    /// Loses a node until the cluster has replaced all of its replicas, and then balances onto it.
+    pub async fn repair_and_balance(&mut self) {
+        self.note("lose node 4 until it is repaired, and balance after its return");
+        let cluster = &mut self.source.cluster;
+        ottla_json(cluster, 0, &["config", "set", "repair-after-ms", "3000"]).await;
+        cluster.kill(3);
+        eventually("the lost node has no replicas", async || {
+            (cluster.get(0, "/v1/cluster").await?["brokers"][3]["replicas"] == 0).then_some(())
+        })
+        .await;
+        ottla_json(cluster, 0, &["config", "set", "repair-after-ms", "15m"]).await;
+        cluster.start_node(3);
+        eventually("the node has replicas again", async || {
+            run_on_node(cluster, 0, &["cluster", "balance", "--wait"]).await;
+            let replicas =
+                cluster.get(0, "/v1/cluster").await?["brokers"][3]["replicas"].as_u64()?;
+            let is_idle = cluster.get(0, "/v1/moves").await?["moves"] == json!([]);
+            (replicas > 0 && is_idle).then_some(())
+        })
+        .await;
+        self.await_restart().await;
     }
 
     pub async fn restart(&mut self) {

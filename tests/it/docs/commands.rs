@@ -68,6 +68,7 @@ const SCRIPTS: &[(&[&str], &str)] = &[
     (&["docs/operate/backup.md"], "restored"),
     (&["docs/operate/mirror.md"], "promoted"),
     (&["docs/operate/zones.md"], "leader.rack"),
+    (&["docs/operate/what-if.md"], "broker"),
 ];
 
 /// A shell function that prints the first line of an endless command and then stops it.
