@@ -41,16 +41,16 @@ fn observe_then(work: &mut dyn FnMut()) {
     let Some(observed) = OBSERVED.take() else { return work() };
     let (store, log) = observed.clone();
     let (finish, finished) = mpsc::channel();
-    let observe = move || {
+    let read_all = move || {
         set_disk_wait_hook(|_| panic!("an observer uses the disk"));
         black_box((store.counters(), store.memory(), store.space(), store.commit_progress()));
         black_box((log.state(), log.corruption(), log.estimate_bytes(Index::ZERO..Index::new(40))));
         log.save_committed(Some(position(1, 0))).unwrap();
         finish.send(()).unwrap();
     };
-    let observer = Builder::new().spawn(observe).unwrap();
+    let thread = Builder::new().spawn(read_all).unwrap();
     finished.recv_timeout(Duration::from_mins(1)).expect("an observer waits for the disk");
-    observer.join().unwrap();
+    thread.join().unwrap();
     OBSERVED.set(Some(observed));
     work();
 }

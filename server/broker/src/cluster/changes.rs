@@ -134,7 +134,7 @@ impl Cluster {
         let deadline = deadline.min(Instant::now() + PROPAGATION_TIMEOUT);
         let image = self.image();
         let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
-        // A machine that is switched off does not refuse the call, which would use the whole timeout.
+        // A call to a machine that is switched off would use the whole timeout.
         let others = others.filter(|id| self.is_alive(*id) || !self.router.node().is_silent(*id));
         let others = join_all(others.map(|broker| {
             let call = AwaitReconciliation { revision, groups: groups.clone() };

@@ -128,22 +128,19 @@ pub(super) fn plan_create(
     check_registry(&Settings::of(settings.clone()), Some((&new.name, partitions)))?;
     let factor = replication_factor(snapshot.broker_count(image), new)?;
     let subject = format!("topic {}", new.name);
-    let placement = match assignment {
-        Some(assignment) => {
-            assignment.check(image, 0..partitions, factor)?;
-            creation::place_assigned(image, snapshot, &subject, assignment.replicas().to_vec())?
-        }
-        None => {
-            let settings = Settings::of(settings.clone());
-            let new = NewPartitions {
-                subject: &subject,
-                growing: None,
-                count: count(partitions),
-                factor: count(factor),
-                leader_rack: settings.leader_rack(),
-            };
-            creation::place(image, snapshot, new)?
-        }
+    let placement = if let Some(assignment) = assignment {
+        assignment.check(image, 0..partitions, factor)?;
+        creation::place_assigned(image, snapshot, &subject, assignment.replicas().to_vec())?
+    } else {
+        let settings = Settings::of(settings.clone());
+        let new = NewPartitions {
+            subject: &subject,
+            growing: None,
+            count: count(partitions),
+            factor: count(factor),
+            leader_rack: settings.leader_rack(),
+        };
+        creation::place(image, snapshot, new)?
     };
     let id = Uuid::new_v4();
     let created = Created::New(TopicSummary {
@@ -215,21 +212,18 @@ pub(super) fn plan_growth(
     }
     let subject = format!("topic {name}");
     let factor = topic.replication_factor();
-    let placement = match assignment {
-        Some(assignment) => {
-            assignment.check(image, current..requested, factor)?;
-            creation::place_assigned(image, snapshot, &subject, assignment.replicas().to_vec())?
-        }
-        None => {
-            let new = NewPartitions {
-                subject: &subject,
-                growing: Some(topic),
-                count: count(requested - current),
-                factor: count(factor),
-                leader_rack: topic.settings.leader_rack(),
-            };
-            creation::place(image, snapshot, new)?
-        }
+    let placement = if let Some(assignment) = assignment {
+        assignment.check(image, current..requested, factor)?;
+        creation::place_assigned(image, snapshot, &subject, assignment.replicas().to_vec())?
+    } else {
+        let new = NewPartitions {
+            subject: &subject,
+            growing: Some(topic),
+            count: count(requested - current),
+            factor: count(factor),
+            leader_rack: topic.settings.leader_rack(),
+        };
+        creation::place(image, snapshot, new)?
     };
     let command =
         Command::AddPartitions { name: name.clone(), placed_at: image.revision(), placement };

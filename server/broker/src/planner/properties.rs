@@ -161,7 +161,7 @@ proptest! {
         }
         model.settle();
         assert_no_move_helps(&model);
-        for node in Vec::from_iter(model.brokers.keys().copied()) {
+        for node in model.brokers.keys().copied().collect::<Vec<_>>() {
             set_condition(&mut model, node, Condition::Up);
         }
         model.settle();
@@ -173,7 +173,7 @@ proptest! {
     fn a_repair_that_is_predicted_to_fit_does(layout in layout(), failing in any::<Index>()) {
         let mut model = build(layout);
         model.settle();
-        let brokers = Vec::from_iter(model.brokers.keys().copied());
+        let brokers = model.brokers.keys().copied().collect::<Vec<_>>();
         let failing = *failing.get(&brokers);
         let scenario = what_if::predict(&model.image, &model.snapshot(), &brokers, &[failing]);
         set_condition(&mut model, failing, Condition::Lost);

@@ -89,7 +89,7 @@ impl Source {
     }
 }
 
-/// Returns the bytes that must still leave a broker. Other files may keep its disk low without them.
+/// Returns the bytes that must still leave a broker. It cannot give up more than its logs.
 fn excess_bytes(projection: &Projection<'_>, node: NodeId) -> u64 {
     let Some(disk) = projection.snapshot.broker(node).disk else { return 0 };
     let usage = projection.usage(node);

@@ -79,7 +79,7 @@ fn place(
             projection.record_reason(group, reason);
         }
         Err(obstacle) => {
-            projection.record_unmet(reason, obstacle, projection.snapshot.bytes(group))
+            projection.record_unmet(reason, obstacle, projection.snapshot.bytes(group));
         }
     }
 }

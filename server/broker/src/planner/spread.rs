@@ -26,7 +26,7 @@ pub(super) fn plan(projection: &mut Projection<'_>) {
                 projection.record_reason(group, Reason::Spread);
             }
             Err(obstacle) => {
-                projection.record_unmet(Reason::Spread, obstacle, snapshot.bytes(group))
+                projection.record_unmet(Reason::Spread, obstacle, snapshot.bytes(group));
             }
         }
     }
