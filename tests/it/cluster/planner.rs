@@ -115,6 +115,7 @@ async fn a_repair_leaves_every_disk_ample_and_a_new_broker_completes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "run by .ci/nightly"]
 async fn a_new_broker_relieves_full_disks() {
     if !can_mount() {
         return eprintln!("skipped: cannot mount a file system");
@@ -197,6 +198,7 @@ async fn a_stopping_broker_gets_no_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "run by .ci/nightly"]
 async fn a_replica_that_an_io_error_stopped_is_replaced() {
     let mut cluster = Cluster::start(Options::with_nodes(3)).await;
     cluster.create_topic("t", 1, json!({})).await;

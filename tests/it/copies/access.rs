@@ -372,7 +372,9 @@ async fn expired_tokens_are_removed_and_any_number_of_valid_ones_is_restored() {
 
     source.run(&format!("backup create {location} --include users")).await;
     target.run("topic delete t --yes").await;
-    as_admin(&target, dir.path(), &format!("backup restore {location} --include users")).await;
+    // Each token is one change of the metadata, so a loaded machine needs more than the default.
+    let restore = format!("backup restore {location} --include users --timeout 4m");
+    as_admin(&target, dir.path(), &restore).await;
     assert_eq!(tokens(&target).await.as_array().unwrap().len(), TOKENS);
     assert_eq!(tokens(&target).await, tokens(&source).await);
 }

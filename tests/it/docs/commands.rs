@@ -87,6 +87,10 @@ fn adapt(command: &str) -> Option<String> {
         _ if command.contains("--follow") || command.contains("--watch") => {
             format!("first_line {command}")
         }
+        // Exit code 7 predicts an outage, which is correct while a replica lags.
+        _ if command.starts_with("ottla cluster what-if") => {
+            format!("{{ {command}\n}} || [ $? = 7 ]")
+        }
         // The example hosts do not exist, so only the settings are checked.
         _ if command.starts_with("ottla server") => format!("{command} --check"),
         _ if command.starts_with("ottla mirror --from") => format!("{command} --once"),
