@@ -153,6 +153,8 @@ bugs! {
     RetryRepartitioned  = "retry-repartitioned"   "a retry with an idempotency key is partitioned by the current partition count";
     SpaceIgnored        = "space-ignored"         "the planner places replicas without checking the free space of their disks";
     SpreadNotRestored   = "spread-not-restored"   "replicas that a repair has put in one rack stay there";
+    HealedFromOtherHistory = "healed-from-other-history" "a damaged entry is replaced with whatever another replica has at its index";
+    VotesBelowFloor     = "votes-below-floor"     "a replica that has lost the end of its log votes as if it never had those entries";
 }
 
 impl Bug {

@@ -4,12 +4,14 @@
 //! |---|---|---|
 //! | `ENOSPC`, `EDQUOT` | [`Fault::NoSpace`] | the log stops, and is reopened once space is available |
 //! | `EMFILE`, `ENFILE` | [`Fault::NoDescriptors`] | the log stops, and is reopened once files have been closed |
-//! | a checksum mismatch, or a truncated or missing file | [`Fault::Damaged`] | the replica moves to another node, or an operator intervenes |
+//! | a checksum mismatch, or a truncated or missing file | [`Fault::Damaged`] | the entries are copied from another replica, or an operator accepts their loss |
 //! | anything else (`EIO`) | [`Fault::Device`] | the replica moves to another node, or an operator intervenes |
 
+use crate::Offset;
 use rustix::io::Errno;
 use std::fmt;
 use std::io;
+use std::ops::Range;
 
 #[doc(hidden)]
 pub use crate::compat::fault::*;
@@ -63,7 +65,11 @@ impl Fault {
 
     /// Creates an error of this category with the message `message`.
     pub fn error(self, message: &str) -> io::Error {
-        io::Error::other(ContextualError { message: message.to_owned(), fault: self })
+        io::Error::other(ContextualError {
+            message: message.to_owned(),
+            fault: self,
+            offsets: None,
+        })
     }
 
     /// Returns the name used in metric labels.
@@ -82,6 +88,7 @@ impl Fault {
 struct ContextualError {
     message: String,
     fault: Fault,
+    offsets: Option<Range<Offset>>,
 }
 
 impl fmt::Display for ContextualError {
@@ -99,6 +106,21 @@ pub fn of_storage(error: &io::Error) -> Option<Fault> {
     inner.downcast_ref::<ContextualError>().map(|contextual| contextual.fault)
 }
 
+/// Returns the damaged offsets at which a read has failed, if the error has them.
+#[doc(hidden)]
+pub fn offsets_of(error: &io::Error) -> Option<Range<Offset>> {
+    error.get_ref()?.downcast_ref::<ContextualError>()?.offsets.clone()
+}
+
+/// Creates the error of a read that has met damage.
+pub(crate) fn damaged(message: String, offsets: Range<Offset>) -> io::Error {
+    let offsets = Some(offsets).filter(|offsets| !offsets.is_empty());
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        ContextualError { message, fault: Fault::Damaged, offsets },
+    )
+}
+
 /// Duplicates an error, so that it can be reported to another caller.
 pub(crate) fn clone_error(error: &io::Error) -> io::Error {
     with_message(error, error.to_string())
@@ -106,7 +128,10 @@ pub(crate) fn clone_error(error: &io::Error) -> io::Error {
 
 /// Replaces the message of `error` with `message`, preserving its kind and fault category.
 pub fn with_message(error: &io::Error, message: String) -> io::Error {
-    io::Error::new(error.kind(), ContextualError { message, fault: Fault::of(error) })
+    io::Error::new(
+        error.kind(),
+        ContextualError { message, fault: Fault::of(error), offsets: offsets_of(error) },
+    )
 }
 
 /// Prefixes `error` with the name of the log that it concerns.

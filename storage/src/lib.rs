@@ -10,6 +10,7 @@
 //!     ├── shrink ── rewrites a state store that is mostly empty
 //!     ├── space ── tracks free disk space and keeps a reserve
 //!     └── disk ── the file system abstraction, with a seeded faulty disk for tests
+//!   damage ── finds the holes of a log, and fills them
 //!   progress ── evidence that the disk still completes its work
 //!   waiting ── keeps the threads of an async runtime from waiting for the disk
 //!   pack ── entries that hold the remaining records of a compacted prefix
@@ -24,6 +25,8 @@ pub mod codec;
 mod commit;
 mod compat;
 mod counters;
+#[doc(hidden)]
+pub mod damage;
 mod database;
 mod directory;
 pub mod disk;
@@ -34,6 +37,7 @@ pub mod fault;
 mod flush;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod hole;
 mod ids;
 mod log;
 mod memory;

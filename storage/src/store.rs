@@ -8,7 +8,8 @@ use crate::engine::segment::{HelperThreadMode, SegmentEngine, discard_leftovers}
 use crate::engine::sled::SledEngine;
 use crate::engine::{Engine, OnCorruption};
 use crate::log::{
-    LogCore, OpKind, RunPending, SharedLogResources, interrupted_removals, remove_group,
+    AnyLog, LogCore, OpKind, RunPending, SharedLogResources, UnopenedLog, interrupted_removals,
+    remove_group,
 };
 use crate::memory::StoreMemory;
 use crate::progress::{CommitProgress, probe};
@@ -107,6 +108,30 @@ impl CommitCycles {
 /// while each opens only once.
 #[derive(Default)]
 struct OpenLogSlot(Mutex<Option<Arc<LogCore>>>);
+
+/// A reference to a log that does not open it, and does not follow it to a later log of its group.
+pub(crate) struct PinnedLog {
+    store: Store,
+    group: GroupId,
+    slot: Arc<OpenLogSlot>,
+}
+
+impl PinnedLog {
+    /// Runs `work` on the log. One that is not open is neither opened nor removed meanwhile.
+    pub(crate) fn with<T>(&self, work: impl FnOnce(AnyLog<'_>) -> io::Result<T>) -> io::Result<T> {
+        let Self { store: Store { inner }, group, slot } = self;
+        inner.shared.check()?;
+        let open = slot.0.lock();
+        if !inner.lock().get(group).is_some_and(|current| Arc::ptr_eq(current, slot)) {
+            return Err(io::Error::other(format!("log of group {group} was removed")));
+        }
+        let Some(core) = open.clone() else {
+            return work(AnyLog::Unopened(UnopenedLog { shared: &inner.shared, group: *group }));
+        };
+        drop(open);
+        work(AnyLog::Open(core))
+    }
+}
 
 impl Store {
     /// Opens the store without a disk reserve, and starts its commit thread. Locks the directory,
@@ -215,6 +240,11 @@ impl Store {
         Ok(Log { core })
     }
 
+    pub(crate) fn pin(&self, group: GroupId) -> PinnedLog {
+        let slot = Arc::clone(self.inner.lock().entry(group).or_default());
+        PinnedLog { store: self.clone(), group, slot }
+    }
+
     /// Returns the groups that have a log in this store.
     pub fn groups(&self) -> io::Result<Vec<GroupId>> {
         let mut groups: BTreeSet<GroupId> =
@@ -231,10 +261,10 @@ impl Store {
     /// Removes a group's log and all its rows, and frees its disk space. All calls on remaining
     /// handles fail.
     pub fn remove(&self, group: GroupId) -> io::Result<()> {
-        let slot = self.inner.lock().get(&group).cloned();
+        let slot = self.pin(group).slot;
         let shared = &self.inner.shared;
-        let open = slot.map(|slot| slot.0.lock().clone());
-        match open.flatten() {
+        let open = slot.0.lock();
+        match &*open {
             Some(core) => core.push_and_wait(OpKind::Remove)()?,
             None => remove_group(shared.engine.as_ref(), &shared.state, group)?,
         }
@@ -346,7 +376,7 @@ impl Store {
         let waits: Vec<_> = cores.iter().map(|core| core.push_and_wait(OpKind::Sync)).collect();
         let mut outcome = Ok(());
         for (core, waits) in cores.iter().zip(waits) {
-            let result = waits().and_then(|()| core.record_durable());
+            let result = waits().and_then(|()| core.record_closed());
             outcome = outcome.and(result);
         }
         self.inner.shut_down();

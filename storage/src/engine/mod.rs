@@ -9,13 +9,16 @@
 use crate::{GroupId, Header, Index, MemoryPart, Offset, StoredEntry};
 use batches::{BatchRead, ReadPlan, Span, Verdict};
 use bytes::Bytes;
+use repair::{Rebuild, Search};
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 #[doc(hidden)]
 pub use crate::compat::engine::*;
 
 pub(crate) mod batches;
+pub(crate) mod repair;
 pub mod segment;
 pub mod sled;
 
@@ -144,7 +147,7 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Reads entries starting at `from`, up to `bytes_max` payload bytes or the end of the segment.
     /// Returns at least one entry if the segment contains `from`. Verifies each payload against its
-    /// frame's CRC.
+    /// frame's CRC, and fails only if the first entry is damaged.
     fn read(
         &self,
         segment: SegmentId,
@@ -234,6 +237,33 @@ pub trait Engine: Send + Sync + 'static {
             }
         }
         Ok(())
+    }
+
+    /// Returns the frames of a segment from entry `from` on, and continues after damage. The
+    /// segment need not be open, and one that is missing has no frames.
+    #[doc(hidden)]
+    fn search(self: Arc<Self>, _segment: SegmentId, _from: Index) -> io::Result<Search> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Begins to rebuild a segment that receives no writes. It need not be open, or exist.
+    #[doc(hidden)]
+    fn rebuild(
+        self: Arc<Self>,
+        _segment: SegmentId,
+        _base_offset: Offset,
+    ) -> io::Result<Box<dyn Rebuild>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Forgets where the frames of a sealed segment are, so that reads find those after a hole.
+    #[doc(hidden)]
+    fn reindex(&self, _segment: SegmentId) {}
+
+    /// Returns whether the last segment of a log ends in a way that no crash can cause.
+    #[doc(hidden)]
+    fn has_lost_end(&self, segment: SegmentId) -> io::Result<bool> {
+        Ok(!self.segments(segment.group)?.contains(&segment))
     }
 
     /// Returns the disk space allocated to the group, as `du` reports it, not the apparent size.

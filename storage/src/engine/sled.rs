@@ -15,6 +15,9 @@
 //! atomically. sled preserves the order of writes, so a power loss leaves a prefix of them. An
 //! entry that is missing or invalid at or below a durability claim is corruption.
 
+mod repair;
+
+use super::repair::{Rebuild, Search, intact_prefix};
 use super::{Engine, Frame, KnownSegmentState, NextFrames, RecoverError, SegmentId};
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
 use crate::{
@@ -27,6 +30,7 @@ use protocol::batch::{HEADER_BYTES as BATCH_HEADER_BYTES, stamped_prefix};
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 /// The size of the frame header: CRC, term, kind, base offset, count, timestamp, length and claim.
 const FRAME_HEADER_BYTES: usize = 4 + 8 + 1 + 8 + 4 + 8 + 4 + 8;
@@ -114,6 +118,12 @@ impl SledEngine {
         if previous.header == frame.header && previous.payload == stored {
             return Ok(());
         }
+        self.overwrite(group, frame)
+    }
+
+    /// Atomically replaces whatever rows an entry has.
+    fn overwrite(&self, group: GroupId, frame: &Frame) -> io::Result<()> {
+        let index = frame.header.position.index;
         let mut batch = sled::Batch::default();
         let mut written = 0;
         let mut removed = 0;
@@ -456,8 +466,9 @@ impl Engine for SledEngine {
             if bytes > bytes_max && !entries.is_empty() {
                 break;
             }
-            let Some(frame) = self.read_frame(segment.group, index, FrameReadMode::Payload)? else {
-                break;
+            let frame = match self.read_frame(segment.group, index, FrameReadMode::Payload) {
+                Ok(Some(frame)) => frame,
+                ended => return intact_prefix(entries, ended),
             };
             entries.push(StoredEntry { header: frame.header, payload: frame.payload });
             index = index.next();
@@ -475,13 +486,26 @@ impl Engine for SledEngine {
         let mut entries = Vec::new();
         let mut index = from;
         while entries.len() < count_max.max(1) && end.is_none_or(|end| index < end) {
-            let Some(frame) = self.read_frame(segment.group, index, FrameReadMode::Header)? else {
-                break;
+            let frame = match self.read_frame(segment.group, index, FrameReadMode::Header) {
+                Ok(Some(frame)) => frame,
+                ended => return intact_prefix(entries, ended),
             };
             entries.push(StoredEntry { header: frame.header, payload: frame.payload });
             index = index.next();
         }
         Ok(entries)
+    }
+
+    fn search(self: Arc<Self>, segment: SegmentId, from: Index) -> io::Result<Search> {
+        Ok(repair::search(self, segment, from))
+    }
+
+    fn rebuild(
+        self: Arc<Self>,
+        segment: SegmentId,
+        base_offset: Offset,
+    ) -> io::Result<Box<dyn Rebuild>> {
+        Ok(Box::new(repair::RowRebuild { engine: self, segment, base_offset }))
     }
 
     fn memory(&self) -> MemoryPart {

@@ -7,6 +7,7 @@ use super::core::{Inner, LogCore};
 use super::tail_cache::CachedEntry;
 use crate::engine::SegmentId;
 use crate::engine::batches::{BatchRead, ReadPlan, Span, Verdict, batch_bytes};
+use crate::hole::Hole;
 use crate::{Index, Offset};
 use std::io;
 use std::ops::Range;
@@ -16,6 +17,7 @@ enum Source {
     Tail(Index),
     /// A segment, with those of its entries that the engine must serve.
     Segment(SegmentId, Range<Index>),
+    Hole(Hole),
 }
 
 impl LogCore {
@@ -25,7 +27,7 @@ impl LogCore {
             let from = plan.next;
             let inner = self.lock();
             match self.source_of(&inner, from) {
-                None => break,
+                None | Some(Source::Hole(_)) => break,
                 Some(Source::Tail(index)) => {
                     for cached in inner.tail.iter_from(index) {
                         plan.add(Span::of(&cached.header));
@@ -79,6 +81,10 @@ impl LogCore {
                     }
                     break;
                 }
+                Some(Source::Hole(hole)) => {
+                    drop(inner);
+                    return Err(self.hole_error(&hole));
+                }
                 Some(Source::Segment(segment, entries)) => {
                     drop(inner);
                     let mut outcome = self.shared.engine.read_batches(segment, entries, read);
@@ -104,6 +110,7 @@ impl LogCore {
             let (segment, entries) = match self.source_of(&inner, offset) {
                 None => return Ok(None),
                 Some(Source::Tail(index)) => return Ok(Some(index)),
+                Some(Source::Hole(hole)) => return Ok(Some(hole.entries.start)),
                 Some(Source::Segment(segment, entries)) => (segment, entries),
             };
             drop(inner);
@@ -131,7 +138,8 @@ impl LogCore {
             None => (inner.catalogue.active.as_ref()?.first, tail_first),
         };
         let segment = SegmentId { group: self.group(), first };
-        Some(Source::Segment(segment, first.max(inner.first_index())..end))
+        let intact = inner.damage.around(offset, first.max(inner.first_index())..end);
+        Some(intact.map_or_else(Source::Hole, |entries| Source::Segment(segment, entries)))
     }
 
     /// Sets the base offset and leader epoch of a cached batch. If that takes a copy, the copy is

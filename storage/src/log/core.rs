@@ -5,11 +5,13 @@
 //! acquires only `inner`.
 
 use super::catalogue::{Catalogue, SealedSegmentMeta, SegmentRow, TruncationEffect};
+use super::known_damage::KnownDamage;
 use super::shared::SharedLogResources;
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
 use crate::fault::with_log_name;
+use crate::hole::Hole;
 use crate::pack::PackIndex;
 use crate::state::group_key;
 use crate::waiting::wait_for_disk;
@@ -18,6 +20,7 @@ use crate::{
     codec,
 };
 use parking_lot::{Mutex, MutexGuard};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
@@ -40,6 +43,8 @@ pub(crate) struct LogCore {
     removal: Mutex<()>,
     /// Never held during I/O, because runtime threads take it.
     inner: Mutex<Inner>,
+    /// Held while damage is examined, so that concurrent readers share one survey.
+    pub(super) surveying: Mutex<()>,
     failure: OnceLock<Failure>,
     /// The most recent failure to read entries that the log contains.
     unreadable: Mutex<Option<UnreadableEntries>>,
@@ -73,6 +78,7 @@ pub(super) struct Inner {
     pub(super) packs: Option<ActivePacks>,
     pub(super) tail: TailCache,
     pub(super) watermarks: Watermarks,
+    pub(super) damage: KnownDamage,
     /// Incremented when entries are removed. A reader checks it after disk I/O to detect that it
     /// must start over.
     pub(super) generation: u64,
@@ -109,6 +115,7 @@ impl LogCore {
             writer: Mutex::new(()),
             removal: Mutex::new(()),
             inner: Mutex::new(inner),
+            surveying: Mutex::new(()),
             failure: OnceLock::new(),
             unreadable: Mutex::default(),
         }
@@ -163,8 +170,44 @@ impl LogCore {
     /// Returns the last non-transient read error, if the log still contains the affected segment.
     pub(super) fn corruption(&self) -> Option<String> {
         let unreadable = self.unreadable();
-        let entries = unreadable.as_ref().filter(|unreadable| !unreadable.fault.is_transient())?;
-        self.lock().catalogue.has_segment(entries.first).then(|| entries.reason.clone())
+        let inner = self.lock();
+        let reason = unreadable
+            .as_ref()
+            .filter(|it| !it.fault.is_transient() && inner.catalogue.has_segment(it.first))
+            .map(|it| it.reason.clone());
+        let damage = inner.damage.damage();
+        match reason {
+            reason if damage.is_empty() => reason,
+            Some(reason) => Some(format!("{damage} ({reason})")),
+            None => Some(damage.to_string()),
+        }
+    }
+
+    /// Records the holes that a survey has found in the segment that begins at `first`.
+    pub(super) fn record_holes(&self, first: Index, holes: Vec<Hole>) {
+        let mut unreadable = self.unreadable();
+        if !holes.is_empty() && unreadable.is_none() {
+            let reason = format!("log of {}: the segment that begins at index {first}", self.name);
+            *unreadable = Some(UnreadableEntries { first, reason, fault: Fault::Damaged });
+            self.shared.totals.record_fault(Fault::Damaged);
+        }
+        self.lock().damage.set_holes(first, holes);
+    }
+
+    /// Clears the log's fault once all its damage is repaired or purged.
+    pub(super) fn forget_repaired_damage(&self) {
+        self.unreadable().take_if(|it| it.fault == Fault::Damaged && self.lock().damage.is_empty());
+    }
+
+    /// Returns the error of a read that begins in a known hole.
+    pub(super) fn hole_error(&self, hole: &Hole) -> io::Error {
+        let cause = self
+            .unreadable()
+            .as_ref()
+            .filter(|it| it.first == hole.segment)
+            .map(|it| it.reason.clone());
+        let cause = cause.unwrap_or_else(|| format!("log of {}", self.name));
+        crate::fault::damaged(format!("{cause}: {hole}"), hole.offsets.clone())
     }
 
     /// Records a failed read, and returns the error to report to the reader.
@@ -178,6 +221,9 @@ impl LogCore {
         let fault = Fault::of(&error);
         let reason = error.to_string();
         self.shared.totals.record_fault(fault);
+        if fault == Fault::Damaged {
+            self.lock().damage.suspects.insert(first);
+        }
         let previous = self.unreadable().replace(UnreadableEntries { first, reason, fault });
         if previous.is_none_or(|previous| previous.first != first || previous.fault != fault) {
             let group = self.group.get();
@@ -340,6 +386,23 @@ impl LogCore {
     }
 }
 
+/// Returns the purge point of a log.
+pub(super) fn load_purged(state: &State, group: GroupId) -> io::Result<Option<Marker>> {
+    state.get(Table::Purged, &group_key(group))?.map(|row| codec::decode(&row)).transpose()
+}
+
+/// Returns the catalogue rows of a log, by the first index of their segment.
+pub(super) fn load_rows(state: &State, group: GroupId) -> io::Result<BTreeMap<Index, SegmentRow>> {
+    let mut rows = BTreeMap::new();
+    for (key, row) in state.scan(Table::Catalogue, &group_key(group))? {
+        let first = key.get(8..).and_then(|first| first.try_into().ok()).ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, "a catalogue key has the wrong length")
+        })?;
+        rows.insert(Index::new(u64::from_be_bytes(first)), codec::decode(&row)?);
+    }
+    Ok(rows)
+}
+
 /// Returns the key of a segment's catalogue row.
 pub(super) fn row_key(group: GroupId, first: Index) -> Vec<u8> {
     [group_key(group), first.get().to_be_bytes()].concat()
@@ -356,6 +419,6 @@ pub(super) fn durable_mark(state: &State, group: GroupId) -> io::Result<Option<I
     row.map(|row| codec::decode(&row)).transpose()
 }
 
-fn put_durable_mark(state: &State, group: GroupId, next: Index) -> io::Result<()> {
+pub(super) fn put_durable_mark(state: &State, group: GroupId, next: Index) -> io::Result<()> {
     state.put(Table::Node, &durable_key(group), &codec::encode(&next))
 }

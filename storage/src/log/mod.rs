@@ -12,12 +12,14 @@ mod batches;
 mod catalogue;
 mod checkpoint;
 mod core;
+mod known_damage;
 mod notes;
 mod op;
 mod open;
 mod packed;
 mod queue;
 mod read;
+mod repair;
 mod rewrite;
 mod shared;
 mod summaries;
@@ -28,6 +30,7 @@ mod watermarks;
 mod write;
 
 pub(crate) use self::core::LogCore;
+use crate::hole::Damage;
 use crate::waiting::wait_for_disk;
 use catalogue::ActiveSegmentMeta;
 #[cfg(fuzzing)]
@@ -39,6 +42,7 @@ pub use op::CompletionCallback;
 pub(crate) use op::{AppendStep, Completion, Op, OpKind};
 pub(crate) use open::{interrupted_removals, remove_group};
 pub(crate) use queue::DrainResult;
+pub(crate) use repair::{AnyLog, Filling, UnopenedLog};
 use rewrite::Rewritten;
 pub(crate) use shared::{RunPending, SharedLogResources};
 pub use thinning::surplus_checkpoints;
@@ -197,8 +201,10 @@ impl Log {
     /// Batches that compaction has emptied are skipped. If the read ends in such batches, at
     /// `below` or at `bytes_max`, the last one is included to show how far the read advanced. The
     /// result is empty if `from` is below the log's first offset, which is a caller error.
+    ///
+    /// A read ends before damage. One that begins there fails, and the error names the offsets.
     pub fn read(&self, from: Offset, below: Offset, bytes_max: usize) -> io::Result<Vec<Bytes>> {
-        self.core.read(from, below, bytes_max)
+        self.core.read_around_damage(|| self.core.read(from, below, bytes_max))
     }
     /// Finds the size of a [`Log::read`] without reading a record. It may load an index.
     #[doc(hidden)]
@@ -453,7 +459,7 @@ impl Log {
     }
     /// Verifies the first entries of `range` by reading up to `bytes_max` payload bytes from disk.
     /// Returns the index at which to continue, or `None` if there was nothing to read. Skips
-    /// entries in the tail cache, and does nothing for a failed log.
+    /// known holes and entries that are not durable yet, and does nothing for a failed log.
     ///
     /// # Errors
     /// Fails if the entries cannot be read. [`Log::corruption`] reports the error from then on.
@@ -496,6 +502,12 @@ impl Log {
     /// disk failure, if any.
     pub fn corruption(&self) -> Option<String> {
         self.core.corruption()
+    }
+
+    /// Returns the holes that are known so far, without I/O.
+    #[doc(hidden)]
+    pub fn known_damage(&self) -> Damage {
+        self.core.lock().damage.damage()
     }
 
     /// Returns whether all logs of the node have stopped because the state store cannot be written.

@@ -3,7 +3,8 @@
 
 use super::core::LogCore;
 use crate::state::group_key;
-use crate::{GroupId, State, Table};
+use crate::{GroupId, Marker, State, Table, codec};
+use serde::{Serialize, de::DeserializeOwned};
 use std::io;
 
 /// The name of a value that is stored beside a log.
@@ -14,6 +15,12 @@ pub enum Note {
     PassTimes,
     /// The known differences between the replicas of the log. The value is durable.
     Differences,
+    /// The segments that have holes.
+    Damage,
+    /// The end of the log at a clean shutdown. It is removed before the log is written again.
+    ClosedAt,
+    /// An upper bound on the committed entries that the replica has acknowledged and then lost.
+    VoteFloor,
 }
 
 impl Note {
@@ -21,25 +28,64 @@ impl Note {
         let prefix: &[u8] = match self {
             Self::PassTimes => b"pass-times/",
             Self::Differences => b"differences/",
+            Self::Damage => b"damage/",
+            Self::ClosedAt => b"closed-at/",
+            Self::VoteFloor => b"vote-floor/",
         };
         [prefix, &group_key(group)].concat()
     }
 }
 
 pub(super) fn remove_notes(state: &State, group: GroupId) -> io::Result<()> {
-    [Note::PassTimes, Note::Differences]
+    [Note::PassTimes, Note::Differences, Note::Damage, Note::ClosedAt, Note::VoteFloor]
         .into_iter()
         .try_for_each(|note| state.delete(Table::Node, &note.key(group)))
 }
 
+pub(super) fn load_note<T: DeserializeOwned>(
+    state: &State,
+    group: GroupId,
+    note: Note,
+) -> io::Result<Option<T>> {
+    state.get(Table::Node, &note.key(group))?.map(|row| codec::decode(&row)).transpose()
+}
+
+/// Durably sets or removes a note, unless it has that value already.
+pub(super) fn store_note<T: Serialize>(
+    state: &State,
+    group: GroupId,
+    note: Note,
+    value: Option<&T>,
+) -> io::Result<()> {
+    let key = note.key(group);
+    let value = value.map(codec::encode);
+    if state.get(Table::Node, &key)? == value {
+        return Ok(());
+    }
+    state.change(Table::Node, vec![(key, value)])?;
+    state.durable_flush()
+}
+
 impl LogCore {
+    /// Records the end of a log that is synced for a shutdown, so that damage to its last entries
+    /// has exact bounds.
+    pub(crate) fn record_closed(&self) -> io::Result<()> {
+        self.record_durable()?;
+        let state = self.state();
+        let Some(position) = state.last else { return Ok(()) };
+        self.put_note(
+            Note::ClosedAt,
+            &codec::encode(&Marker { position, next_offset: state.next_offset }),
+        )
+    }
+
     pub(super) fn put_note(&self, note: Note, value: &[u8]) -> io::Result<()> {
         self.check()?;
         let state = &self.shared.state;
         state.put(Table::Node, &note.key(self.group()), value)?;
         match note {
-            Note::PassTimes => Ok(()),
-            Note::Differences => state.durable_flush(),
+            Note::PassTimes | Note::ClosedAt => Ok(()),
+            Note::Differences | Note::Damage | Note::VoteFloor => state.durable_flush(),
         }
     }
 

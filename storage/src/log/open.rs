@@ -9,11 +9,15 @@
 //! | a row without its segment | rejected, because the segment was durable, unless a truncation was removing it |
 //! | a gap between segments, or before the first | rejected |
 //! | a durable mark beyond the last entry | rejected |
+//! | a last segment that is blank, or ends within a frame | rejected |
+//!
+//! A rejected log opens once [its damage is repaired](super::repair).
 
 use super::catalogue::{ActiveSegmentMeta, Catalogue, SegmentRow};
 use super::checkpoint::{ALL_INDEXES, drop_checkpoints};
-use super::core::{Inner, LogCore, durable_mark, row_key};
-use super::notes::remove_notes;
+use super::core::{Inner, LogCore, durable_mark, load_purged, load_rows, row_key};
+use super::known_damage::KnownDamage;
+use super::notes::{Note, load_note, remove_notes, store_note};
 use super::packed::packs_key;
 use super::shared::SharedLogResources;
 use super::summaries::{load_batch_bytes, remove_summaries};
@@ -41,9 +45,11 @@ impl LogCore {
         let inner = LogOpener::load(shared, group, on_corruption).and_then(LogOpener::finish);
         let inner = inner.map_err(|error| with_log_name(name, &error))?;
         let core = Arc::new(Self::new(group, name, Arc::clone(shared), inner));
+        core.restore_damage()?;
         core.drop_checkpoints_beyond_the_log()?;
         core.truncate_record_counts(core.state().next_offset)?;
         core.restore_packs()?;
+        store_note::<Marker>(&shared.state, group, Note::ClosedAt, None)?;
         Ok(core)
     }
 }
@@ -66,16 +72,8 @@ impl<'a> LogOpener<'a> {
         on_corruption: OnCorruption,
     ) -> io::Result<Self> {
         let state = &shared.state;
-        let purged = state
-            .get(Table::Purged, &group_key(group))?
-            .map(|row| codec::decode(&row))
-            .transpose()?;
-        let mut rows = BTreeMap::new();
-        for (key, row) in state.scan(Table::Catalogue, &group_key(group))? {
-            let first = key.get(8..).and_then(|first| first.try_into().ok());
-            let first = first.ok_or_else(|| corrupt("a catalogue key has the wrong length"))?;
-            rows.insert(Index::new(u64::from_be_bytes(first)), codec::decode(&row)?);
-        }
+        let purged = load_purged(state, group)?;
+        let rows = load_rows(state, group)?;
         let durable_mark = match on_corruption {
             OnCorruption::Fail => durable_mark(state, group)?,
             OnCorruption::Truncate => None,
@@ -156,6 +154,11 @@ impl<'a> LogOpener<'a> {
         };
         let durable = durable.filter(|durable| *durable >= first);
         let known = KnownSegmentState { base_offset, durable };
+        if next_first.is_none() && self.has_lost_end(segment)? {
+            return Err(corrupt(format!(
+                "the segment that begins at index {first} has lost its end"
+            )));
+        }
         // Read the modification time before recovery writes to the file.
         let written_ms = engine.written_ms(segment)?.unwrap_or_else(|| self.shared.clock.now_ms());
         let headers = match (self.on_corruption, next_first) {
@@ -185,6 +188,14 @@ impl<'a> LogOpener<'a> {
         self.update_row(first, &SegmentRow::Created { base_offset })?;
         catalogue.active = Some(active);
         Ok(())
+    }
+
+    /// Returns whether the last segment is visibly cut short. After a clean shutdown, the durable
+    /// mark decides that more exactly.
+    fn has_lost_end(&self, segment: SegmentId) -> io::Result<bool> {
+        let closed_at: Option<Marker> = load_note(&self.shared.state, self.group, Note::ClosedAt)?;
+        let is_checked = self.on_corruption == OnCorruption::Fail && closed_at.is_none();
+        Ok(is_checked && self.shared.engine.has_lost_end(segment)?)
     }
 
     fn check_contiguous(&self, catalogue: &Catalogue, first: Index) -> io::Result<()> {
@@ -265,6 +276,7 @@ impl<'a> LogOpener<'a> {
             watermarks: Watermarks::new(next),
             catalogue,
             packs: None,
+            damage: KnownDamage::default(),
             generation: 0,
         }
     }

@@ -6,6 +6,8 @@
 
 use super::core::{ActivePacks, LogCore};
 use crate::engine::batches::{BatchRead, ReadPlan};
+use crate::engine::repair::intact_prefix;
+use crate::fault::{self, Fault};
 use crate::pack::{self, PackIndex, PackSummary, end_of};
 use crate::state::group_key;
 use crate::{EntryKind, GroupId, Header, Marker, Offset, Position, StoredEntry, Table, codec};
@@ -75,14 +77,13 @@ impl LogCore {
     ) -> io::Result<Vec<Bytes>> {
         self.with_packs_at(from, |packs| {
             let mut read = BatchRead::new(from, below, bytes_max);
-            if let Some(packs) = packs {
-                if from < packs.start() {
-                    return Ok(Vec::new());
-                }
-                self.read_packed(packs, &mut read)?;
+            if packs.is_some_and(|packs| from < packs.start()) {
+                return Ok(Vec::new());
             }
-            self.read_entries(&mut read)?;
-            Ok(read.finish())
+            let outcome = packs
+                .map_or(Ok(()), |packs| self.read_packed(packs, &mut read))
+                .and_then(|()| self.read_entries(&mut read));
+            intact_prefix(read.finish(), outcome)
         })
     }
 
@@ -167,7 +168,9 @@ impl LogCore {
         for summary in packs.packs_after(read.next) {
             let first = read.count();
             let mut bytes = 0;
-            for entry in self.unpack(summary)? {
+            for entry in
+                self.unpack(summary).map_err(|error| with_offsets(error, packs, summary))?
+            {
                 bytes += entry.payload.len();
                 read.offer(entry);
             }
@@ -194,6 +197,17 @@ impl LogCore {
         let batches = pack::decode(&entry.payload)?;
         Ok(batches.into_iter().map(|batch| as_entry(entry.header.position, batch)).collect())
     }
+}
+
+/// Adds the offsets of a damaged pack to its error. The pack's own entry has none.
+fn with_offsets(error: io::Error, packs: &PackIndex, summary: &PackSummary) -> io::Error {
+    if Fault::of(&error) != Fault::Damaged {
+        return error;
+    }
+    let previous = packs.packs().iter().rfind(|pack| pack.index < summary.index);
+    let start = previous.map_or(packs.start(), |previous| previous.end);
+    let message = format!("{error}: offsets {start} to {} are damaged", summary.end.get() - 1);
+    fault::damaged(message, start..summary.end)
 }
 
 /// Presents a packed batch as a data entry at the position of its pack.

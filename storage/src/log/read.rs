@@ -8,6 +8,7 @@
 use super::core::LogCore;
 use super::tail_cache::CachedEntry;
 use crate::engine::SegmentId;
+use crate::engine::repair::intact_prefix;
 use crate::waiting::wait_for_disk;
 use crate::{EntryKind, Header, Index, Offset, StoredEntry, pack};
 use protocol::batch::HEADER_BYTES;
@@ -52,16 +53,31 @@ impl LogCore {
             entries.push(entry);
             Some(remaining)
         };
-        self.walk(range, LogReadMode::Payloads(bytes_max), collect)?;
-        Ok(entries)
+        let outcome = self.walk(range, LogReadMode::Payloads(bytes_max), collect);
+        intact_prefix(entries, outcome)
     }
 
     pub(super) fn scrub(&self, range: Range<Index>, bytes_max: usize) -> io::Result<Option<Index>> {
         if self.failure().is_some() {
             return Ok(None);
         }
-        let end = range.end.min(self.lock().tail.first());
-        let read = self.entries(range.start..end, bytes_max)?;
+        let inner = self.lock();
+        let generation = inner.generation;
+        let from = range.start.max(inner.first_index());
+        // The cache is bypassed, because an idle log stays in it for as long as the node runs.
+        let end = range.end.min(inner.watermarks.durable().max(inner.tail.first()));
+        let Some(first) = inner.catalogue.segment_containing(from).filter(|_| from < end) else {
+            return Ok(None);
+        };
+        if let Some(hole) = inner.damage.hole_at(from) {
+            return Ok(Some(hole.entries.end));
+        }
+        drop(inner);
+        let read = match self.read_segment(first, from..end, LogReadMode::Payloads(bytes_max)) {
+            Ok(read) => read,
+            Err(_removed) if self.lock().generation != generation => return Ok(Some(from)),
+            Err(error) => return Err(self.record_read_failure(first, &error)),
+        };
         let bytes = read.iter().map(|entry| u64::from(entry.header.payload_len)).sum();
         self.shared.totals.record_scrub(bytes);
         Ok(read.last().map(|last| last.header.position.index.next()))
@@ -87,6 +103,10 @@ impl LogCore {
     }
 
     pub(super) fn header(&self, index: Index) -> io::Result<Option<Header>> {
+        // Purges and leader epochs need only the position and the end offset.
+        if let Some(hole) = self.lock().damage.hole_at(index) {
+            return Ok(Some(hole.header.unwrap_or_else(|| hole.stand_in(index).header)));
+        }
         let chunk = self.read_chunk(index..index.next(), LogReadMode::Headers(1))?;
         Ok(chunk.entries.first().map(|entry| entry.header))
     }
@@ -118,13 +138,14 @@ impl LogCore {
                 // The first entry holds a single offset, so nothing is read ahead for it.
                 let chunk = if offsets == Ok(1) { 1 } else { chunk };
                 let end = self.lock().next_index();
-                self.walk(start..end, LogReadMode::Headers(chunk), |entry| {
+                let outcome = self.walk(start..end, LogReadMode::Headers(chunk), |entry| {
                     let header = entry.header;
                     if header.kind == EntryKind::Data && header.base_offset < below {
                         entries.push(entry);
                     }
                     (header.next_offset() < below && entries.len() < count_max).then_some(chunk)
-                })?;
+                });
+                entries = intact_prefix(entries, outcome)?;
             }
             if self.lock().generation == generation {
                 return Ok(entries);
@@ -216,44 +237,54 @@ impl LogCore {
                 let entries = collect_cached(inner.tail.iter_from(from), end, mode);
                 return Ok(EntryChunk { entries, generation });
             }
-            let below = end.min(inner.tail.first());
+            let mut below = end.min(inner.tail.first());
+            match (inner.damage.hole_from(from), mode) {
+                (Some(hole), _) if from < hole.entries.start => {
+                    below = below.min(hole.entries.start);
+                }
+                (Some(hole), LogReadMode::Headers(_)) if inner.damage.is_passed(hole) => {
+                    return Ok(EntryChunk { entries: vec![hole.stand_in(from)], generation });
+                }
+                (Some(hole), _) => {
+                    let hole = hole.clone();
+                    drop(inner);
+                    return Err(self.hole_error(&hole));
+                }
+                (None, _) => {}
+            }
             let segment_first = inner.catalogue.segment_containing(from);
             drop(inner);
             let first = segment_first.expect("the catalogue covers every entry of the log");
-            let outcome = self.read_segment(SegmentId { group: self.group(), first }, from, mode);
-            let unchanged = self.lock().generation == generation;
-            match outcome {
-                Ok(mut entries) => {
-                    entries.retain(|entry| entry.header.position.index < below);
-                    if !entries.is_empty() {
-                        return Ok(EntryChunk { entries, generation });
-                    }
-                    if unchanged {
-                        let message =
-                            format!("no entry {from} in the segment that begins at {first}");
-                        let error = io::Error::new(io::ErrorKind::InvalidData, message);
-                        return Err(self.record_read_failure(first, &error));
-                    }
-                }
-                Err(error) if unchanged => return Err(self.record_read_failure(first, &error)),
-                Err(_removed) => {}
+            match self.read_segment(first, from..below, mode) {
+                Ok(entries) => return Ok(EntryChunk { entries, generation }),
+                Err(_removed) if self.lock().generation != generation => {}
+                Err(error) => return Err(self.record_read_failure(first, &error)),
             }
         }
     }
 
+    /// Reads at least one of `entries` from the segment that begins at `first`.
     fn read_segment(
         &self,
-        segment: SegmentId,
-        from: Index,
+        first: Index,
+        entries: Range<Index>,
         mode: LogReadMode,
     ) -> io::Result<Vec<StoredEntry>> {
-        wait_for_disk(|| {
+        let segment = SegmentId { group: self.group(), first };
+        let from = entries.start;
+        let mut read = wait_for_disk(|| {
             let engine = self.shared.engine.as_ref();
             match mode {
                 LogReadMode::Payloads(bytes) => engine.read(segment, from, bytes),
                 LogReadMode::Headers(count) => engine.headers(segment, from, count),
             }
-        })
+        })?;
+        read.retain(|entry| entry.header.position.index < entries.end);
+        if read.is_empty() {
+            let message = format!("no entry {from} in the segment that begins at {first}");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+        Ok(read)
     }
 }
 

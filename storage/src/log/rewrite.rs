@@ -114,7 +114,7 @@ impl LogCore {
 
     /// Updates the catalogue after a segment was rewritten, and evicts its stale entries from the
     /// tail cache.
-    fn record_rewrite(&self, updated: &SealedSegmentMeta) -> io::Result<()> {
+    pub(super) fn record_rewrite(&self, updated: &SealedSegmentMeta) -> io::Result<()> {
         let _rows = self.lock_rows();
         let mut inner = self.lock();
         let last = updated.end.position.index;

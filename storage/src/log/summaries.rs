@@ -41,6 +41,14 @@ pub(super) fn remove_summaries(state: &State, group: GroupId) -> io::Result<()> 
         .try_for_each(|prefix| delete_below(state, prefix, group, u64::MAX))
 }
 
+/// Durably removes the rows that depend on which records a log has.
+pub(super) fn forget_contents(state: &State, group: GroupId) -> io::Result<()> {
+    for prefix in [RECORD_COUNTS, COMPACTED_COUNTS, COMPACTION_PROGRESS] {
+        delete_below(state, prefix, group, u64::MAX)?;
+    }
+    state.durable_flush()
+}
+
 /// Adds the stored sizes to the sealed segments of a log that is being opened.
 pub(super) fn load_batch_bytes(
     state: &State,

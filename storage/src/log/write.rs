@@ -179,6 +179,7 @@ impl LogCore {
                 None => inner.terms = Terms::default(),
             }
             inner.tail.truncate(next);
+            inner.damage.retain(&(log_start..next));
             inner.watermarks.truncate(next);
             inner.generation += 1;
             truncation
@@ -251,6 +252,8 @@ impl LogCore {
                 inner.tail.evict(first);
             }
             inner.terms.purge(first);
+            let kept = first..inner.next_index();
+            inner.damage.retain(&kept);
             inner.generation += 1;
             inner.catalogue.purge(index)
         };

@@ -81,6 +81,12 @@ impl Extent {
         self.end = self.end.after(header);
     }
 
+    /// Extends the extent by a stride of damaged bytes, and by the frame at `start` after them.
+    pub(super) fn push_after_gap(&mut self, start: Boundary, header: &Header) {
+        self.rows.extend([self.end, start]);
+        self.end = start.after(header);
+    }
+
     /// Returns the last row at or before `index`, or `None` if the segment does not contain that
     /// entry.
     pub(super) fn floor_row(&self, index: Index) -> Option<Boundary> {

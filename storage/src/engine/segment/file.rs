@@ -12,6 +12,7 @@ use super::header::HEADER_BYTES;
 use super::window::ReadAheadBuffer;
 use crate::disk::DiskFile;
 use crate::engine::SegmentId;
+use crate::engine::repair::intact_prefix;
 use crate::{Index, Offset, StoredEntry, fault, pack, planted};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -200,8 +201,11 @@ impl SegmentFile {
         let end = self.with_extent(|extent| extent.end.position);
         let mut state =
             SegmentReadState { position, next: from, remaining: bytes_max, entries: Vec::new() };
-        while state.position < end && self.read_chunk(&mut state, end)? {}
-        Ok(state.entries)
+        let mut outcome = Ok(true);
+        while state.position < end && matches!(outcome, Ok(true)) {
+            outcome = self.read_chunk(&mut state, end);
+        }
+        intact_prefix(state.entries, outcome)
     }
 
     /// Reads a chunk of the file into one allocation and slices the payloads out of it. Returns
@@ -263,21 +267,34 @@ impl SegmentFile {
         let mut buffer = ReadAheadBuffer::new(&*self.file, read_ahead);
         let mut entries = Vec::new();
         while position < end && entries.len() < count_max {
-            let frame = self.header_at(&mut buffer, position, index)?;
-            let len = to_usize(u64::from(frame.header.payload_len));
-            let start = position + to_u64(FRAME_HEADER_BYTES);
-            let payload = if pack::is_cut_in_headers(&frame.header) {
-                Bytes::copy_from_slice(buffer.bytes(start, len.min(BATCH_HEADER_BYTES))?)
-            } else {
-                let payload = buffer.bytes(start, len)?;
-                self.check_payload(&frame, payload, position)?;
-                Bytes::copy_from_slice(payload)
+            let entry = match self.entry_header_at(&mut buffer, position, index) {
+                Ok(entry) => entry,
+                failed => return intact_prefix(entries, failed),
             };
-            entries.push(StoredEntry { header: frame.header, payload });
-            position += frame.frame_bytes();
+            position += super::frame_bytes(entry.header.payload_len);
             index = index.next();
+            entries.push(entry);
         }
         Ok(entries)
+    }
+
+    fn entry_header_at(
+        &self,
+        buffer: &mut ReadAheadBuffer<'_>,
+        position: u64,
+        index: Index,
+    ) -> io::Result<StoredEntry> {
+        let frame = self.header_at(buffer, position, index)?;
+        let len = to_usize(u64::from(frame.header.payload_len));
+        let start = position + to_u64(FRAME_HEADER_BYTES);
+        let payload = if pack::is_cut_in_headers(&frame.header) {
+            buffer.bytes(start, len.min(BATCH_HEADER_BYTES))?
+        } else {
+            let payload = buffer.bytes(start, len)?;
+            self.check_payload(&frame, payload, position)?;
+            payload
+        };
+        Ok(StoredEntry { header: frame.header, payload: Bytes::copy_from_slice(payload) })
     }
 
     /// Returns the start of an entry's frame, or `None` if the segment does not contain the entry.

@@ -62,6 +62,22 @@ impl ChecksumSeed {
         Self(seed)
     }
 
+    /// Returns the only seed under which a frame header has its stored checksum, by running the CRC
+    /// backwards.
+    pub(super) fn of_header(header: &[u8]) -> Self {
+        const POLYNOMIAL: u32 = 0x82f6_3b78;
+        let mut body = header;
+        let mut register = !u32::from_le_bytes(take_array(&mut body));
+        for byte in body.iter().rev() {
+            for _ in 0..u8::BITS {
+                let carry = register >> 31;
+                register = ((register ^ (carry * POLYNOMIAL)) << 1) | carry;
+            }
+            register ^= u32::from(*byte);
+        }
+        Self(!register)
+    }
+
     pub(super) fn get(self) -> u32 {
         self.0
     }
@@ -145,6 +161,26 @@ impl FrameHeader {
             payload_len,
         };
         Ok(Self { header, durable, payload_crc })
+    }
+
+    /// Returns the valid header that differs from `bytes` in one byte, if there is one.
+    pub(super) fn correct(bytes: [u8; FRAME_HEADER_BYTES], seed: ChecksumSeed) -> Option<Self> {
+        if bytes == [0; FRAME_HEADER_BYTES] {
+            return None;
+        }
+        (0..FRAME_HEADER_BYTES).find_map(|position| {
+            let mut candidate = bytes;
+            (0..=u8::MAX).find_map(|byte| {
+                *candidate.get_mut(position)? = byte;
+                Self::decode(&candidate, seed).ok()
+            })
+        })
+    }
+
+    /// Returns whether `payload` is the intact payload of this frame.
+    pub(super) fn matches(&self, payload: &[u8], seed: ChecksumSeed) -> bool {
+        to_u64(payload.len()) == u64::from(self.header.payload_len)
+            && seed.checksum(payload) == self.payload_crc
     }
 
     /// Returns whether `bytes` could be a frame header. This is a cheap filter to apply before

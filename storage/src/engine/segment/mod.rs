@@ -29,10 +29,12 @@ mod file;
 mod frame;
 mod header;
 mod journal;
+mod rebuild;
 mod recovery;
 mod replacement;
 mod scan;
 mod sealed;
+mod search;
 mod spares;
 mod stored_index;
 mod window;
@@ -41,9 +43,11 @@ mod writeback;
 pub use barrier::{Barrier, plan_barrier};
 pub use frame::frame_bytes;
 pub use header::HEADER_BYTES;
+pub(crate) use search::FileSearch;
 pub(crate) use spares::{HelperThreadMode, discard_leftovers};
 
 use super::batches::{BatchRead, ReadPlan};
+use super::repair::{Rebuild, Search};
 use super::{Engine, Frame, KnownSegmentState, NextFrames, OnCorruption, RecoverError, SegmentId};
 use crate::disk::{Disk, DiskFile};
 use crate::{Fault, GroupId, Header, Index, MemoryPart, Offset, StoreMemory, StoredEntry};
@@ -55,6 +59,7 @@ use frame::ChecksumSeed;
 use header::{FileHeader, FileHeaderOutcome};
 use journal::Journal;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use rebuild::FileRebuild;
 use recovery::{HeaderlessContents, HeaderlessFileDecision, TailRecoveryDecision};
 use replacement::Replacement;
 use sealed::{SealedFileCache, SealedSegmentHandle, expect_header};
@@ -93,6 +98,17 @@ pub struct SegmentEngine {
 enum SegmentSlot {
     Active(Arc<ActiveSegmentWriter>),
     Sealed(SealedSegmentHandle),
+}
+
+impl SegmentSlot {
+    /// Returns the slot of the same segment after its contents or its index have changed.
+    fn next_generation(&self) -> Self {
+        Self::Sealed(match self {
+            Self::Sealed(sealed) => sealed.next_generation(),
+            // The log has sealed this segment, but has not created its successor yet.
+            Self::Active(active) => Arc::clone(active).seal().next_generation(),
+        })
+    }
 }
 
 /// The open files and the memory of all slots.
@@ -334,6 +350,10 @@ impl SegmentEngine {
         }
     }
 
+    fn open_if_present(&self, id: SegmentId) -> io::Result<Option<Arc<dyn DiskFile>>> {
+        none_if_missing(self.retry_on_emfile(|| self.disk.open(&self.path(id))))
+    }
+
     /// Renames a replacement file over the segment, unless the segment was removed while the
     /// replacement was being written.
     fn install_replacement(&self, segment: SegmentId, spare: &Path) -> io::Result<()> {
@@ -344,11 +364,7 @@ impl SegmentEngine {
         let path = self.path(segment);
         self.disk.rename(spare, &path)?;
         // Readers that hold the old file continue to use it, but it is never opened again.
-        *slot = SegmentSlot::Sealed(match slot {
-            SegmentSlot::Sealed(sealed) => sealed.next_generation(),
-            // The log has sealed this segment, but has not created its successor yet.
-            SegmentSlot::Active(active) => Arc::clone(active).seal().next_generation(),
-        });
+        *slot = slot.next_generation();
         drop(slots);
         self.sealed_files.forget(segment);
         self.indexes.remove(segment);
@@ -381,12 +397,15 @@ impl SegmentEngine {
         self.journal.recover(segment, &*file)?;
         let seed = ChecksumSeed::from_salt(header.salt);
         let scan = scan::scan(&*file, seed, segment.first, known)?;
-        if file.len()? < self.segment_bytes {
+        let decision = scan.observations.decide();
+        // The length must be durable, and that of a damaged file is evidence: see `has_lost_end`.
+        if file.len()? < self.segment_bytes && decision == TailRecoveryDecision::Intact {
             file.set_len(self.segment_bytes)?;
+            file.sync_data()?;
         }
         let end = scan.extent.end.position;
         let active = self.new_writer(header, file, scan.extent);
-        match scan.observations.decide() {
+        match decision {
             TailRecoveryDecision::Intact => {}
             TailRecoveryDecision::Truncate { after } => {
                 let path = active.file().path.display();
@@ -638,6 +657,41 @@ impl Engine for SegmentEngine {
         read.map_err(|error| self.not_found_if_removed(segment, error))
     }
 
+    fn search(self: Arc<Self>, segment: SegmentId, from: Index) -> io::Result<Search> {
+        let Some(file) = self.open_if_present(segment)? else {
+            return Ok(Box::new(std::iter::empty()));
+        };
+        let search = FileSearch::open(file, Some(segment.group), segment.first)?;
+        Ok(Box::new(search.map(|search| search.starting_at(from)).into_iter().flatten()))
+    }
+
+    fn rebuild(
+        self: Arc<Self>,
+        segment: SegmentId,
+        base_offset: Offset,
+    ) -> io::Result<Box<dyn Rebuild>> {
+        Ok(Box::new(FileRebuild::begin(self, segment, base_offset)?))
+    }
+
+    fn reindex(&self, segment: SegmentId) {
+        self.indexes.remove(segment);
+        if let Some(slot) = self.slots_mut().get_mut(&segment) {
+            *slot = slot.next_generation();
+        }
+        self.sealed_files.forget(segment);
+    }
+
+    /// A file has its header and its full length before it gets its name, and only a truncation
+    /// shortens it, to the end of a frame.
+    fn has_lost_end(&self, segment: SegmentId) -> io::Result<bool> {
+        let Some(file) = self.open_if_present(segment)? else { return Ok(true) };
+        let is_short = file.len()? < self.segment_bytes;
+        match FileSearch::open(file, Some(segment.group), segment.first)? {
+            Some(search) => Ok(is_short && search.ends_within_frame()?),
+            None => Ok(true),
+        }
+    }
+
     fn disk_bytes(&self, group: GroupId) -> io::Result<u64> {
         let mut bytes: u64 = 0;
         for segment in self.segments(group)? {
@@ -648,8 +702,7 @@ impl Engine for SegmentEngine {
     }
 
     fn written_ms(&self, segment: SegmentId) -> io::Result<Option<i64>> {
-        let file = self.retry_on_emfile(|| self.disk.open(&self.path(segment)));
-        none_if_missing(file)?.map_or(Ok(None), |file| file.written_ms())
+        self.open_if_present(segment)?.map_or(Ok(None), |file| file.written_ms())
     }
 
     fn shrink(&self) {

@@ -8,6 +8,7 @@
 use super::file::{SegmentFile, scan_headers};
 use super::frame::ChecksumSeed;
 use super::header::{FileHeader, FileHeaderOutcome};
+use super::search::FileSearch;
 use super::stored_index::StoredIndexes;
 use crate::Index;
 use crate::disk::Disk;
@@ -51,21 +52,26 @@ impl SealedSegmentHandle {
         indexes: &StoredIndexes,
         next: Option<Index>,
     ) -> io::Result<SegmentFile> {
-        let file = disk.open(&self.path)?;
+        let file = match disk.open(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let message = format!("{}: the file is gone", self.path.display());
+                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+            }
+            opened => opened?,
+        };
         let header = expect_header(&FileHeader::read(&*file)?, self.id, &self.path)?;
         let seed = ChecksumSeed::from_salt(header.salt);
         if let Some(extent) = next.and_then(|next| indexes.load(self.id, &*file, seed, next)) {
             return Ok(SegmentFile::new(self.id, self.path.clone(), file, seed, extent));
         }
-        let extent = scan_headers(&*file, seed, self.id.first)?;
-        let end = extent.end;
+        let mut extent = scan_headers(&*file, seed, self.id.first)?;
+        let is_complete = next.is_some_and(|next| next <= extent.end.index);
+        if !is_complete {
+            FileSearch::with_seed(Arc::clone(&file), seed, self.id.first)?.extend(&mut extent)?;
+        }
         let segment = SegmentFile::new(self.id, self.path.clone(), file, seed, extent);
-        match next {
-            Some(next) if end.index < next => {
-                return Err(segment.corrupt_frame(end.position, "crc"));
-            }
-            Some(_) => indexes.save(&segment),
-            None => {}
+        if is_complete {
+            indexes.save(&segment);
         }
         Ok(segment)
     }

@@ -1,0 +1,185 @@
+//! Examines and repairs an open log, while it serves reads and appends.
+//!
+//! A damaged segment is sealed first, so its row in the catalogue bounds every hole, and no append
+//! interferes.
+
+use super::filling::Filling;
+use super::survey::{Bounds, End, Survey};
+use crate::hole::{Damage, Outline};
+use crate::log::catalogue::SealedSegmentMeta;
+use crate::log::known_damage::DamageNote;
+use crate::log::notes::{Note, load_note, store_note};
+use crate::log::summaries::forget_contents;
+use crate::log::{LogCore, OpKind};
+use crate::{Fault, Index, StoredEntry};
+use bytes::Bytes;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+impl LogCore {
+    /// Finds the holes that the log had when it was last open.
+    pub(in crate::log) fn restore_damage(&self) -> io::Result<()> {
+        let note = load_note(&self.shared.state, self.group(), Note::Damage)?;
+        let DamageNote { segments, passed } = note.unwrap_or_default();
+        self.lock().damage.passed = passed;
+        for bounds in segments.into_iter().filter_map(|first| self.sealed_bounds(first)) {
+            self.publish(bounds.survey(&self.shared.engine)?);
+        }
+        Ok(())
+    }
+
+    /// Surveys the segments in which reads have failed, and returns all known holes.
+    pub(in crate::log) fn examine(self: &Arc<Self>) -> io::Result<Damage> {
+        self.check()?;
+        let _only_survey = self.surveying.lock();
+        let suspects = self.lock().damage.suspects.clone();
+        for first in suspects {
+            if self.lock().damage.is_full() {
+                break;
+            }
+            let Some(survey) = self.survey(first)? else {
+                self.lock().damage.set_holes(first, Vec::new());
+                continue;
+            };
+            let id = survey.bounds.id;
+            let rewrite = survey.has_reconstructed.then(|| survey.clone());
+            self.shared.engine.reindex(id);
+            self.publish(survey);
+            if let Some(survey) = rewrite {
+                // The segment stays a suspect if the disk has no room for its copy.
+                self.lock().damage.suspects.insert(first);
+                self.install(Filling::begin(&self.shared.engine, survey)?)?;
+                tracing::warn!("{}: reconstructed damaged headers in segment {first}", self.name());
+            }
+        }
+        self.save_damage()?;
+        Ok(self.lock().damage.damage())
+    }
+
+    /// Repeats a read that has met unknown damage, once the holes are known. It then either avoids
+    /// them or names their offsets.
+    pub(in crate::log) fn read_around_damage(
+        self: &Arc<Self>,
+        read: impl Fn() -> io::Result<Vec<Bytes>>,
+    ) -> io::Result<Vec<Bytes>> {
+        match read() {
+            Err(error) if Fault::of(&error) == Fault::Damaged => {
+                // The second read reports whatever the examination could not resolve.
+                drop(self.examine());
+                read()
+            }
+            outcome => outcome,
+        }
+    }
+
+    pub(super) fn outline(&self) -> Outline {
+        let inner = self.lock();
+        let purged = inner.purged.map(|purged| purged.position);
+        Outline { purged, terms: inner.terms.as_slice().to_vec(), tail: None }
+    }
+
+    pub(super) fn read_intact(
+        self: &Arc<Self>,
+        mut entries: Range<Index>,
+        bytes_max: usize,
+    ) -> io::Result<Vec<StoredEntry>> {
+        entries.start = entries.start.max(self.lock().first_index());
+        loop {
+            match self.entries(entries.clone(), bytes_max) {
+                Err(error) if Fault::of(&error) == Fault::Damaged => self.examine()?,
+                outcome => return outcome,
+            };
+            let inner = self.lock();
+            let Some(hole) = inner.damage.hole_at(entries.start) else { break };
+            // The cache may still have the rest of the hole.
+            entries.start = hole.entries.end.min(inner.tail.first()).max(entries.start.next());
+        }
+        self.entries(entries, bytes_max)
+    }
+
+    /// Seals and surveys a segment, unless it has been removed.
+    pub(super) fn survey(self: &Arc<Self>, first: Index) -> io::Result<Option<Survey>> {
+        if self.lock().catalogue.active.as_ref().is_some_and(|active| active.first == first) {
+            self.seal()?;
+        }
+        let Some(bounds) = self.sealed_bounds(first) else { return Ok(None) };
+        // The catalogue is ahead of the files while a write or a truncation is queued.
+        self.push_and_wait(OpKind::Sync)()?;
+        bounds.survey(&self.shared.engine).map(Some)
+    }
+
+    fn sealed_bounds(&self, first: Index) -> Option<Bounds> {
+        let sealed = &self.lock().catalogue.sealed;
+        let found = sealed.get(sealed.binary_search_by_key(&first, |it| it.first).ok()?)?;
+        Some(Bounds::of_sealed(self.group(), found))
+    }
+
+    /// Fails if a segment was purged, truncated or compacted since its survey.
+    fn check_unchanged(&self, bounds: &Bounds) -> io::Result<()> {
+        self.check()?;
+        if self.sealed_bounds(bounds.id.first).as_ref() == Some(bounds) {
+            return Ok(());
+        }
+        Err(super::changed(bounds))
+    }
+
+    fn publish(&self, Survey { bounds, holes, .. }: Survey) {
+        let _rows = self.lock_rows();
+        if self.check_unchanged(&bounds).is_ok() {
+            self.record_holes(bounds.id.first, holes);
+        }
+    }
+
+    pub(super) fn save_damage(&self) -> io::Result<()> {
+        self.forget_repaired_damage();
+        let note = Some(self.lock().damage.note()).filter(|note| !note.segments.is_empty());
+        store_note(&self.shared.state, self.group(), Note::Damage, note.as_ref())
+    }
+
+    pub(super) fn fill(&self, filling: &mut Filling, entry: StoredEntry) -> io::Result<()> {
+        // Appends wait only for the entry itself, which the sled engine writes in place.
+        filling.keep_below(entry.header.position.index)?;
+        let _rows = self.lock_rows();
+        self.check_unchanged(&filling.survey.bounds)?;
+        filling.add(entry)
+    }
+
+    pub(super) fn finish(&self, filling: Filling) -> io::Result<()> {
+        let _only_survey = self.surveying.lock();
+        self.install(filling)?;
+        // A count may have passed over the holes in the meantime.
+        forget_contents(&self.shared.state, self.group())?;
+        self.save_damage()
+    }
+
+    /// Replaces a segment, and verifies the result.
+    fn install(&self, mut filling: Filling) -> io::Result<()> {
+        filling.complete()?;
+        let bounds = filling.survey.bounds.clone();
+        {
+            let _rows = self.lock_rows();
+            self.check_unchanged(&bounds)?;
+            // A crash must not leave a sealed file whose row still describes an active one.
+            self.shared.state.durable_flush()?;
+            filling.install()?;
+        }
+        let survey = bounds.survey(&self.shared.engine)?;
+        let updated = survey.updated_row();
+        self.publish(survey);
+        updated.map_or(Ok(()), |updated| self.record_rewrite(&updated))
+    }
+}
+
+impl Survey {
+    /// Returns the row of a sealed segment with its present sizes, if it has no holes.
+    pub(super) fn updated_row(&self) -> Option<SealedSegmentMeta> {
+        let End::Sealed(sealed) = &self.bounds.end else { return None };
+        self.holes.is_empty().then(|| SealedSegmentMeta {
+            bytes: self.summary.bytes,
+            batch_bytes: Some(self.summary.batch_bytes),
+            max_timestamp: self.summary.max_timestamp.max(sealed.max_timestamp),
+            ..sealed.clone()
+        })
+    }
+}

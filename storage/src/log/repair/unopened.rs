@@ -1,0 +1,210 @@
+//! Examines and repairs a log that cannot be opened. The caller excludes its opening and removal.
+//!
+//! Invariant: a repair never erases the evidence of damage that remains. Before a file is rewritten,
+//! the durable mark takes over the claims of its frames, and the log's note lists its holes.
+
+use super::filling::Filling;
+use super::layout::Layout;
+use super::survey::{Bounds, End, Survey};
+use crate::engine::RecoverError;
+use crate::hole::Damage;
+use crate::log::catalogue::{SealedSegmentMeta, SegmentRow};
+use crate::log::core::{durable_mark, put_durable_mark, row_key};
+use crate::log::known_damage::DamageNote;
+use crate::log::notes::{Note, load_note, store_note};
+use crate::log::packed::packs_key;
+use crate::log::{LogCore, SharedLogResources};
+use crate::state::group_key;
+use crate::{GroupId, Index, Marker, Position, StoredEntry, Table, codec};
+use std::io;
+use std::ops::Range;
+
+/// The files and rows of a log that is not open.
+#[derive(Clone, Copy)]
+pub(crate) struct UnopenedLog<'a> {
+    pub(crate) shared: &'a SharedLogResources<LogCore>,
+    pub(crate) group: GroupId,
+}
+
+impl UnopenedLog<'_> {
+    pub(super) fn layout(self) -> io::Result<Layout> {
+        Layout::load(&self.shared.engine, &self.shared.state, self.group)
+    }
+
+    /// Surveys the segments that opening the log reads or rejects, and those with known holes.
+    pub(super) fn examine(self) -> io::Result<Damage> {
+        let SharedLogResources { engine, state, .. } = self.shared;
+        let note = self.note()?;
+        let packs = state.get(Table::Node, &packs_key(self.group))?;
+        let packs: Option<Position> = packs.map(|row| codec::decode(&row)).transpose()?;
+        let mut damage = Damage::default();
+        let mut rewrites = Vec::new();
+        for (bounds, survey) in self.layout()?.segments {
+            let has_pack_index = packs
+                .zip(bounds.limit())
+                .is_some_and(|(packs, (end, _))| (bounds.id.first..end).contains(&packs.index));
+            let is_rejected = match &survey {
+                Some(survey) => survey.summary.end.is_none() && survey.tail.is_none(),
+                None => true,
+            } && self.is_rejected(&bounds)?;
+            let is_suspect =
+                is_rejected || has_pack_index || note.segments.contains(&bounds.id.first);
+            let survey = match survey {
+                Some(survey) => survey,
+                None if is_suspect => bounds.survey(engine)?,
+                None => continue,
+            };
+            damage.holes.extend_from_slice(&survey.holes);
+            damage.tail = survey.tail;
+            if is_rejected || survey.has_reconstructed {
+                rewrites.push(survey);
+            }
+        }
+        self.save_note(&DamageNote::new(&damage.holes, note.passed))?;
+        for survey in rewrites {
+            self.finish(self.begin(survey)?)?;
+        }
+        Ok(damage)
+    }
+
+    /// Returns whether a segment is missing or has no valid header.
+    fn is_rejected(self, bounds: &Bounds) -> io::Result<bool> {
+        match self.shared.engine.open_sealed(bounds.id, bounds.base_offset) {
+            Ok(()) => Ok(false),
+            Err(RecoverError::Corrupt { .. }) => Ok(true),
+            Err(RecoverError::Io(error)) => Err(error),
+        }
+    }
+
+    fn note(self) -> io::Result<DamageNote> {
+        Ok(load_note(&self.shared.state, self.group, Note::Damage)?.unwrap_or_default())
+    }
+
+    fn save_note(self, note: &DamageNote) -> io::Result<()> {
+        let note = Some(note).filter(|note| !note.segments.is_empty());
+        store_note(&self.shared.state, self.group, Note::Damage, note)
+    }
+
+    pub(super) fn read_intact(
+        self,
+        range: &Range<Index>,
+        bytes_max: usize,
+    ) -> io::Result<Vec<StoredEntry>> {
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for (bounds, survey) in self.layout()?.segments {
+            let end = survey.map(|it| it.next().0).or(bounds.limit().map(|(end, _)| end));
+            let end = end.unwrap_or_default().min(range.end);
+            if end <= range.start.max(bounds.id.first) {
+                continue;
+            }
+            for found in bounds.search(&self.shared.engine, range.start)? {
+                let found = found?;
+                if found.index() >= end {
+                    break;
+                }
+                bytes += found.payload.len() + size_of::<StoredEntry>();
+                if bytes > bytes_max && !entries.is_empty() {
+                    return Ok(entries);
+                }
+                entries.extend(found.into_entry());
+            }
+        }
+        Ok(entries)
+    }
+
+    pub(super) fn survey(self, first: Index) -> io::Result<Option<Survey>> {
+        match self.layout()?.segments.into_iter().find(|(bounds, _)| bounds.id.first == first) {
+            Some((bounds, None)) => bounds.survey(&self.shared.engine).map(Some),
+            found => Ok(found.and_then(|(_, survey)| survey)),
+        }
+    }
+
+    pub(super) fn begin(self, survey: Survey) -> io::Result<Filling> {
+        if matches!(survey.bounds.end, End::Open(_)) {
+            self.expect_entries(survey.tail.map_or(survey.next().0, |tail| tail.durable))?;
+        }
+        Filling::begin(&self.shared.engine, survey)
+    }
+
+    pub(super) fn finish(self, mut filling: Filling) -> io::Result<()> {
+        filling.complete()?;
+        filling.install()?;
+        let survey = filling.survey.bounds.clone().survey(&self.shared.engine)?;
+        survey.updated_row().map_or(Ok(()), |row| self.put_row(row.first, &SegmentRow::Sealed(row)))
+    }
+
+    fn put_row(self, first: Index, row: &SegmentRow) -> io::Result<()> {
+        self.shared.state.put(Table::Catalogue, &row_key(self.group, first), &codec::encode(row))
+    }
+
+    /// Durably records that the log had the entries below `durable`.
+    pub(crate) fn expect_entries(self, durable: Index) -> io::Result<()> {
+        let state = &self.shared.state;
+        if durable_mark(state, self.group)? >= Some(durable) {
+            return Ok(());
+        }
+        put_durable_mark(state, self.group, durable)?;
+        state.durable_flush()
+    }
+
+    /// Seals the segments that have holes, because a log does not scan a sealed segment to open it.
+    pub(super) fn pass_over(self, passed: Vec<Range<Index>>) -> io::Result<()> {
+        self.save_note(&DamageNote { passed, ..self.note()? })?;
+        let surveys = self.layout()?.segments.into_iter().filter_map(|(_, survey)| survey);
+        for survey in surveys.filter(|survey| !survey.holes.is_empty()) {
+            let Some(sealed) = survey.summary.clone().seal() else { continue };
+            let written_ms = self.shared.engine.written_ms(survey.bounds.id)?;
+            let appended_ms = Some(written_ms.unwrap_or_else(|| self.shared.clock.now_ms()));
+            // The frames of a torn tail would overlap the next segment.
+            if matches!(survey.bounds.end, End::Open(_)) || self.is_rejected(&survey.bounds)? {
+                self.finish(self.begin(survey)?)?;
+            }
+            self.put_row(
+                sealed.first,
+                &SegmentRow::Sealed(SealedSegmentMeta { appended_ms, ..sealed }),
+            )?;
+        }
+        self.shared.state.durable_flush()
+    }
+
+    /// Gives a log with a lost tail an end that is `offsets` after its last known offset.
+    pub(crate) fn skip_lost_tail(self, offsets: u32) -> io::Result<()> {
+        let Some((_, Some(survey))) = self.layout()?.segments.pop() else { return Ok(()) };
+        let Some(tail) = survey.tail else { return Ok(()) };
+        let last = tail.durable.previous().unwrap_or(tail.from);
+        let position = Position::new(survey.last_term(), last);
+        let end = Marker { position, next_offset: tail.offset.plus(offsets.into()) };
+        let state = &self.shared.state;
+        // The commit position may be among the lost entries, whose indexes are used again.
+        state.delete(Table::Committed, &group_key(self.group))?;
+        self.expect_entries(tail.durable)?;
+        store_note(state, self.group, Note::ClosedAt, Some(&end))
+    }
+
+    /// Removes the entries from `from` on. The durable mark is lowered last, so that the log is
+    /// still damaged after a crash in between.
+    pub(super) fn cut(self, from: Index) -> io::Result<()> {
+        let SharedLogResources { engine, state, .. } = self.shared;
+        store_note::<Marker>(state, self.group, Note::ClosedAt, None)?;
+        self.expect_entries(from.next())?;
+        for (bounds, _) in self.layout()?.segments.into_iter().rev() {
+            let Bounds { id, base_offset, .. } = bounds;
+            if id.first > from {
+                if engine.segments(self.group)?.contains(&id) {
+                    engine.remove(id)?;
+                }
+                state.delete(Table::Catalogue, &row_key(self.group, id.first))?;
+                continue;
+            }
+            self.put_row(id.first, &SegmentRow::Created { base_offset })?;
+            let mut filling = Filling::begin(engine, bounds.survey(engine)?)?;
+            filling.end = from;
+            filling.complete()?;
+            filling.install()?;
+            break;
+        }
+        put_durable_mark(state, self.group, from)?;
+        state.durable_flush()
+    }
+}
