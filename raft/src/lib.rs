@@ -24,6 +24,7 @@ mod followers;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod group;
+mod healing;
 mod liveness;
 mod machine;
 mod member;
@@ -50,6 +51,8 @@ pub use group::outcome::{Acks, Appended, NotAppended, Outcome, ReadRefused};
 pub use group::proposal::{Ordered, Payload, Proposal};
 pub use group::state::GroupHealth;
 pub use group::ticket::{ProposalObserver, ProposalProgress, Queued, Timeline};
+#[doc(hidden)]
+pub use healing::Verdict;
 pub use machine::{Machine, NoCommands};
 pub use member::Member;
 pub use node::{Node, NodeOptions};

@@ -21,6 +21,7 @@ use crate::group::service::{reject, serve};
 use crate::group::stall::PendingAppends;
 use crate::group::state::{ForcedPacing, Inner as GroupInner};
 use crate::group::supervisor::{PREFERRED_LEADER_TIMEOUT, supervise};
+use crate::healing::{self, Healing, Verdict};
 use crate::liveness::heartbeat::Heartbeat;
 use crate::liveness::quiescence::Quiescence;
 use crate::liveness::replica::ReplicaLiveness;
@@ -38,6 +39,7 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 use openraft::{Config, SnapshotPolicy};
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, RwLock, Weak};
 use std::time::Duration;
 use storage::{Fault, GroupId, MemoryPart, Store, Term, planted};
@@ -103,6 +105,7 @@ pub struct Node {
 
 struct Inner {
     options: NodeOptions,
+    store: Arc<Store>,
     transport: Transport,
     registry: Arc<GroupRegistry>,
     proposal_budget: ProposalBudget,
@@ -128,6 +131,9 @@ struct GroupRegistry {
     open_failures: Mutex<BTreeMap<GroupId, (String, Option<Fault>)>>,
     /// Per-group locks that serialize opening and removal. A lock is freed when no task uses it.
     lifecycle_locks: Mutex<BTreeMap<GroupId, Weak<GroupLifecycleLock>>>,
+    /// The logs, which peers read to heal their own. Connections may outlive the node, and must not
+    /// keep its directory locked.
+    store: Weak<Store>,
     upper_layer: Arc<dyn Handler>,
 }
 
@@ -203,6 +209,15 @@ impl Handler for GroupRegistry {
             if request.kind == RpcKind::GAP_REPORT {
                 return receive_gap_report(self.group(request.group), request.from, &request.body);
             }
+            if request.kind == RpcKind::HEAL {
+                let Request { from, group: id, body, .. } = request;
+                return match self.store.upgrade().filter(|_| self.may_replicate(id, from)) {
+                    Some(store) => {
+                        Box::pin(healing::serve(&store, id, self.group(id), &body)).await
+                    }
+                    None => Ok(reject(format!("node {from} has no replica of group {id}"))),
+                };
+            }
             let Some(kind) = RpcKind::from_byte(request.kind) else {
                 return Ok(reject(format!("unknown request {}", request.kind)));
             };
@@ -240,7 +255,9 @@ impl Node {
         endpoint: Endpoint,
         upper_layer: Arc<dyn Handler>,
     ) -> io::Result<Self> {
+        let store = Arc::new(options.store.clone());
         let registry = Arc::new(GroupRegistry {
+            store: Arc::downgrade(&store),
             groups: RwLock::default(),
             open_failures: Mutex::default(),
             lifecycle_locks: Mutex::default(),
@@ -267,6 +284,7 @@ impl Node {
                 rate_limiters: Arc::new(CatchUpRateLimiters::new(
                     options.catch_up_bytes_per_second,
                 )),
+                store,
                 options,
                 transport,
                 registry,
@@ -384,11 +402,12 @@ impl Node {
             log.set_flush(flush);
             log.set_roll(roll);
             let is_new = bootstraps && bootstrap(&log, &initial_members)?;
-            let replica = Arc::new(Replica::new(log));
+            let replica = Arc::new(Replica::load(log)?);
             replica.differences.send_replace(Differences::load(&replica.log)?);
             // Check for lost entries before openraft overwrites the recorded commit position.
             let lost_entries = LostEntries::detect(&replica.log)?;
             let machine = StateMachine::recover(&replica, machine)?;
+            replica.verify_unapplied()?;
             Ok((replica, machine, lost_entries, is_new))
         })
         .await?;
@@ -540,6 +559,44 @@ impl Node {
         let running = |group: &Group| group.health() == GroupHealth::Running;
         let damage = |group: Group| Some((group.id(), group.log().corruption()?));
         self.faulty_groups().into_iter().filter(running).filter_map(damage).collect()
+    }
+
+    /// Returns the groups whose log has damage, or that damage has stopped.
+    #[doc(hidden)]
+    pub fn in_need_of_healing(&self) -> Vec<GroupId> {
+        let mut ids = self.stopped_by(Fault::Damaged);
+        if self.inner.store.has_had_faults() {
+            let is_affected = |group: &&Group| {
+                group.log().fault() == Some(Fault::Damaged)
+                    || group.inner.replica.is_stopped_by_damage.load(Ordering::Relaxed)
+            };
+            ids.extend(self.groups().iter().filter(is_affected).map(Group::id));
+        }
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+
+    /// Makes one attempt to repair a group's log from its replicas on `peers`. The group may be
+    /// running, stopped or unable to open. `has_records` is false for a log of commands.
+    #[doc(hidden)]
+    pub fn heal<'a>(
+        &'a self,
+        id: GroupId,
+        peers: &'a [NodeId],
+        has_records: bool,
+    ) -> BoxFuture<'a, io::Result<Verdict>> {
+        async move {
+            // A log must not be cut under a core. Only such a repair delays opening and removal.
+            let is_stopped = || self.group(id).is_none_or(|it| it.health() != GroupHealth::Running);
+            let mut guard = None;
+            if !has_records && is_stopped() {
+                guard = Some(self.inner.registry.lock_group(id).await).filter(|_| is_stopped());
+            }
+            let healing = Healing::new(&self.inner.store, &self.inner.transport, id);
+            healing.run(peers, guard.is_some()).await
+        }
+        .boxed()
     }
 
     /// Stops a replica with a damaged log and transfers its leadership, provided that the other

@@ -54,7 +54,19 @@ fn last_membership(log: &Log, start: Index, end: Index) -> io::Result<Option<Sto
 
 /// Returns the last vote stored in a log.
 pub fn read_vote(log: &Log) -> io::Result<Option<LastVote>> {
-    let Some(bytes) = log.vote()? else { return Ok(None) };
+    decode_vote(log.vote()?)
+}
+
+/// Returns the last vote of a replica whose log need not open.
+pub(crate) fn stored_vote(
+    store: &storage::Store,
+    group: storage::GroupId,
+) -> io::Result<Option<LastVote>> {
+    decode_vote(store.state().get(storage::Table::Votes, &group.get().to_be_bytes())?)
+}
+
+fn decode_vote(row: Option<Vec<u8>>) -> io::Result<Option<LastVote>> {
+    let Some(bytes) = row else { return Ok(None) };
     let vote: config::Vote = storage::codec::decode(&bytes)?;
     let leader = vote.leader_id();
     Ok(Some(LastVote {

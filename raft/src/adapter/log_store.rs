@@ -34,6 +34,8 @@ const REPLICATION_BYTES_MAX: usize = 1 << 20;
 pub(crate) const CATCH_UP_READS_MAX: usize = 8;
 /// The number of headers read at a time when applying entries.
 const HEADERS_MAX: usize = 256;
+/// The pause before a damaged entry is read again for a follower.
+const DAMAGE_PAUSE: Duration = Duration::from_millis(200);
 /// The first and the longest pause of an append that finds the commit queue full.
 const QUEUE_PAUSE_MIN: Duration = Duration::from_millis(1);
 const QUEUE_PAUSE_MAX: Duration = Duration::from_millis(64);
@@ -111,7 +113,17 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        self.headers(self.clamp(&range))
+        let range = self.clamp(&range);
+        let first = Index::new(range.start);
+        let is_applied = self.replica.watermark.borrow().applied >= Some(first);
+        match self.headers(range.clone()) {
+            // openraft reads the first entry for its id at startup, which a known hole still has.
+            Err(error) if is_applied && range.end == range.start + 1 => {
+                let header = self.replica.log.header(first)?.ok_or(error)?;
+                Ok(vec![Entry::new_blank(log_id(header.position))])
+            }
+            entries => entries,
+        }
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -123,13 +135,22 @@ impl RaftLogReader<Types> for LogStore {
         let is_cached = log.is_cached(Index::new(start));
         // Commits must not wait here, and the budget of proposals bounds the uncommitted entries.
         let is_applied = || self.replica.watermark.borrow().applied >= Some(Index::new(start));
-        let _permit = match &self.catch_up_reads {
+        let permit = match &self.catch_up_reads {
             Some(permits) if !is_cached && is_applied() => permits.acquire().await.ok(),
             Some(_) | None => None,
         };
         let read = move || log.entries(Index::new(start)..Index::new(end), REPLICATION_BYTES_MAX);
-        let stored = if is_cached { read()? } else { blocking(read).await? };
-        stored.into_iter().map(from_stored).collect()
+        let stored = if is_cached { read() } else { blocking(read).await };
+        drop(permit);
+        match stored {
+            // An error would stop the leader. openraft sends no entries as a heartbeat and reads
+            // again, so the follower waits only until the damage is healed.
+            Err(error) if storage::Fault::of(&error) == storage::Fault::Damaged => {
+                sleep(DAMAGE_PAUSE).await;
+                Ok(Vec::new())
+            }
+            stored => stored?.into_iter().map(from_stored).collect(),
+        }
     }
 
     async fn entries_stream<RB>(

@@ -60,6 +60,11 @@ pub(crate) struct Replica {
     pub(crate) purgeable: Notify,
     /// Whether the core waits for its vote to become durable. It handles no message until then.
     pub(crate) is_saving_vote: AtomicBool,
+    /// Whether the core stopped at damage, which may have been repaired since.
+    pub(crate) is_stopped_by_damage: AtomicBool,
+    /// The position below which this replica accepts no log in an election, including its own,
+    /// because it has [lost entries](crate::healing) that it may have acknowledged.
+    floor: Option<Position>,
 }
 
 /// The durable checkpoints of a replica. One lock covers both fields, so that the checkpoint at the
@@ -72,6 +77,8 @@ struct Checkpoints {
     purge_target: Option<Index>,
 }
 
+/// The size of the reads that verify entries.
+const VERIFIED_BYTES: usize = 256 << 10;
 /// How long the window of a follower counts while only other followers respond.
 const WINDOW_LIFETIME: Duration = Duration::from_secs(1);
 /// Why the locks here are never poisoned.
@@ -103,7 +110,32 @@ impl Replica {
             prompt_commits: PromptCommits::default(),
             purgeable: Notify::new(),
             is_saving_vote: AtomicBool::new(false),
+            is_stopped_by_damage: AtomicBool::new(false),
+            floor: None,
         }
+    }
+
+    /// Creates the replica of a log with its stored floor. Blocks on the disk.
+    pub(crate) fn load(log: Log) -> io::Result<Self> {
+        let floor = log.note(Note::VoteFloor)?.map(|row| storage::codec::decode(&row));
+        Ok(Self { floor: floor.transpose()?, ..Self::new(log) })
+    }
+
+    /// Returns the floor while the log is below it. An entry of a later term, as from a new leader
+    /// or a recovery, is always above it.
+    pub(crate) fn unreached_floor(&self) -> Option<Position> {
+        self.floor.filter(|floor| self.log.state().last < Some(*floor))
+    }
+
+    /// Verifies the sealed entries that are not applied yet. Applying an entry reads only its batch
+    /// header, which no checksum covers by itself. Blocks on the disk.
+    pub(crate) fn verify_unapplied(&self) -> io::Result<()> {
+        let mut next = self.watermark.borrow().applied.map_or(Index::ZERO, Index::next);
+        let end = self.log.sealed_from(next).last().map_or(next, |last| last.next());
+        while let Some(later) = self.log.scrub(next..end, VERIFIED_BYTES)? {
+            next = later;
+        }
+        Ok(())
     }
 
     /// Makes the current differences durable. Blocks on the disk.

@@ -70,12 +70,17 @@ impl Purger<'_> {
             return Next::Wait;
         }
         let Some(target) = point_among(&replay_targets(&ends)) else { return Next::Wait };
+        // A replay would miss the effects of damaged entries, which the next checkpoint has.
+        if log.known_damage().holes.first().is_some_and(|hole| hole.entries.start <= target) {
+            return Next::Retry;
+        }
         // A checkpoint must never be ahead of the durable log.
         if Some(target) <= state.flushed
             && let Err(error) = self.compute_checkpoint(target).await
         {
             tracing::info!(%error, "{}: the purge waits for the next checkpoint", log.name());
-            self.unreadable_from = Some(first);
+            // Damage is examined soon, and may be healed.
+            self.unreadable_from = log.corruption().is_none().then_some(first);
         }
         Next::Retry
     }

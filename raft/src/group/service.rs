@@ -8,7 +8,7 @@ use super::supervisor::apply_event;
 use crate::NodeId;
 use crate::adapter::append::{catch_up_bytes, has_produced_records, promotes, request_bytes};
 use crate::adapter::codec::{self, RpcKind};
-use crate::adapter::config::{Types, Vote};
+use crate::adapter::config::{Types, Vote, position};
 use crate::adapter::full_followers::DISK_FULL;
 use crate::adapter::log_store::blocking;
 use crate::adapter::messages::{
@@ -33,6 +33,8 @@ use tokio::time::{Instant, timeout};
 const THROTTLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The reason with which a replica of a quiescent group rejects a vote request.
 const HAS_LEADER: &str = "the group has a leader";
+/// The reason with which a replica that has lost entries rejects a log that may lack them.
+const BELOW_FLOOR: &str = "the log may lack committed entries";
 /// The reason with which a follower rejects heartbeats while it cannot flush its log.
 const STALLED: &str = "the follower's disk is stalled";
 
@@ -83,6 +85,9 @@ pub(crate) async fn serve(
             }
             with_group_name(group, validator.check_vote(&message.vote))?;
             let request = message.into_request(validator.local_vote());
+            if request.last_log_id.as_ref().map(position) < group.replica.unreached_floor() {
+                return Ok(reject(BELOW_FLOOR));
+            }
             let is_transfer = kind == RpcKind::Vote && request.leadership_transfer_from.is_some();
             if !is_transfer && group.liveness.vouches_for_leader() {
                 return Ok(reject(HAS_LEADER));
@@ -101,6 +106,9 @@ pub(crate) async fn serve(
             }
             with_group_name(group, validator.check_vote(&message.from))?;
             if message.to == group.member.raft_id() {
+                if group.replica.unreached_floor().is_some() {
+                    return Ok(reject(BELOW_FLOOR));
+                }
                 let term = Term::new(message.from.leader_id().term);
                 group.liveness.heartbeat.record_transfer_request(term);
             }

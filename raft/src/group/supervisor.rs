@@ -12,6 +12,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::Term;
 use tokio::time::{Instant, sleep_until};
@@ -108,6 +109,8 @@ fn mark_broken(group: &Inner) {
         Ok(()) => "its Raft core panicked".to_owned(),
     };
     let reason = group.log.failure().or_else(|| group.log.corruption()).unwrap_or_else(core_error);
+    let is_damaged = group.log.fault() == Some(storage::Fault::Damaged);
+    group.replica.is_stopped_by_damage.store(is_damaged, Ordering::Relaxed);
     group.stop(&reason);
     let id = group.id;
     let node = group.node;

@@ -173,7 +173,10 @@ async fn fail_over(
             Role::Taking { .. } | Role::Leading { .. } => return,
             Role::Following { .. } | Role::Electing { .. } => {}
         }
-        if is_back() || group.raft.elect(true).await.is_err() {
+        if is_back()
+            || group.replica.unreached_floor().is_some()
+            || group.raft.elect(true).await.is_err()
+        {
             return;
         }
     }

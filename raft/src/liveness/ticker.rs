@@ -94,6 +94,7 @@ pub(crate) async fn run(
             // openraft waits equally long after a heartbeat, but it does not see claims, so apply
             // the delay here.
             if action == HeartbeatAction::RunElectionTimer
+                && replica.unreached_floor().is_none()
                 && !heartbeat.has_confirmed_within(claim_timeout + timing.election_min)
             {
                 leaderless.push(group);

@@ -1,0 +1,125 @@
+//! The requests with which a damaged replica reads another's log. They need no running Raft core on
+//! either side.
+
+use super::rules::{Report, Running};
+use crate::adapter::codec::{RpcKind, decode_reply, encode_reply};
+use crate::adapter::log_store::blocking;
+use crate::group::handle::Group;
+use crate::group::state::GroupHealth;
+use crate::role::Role;
+use crate::transport::{ConnectionClass, HandlerResult, NodeId, ProtocolViolation, Transport};
+use bytes::{Buf, Bytes};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::io;
+use std::ops::Range;
+use std::time::Duration;
+use storage::{GroupId, Header, Index, Store, StoredEntry, codec};
+use tokio::time::Instant;
+
+/// The payload limit of a reply. Its first entry is sent regardless of its size.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+/// The maximum number of indexes that one request covers.
+pub(super) const REQUEST_ENTRIES_MAX: u64 = 4096;
+/// The timeout of a request, for which the other replica may read a whole segment.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Request {
+    Report,
+    /// The first intact entries of this range.
+    Entries(Range<Index>),
+}
+
+/// Serves a request. A reply is the length of its head in four bytes, the head, and the payloads.
+pub(crate) async fn serve(
+    store: &Store,
+    id: GroupId,
+    group: Option<Group>,
+    body: &[u8],
+) -> HandlerResult {
+    let request = codec::decode(body)
+        .map_err(|error| ProtocolViolation(format!("healing request: {error}")))?;
+    Ok(match request {
+        Request::Report => frame(report(store, id, group).await),
+        Request::Entries(range) => match read_local(store, id, range).await {
+            Ok(entries) => {
+                let mut reply = frame(Ok(entries.iter().map(|it| it.header).collect::<Vec<_>>()));
+                reply.extend(entries.into_iter().map(|entry| entry.payload));
+                reply
+            }
+            Err(error) => frame::<()>(Err(error)),
+        },
+    })
+}
+
+fn frame<T: Serialize>(result: io::Result<T>) -> Vec<Bytes> {
+    let head = encode_reply(result.map_err(|error| error.to_string()), None).concat();
+    let len = u32::try_from(head.len()).expect("a head is limited by the codec");
+    vec![Bytes::copy_from_slice(&len.to_be_bytes()), head.into()]
+}
+
+async fn report(store: &Store, id: GroupId, group: Option<Group>) -> io::Result<Report> {
+    let store = store.clone();
+    let outline = blocking(move || store.outline(id)).await?;
+    let running = group.filter(|group| group.health() == GroupHealth::Running).map(|group| {
+        let (voters, _) = group.members();
+        let last_term = outline.last().map(|last| last.term);
+        Running {
+            voters: voters.contains(&group.member().node).then_some(voters.len()),
+            leads_in: last_term.filter(|term| group.role() == Role::Leading { term: *term }),
+            floor: group.inner.replica.unreached_floor(),
+        }
+    });
+    Ok(Report { outline, running })
+}
+
+/// Reads the first intact entries of a range from this node's store.
+pub(super) async fn read_local(
+    store: &Store,
+    id: GroupId,
+    range: Range<Index>,
+) -> io::Result<Vec<StoredEntry>> {
+    let store = store.clone();
+    let end = range.end.min(Index::new(range.start.get().saturating_add(REQUEST_ENTRIES_MAX)));
+    blocking(move || store.read_intact(id, range.start..end, REPLY_BYTES_MAX)).await
+}
+
+/// Another replica of a group.
+pub(super) struct Peer<'a> {
+    pub(super) transport: &'a Transport,
+    pub(super) node: NodeId,
+    pub(super) group: GroupId,
+}
+
+impl Peer<'_> {
+    pub(super) async fn report(&self) -> Option<Report> {
+        self.call(&Request::Report).await.map(|(report, _)| report)
+    }
+
+    pub(super) async fn read(&self, range: Range<Index>) -> Option<Vec<StoredEntry>> {
+        let (headers, mut payloads): (Vec<Header>, _) =
+            self.call(&Request::Entries(range.clone())).await?;
+        let to_entry = |header: Header| {
+            let len = usize::try_from(header.payload_len).ok()?;
+            let is_valid = len <= payloads.len() && range.contains(&header.position.index);
+            is_valid.then(|| StoredEntry { header, payload: payloads.split_to(len) })
+        };
+        headers.into_iter().map(to_entry).collect()
+    }
+
+    /// Returns the head of the reply and its payloads. A plain rejection, as from an earlier
+    /// release, begins with a length that exceeds it.
+    async fn call<T: DeserializeOwned>(&self, request: &Request) -> Option<(T, Bytes)> {
+        let Self { transport, node, group } = *self;
+        let body = vec![codec::encode(request).into()];
+        let deadline = Instant::now() + TIMEOUT;
+        let class = ConnectionClass::CatchUp;
+        let mut reply =
+            transport.call(node, class, RpcKind::HEAL, group, body, deadline).await.ok()?;
+        let len = usize::try_from(reply.try_get_u32().ok()?).ok()?;
+        let (head, _) = decode_reply(reply.get(..len)?).ok()?;
+        let head =
+            head.inspect_err(|why| tracing::debug!(%group, %node, why, "cannot read a replica"));
+        Some((head.ok()?, reply.slice(len..)))
+    }
+}

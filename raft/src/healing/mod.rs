@@ -1,0 +1,221 @@
+//! Repairs a damaged log with the entries of other replicas.
+//!
+//! This follows "Protocol-Aware Recovery for Consensus-Based Storage" (Alagappan et al., 2018).
+//!
+//! Invariants:
+//! - A hole receives only the entry that it had, as proven by terms and indexes. Raft therefore
+//!   never notices a repair, which needs neither a leader nor a quorum.
+//! - No intact record is deleted, because it may be the copy that another replica needs.
+//! - Entries are reported as lost only after every other replica has confirmed that it lacks them.
+
+mod calls;
+mod rules;
+
+pub(crate) use calls::serve;
+
+use crate::adapter::log_store::blocking;
+use crate::offline::stored_vote;
+use crate::transport::{NodeId, Transport};
+use calls::{Peer, REQUEST_ENTRIES_MAX};
+use futures::future::join_all;
+use rules::{Report, TailPlan};
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use storage::damage::{Damage, Hole, Outline, Patch};
+use storage::{GroupId, Index, Position, Store, StoredEntry, Term, planted};
+
+/// The state of a log after an attempt to heal it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// No damage is known.
+    Intact,
+    /// Another replica may still have the damaged entries.
+    Waiting {
+        /// The remaining damage.
+        damage: Damage,
+        /// The replicas that did not respond, or whose entries cannot be used.
+        silent: Vec<NodeId>,
+    },
+    /// No replica has the damaged entries.
+    Lost(Damage),
+}
+
+/// An attempt to heal the local replica of a group.
+pub(crate) struct Healing<'a> {
+    store: &'a Store,
+    transport: &'a Transport,
+    group: GroupId,
+    own: Outline,
+    reports: Vec<(NodeId, Option<Report>)>,
+    /// The replicas that may have an entry which they did not provide.
+    uncertain: BTreeSet<NodeId>,
+}
+
+impl<'a> Healing<'a> {
+    pub(crate) fn new(store: &'a Store, transport: &'a Transport, group: GroupId) -> Self {
+        Self {
+            store,
+            transport,
+            group,
+            own: Outline::default(),
+            reports: Vec::new(),
+            uncertain: BTreeSet::new(),
+        }
+    }
+
+    /// Heals the log from `peers`. With `may_cut`, a log without records is cut at a hole that
+    /// the leader can replace only by a snapshot or by other entries.
+    pub(crate) async fn run(mut self, peers: &[NodeId], may_cut: bool) -> io::Result<Verdict> {
+        let found = self.on_disk(Store::damage).await?;
+        if found.is_empty() {
+            return Ok(Verdict::Intact);
+        }
+        self.own = self.on_disk(Store::outline).await?;
+        let peers: Vec<Peer<'_>> = peers.iter().map(|node| self.peer(*node)).collect();
+        let reports = join_all(peers.iter().map(Peer::report)).await;
+        self.reports = peers.iter().map(|peer| peer.node).zip(reports).collect();
+        for holes in found.holes.chunk_by(|a, b| a.segment == b.segment) {
+            self.fill_segment(holes).await?;
+        }
+
+        let voted = self.on_disk(stored_vote).await?.map_or(Term::ZERO, |vote| vote.term);
+        let mut damage = self.on_disk(Store::damage).await?;
+        let first_hole = damage.holes.first().filter(|_| may_cut);
+        if let Some((from, floor)) = first_hole.and_then(|hole| self.cut_at(hole, voted)) {
+            self.on_disk(move |store, group| store.cut_damaged(group, from, floor)).await?;
+            damage = self.on_disk(Store::damage).await?;
+        } else if let Some(tail) = damage.tail {
+            self.resolve_tail(tail.from, voted).await?;
+            damage = self.on_disk(Store::damage).await?;
+        }
+        Ok(self.verdict(&found, damage))
+    }
+
+    fn verdict(mut self, searched: &Damage, damage: Damage) -> Verdict {
+        let was_searched = |hole: &Hole| {
+            let earlier = searched.holes.partition_point(|it| it.entries.end <= hole.entries.start);
+            searched.holes.get(earlier).is_some_and(|it| it.entries.start <= hole.entries.start)
+        };
+        // A read may have found further holes during this attempt.
+        if !damage.holes.iter().all(was_searched) {
+            self.uncertain.extend(self.reports.iter().map(|(node, _)| *node));
+        }
+        if damage.is_empty() {
+            Verdict::Intact
+        } else if self.uncertain.is_empty() {
+            Verdict::Lost(damage)
+        } else {
+            Verdict::Waiting { damage, silent: self.uncertain.into_iter().collect() }
+        }
+    }
+
+    /// Returns the start of `hole` and a floor, if the leader has purged or replaced its entries.
+    fn cut_at(&self, hole: &Hole, voted: Term) -> Option<(Index, Position)> {
+        let leader = rules::leader_since(voted, &self.reports)?;
+        let from = hole.entries.start;
+        let is_superseded =
+            has_purged(leader, from) || rules::common_end(&self.own, leader) <= from;
+        Some((from, leader.last()?)).filter(|_| is_superseded)
+    }
+
+    async fn resolve_tail(&mut self, from: Index, voted: Term) -> io::Result<()> {
+        match rules::plan_tail(&self.own, voted, &self.reports) {
+            TailPlan::Drop { floor } => {
+                self.on_disk(move |store, group| store.cut_damaged(group, from, floor)).await
+            }
+            TailPlan::Wait(_) if planted!(VotesBelowFloor) => {
+                let floor = Position::new(Term::ZERO, Index::ZERO);
+                self.on_disk(move |store, group| store.cut_damaged(group, from, floor)).await
+            }
+            TailPlan::Wait(nodes) => {
+                self.uncertain.extend(nodes);
+                Ok(())
+            }
+            // Once this loss is accepted, this log then covers the tails of the others.
+            TailPlan::Lost { durable } => {
+                self.on_disk(move |store, group| store.extend_lost_tail(group, durable)).await
+            }
+        }
+    }
+
+    /// Fills the holes of one segment, which is rewritten only if some replica has an entry for it.
+    async fn fill_segment(&mut self, holes: &[Hole]) -> io::Result<()> {
+        let mut begun: Option<Patch> = None;
+        for hole in holes {
+            let segment = hole.segment;
+            let mut next = hole.entries.start;
+            while next < hole.entries.end {
+                let end = hole.entries.end.min(next.plus(REQUEST_ENTRIES_MAX));
+                let entries = self.fetch(next..end).await?;
+                next = entries.last().map_or(end, |last| last.header.position.index.next());
+                if entries.is_empty() {
+                    continue;
+                }
+                let mut patch = match begun.take() {
+                    Some(patch) => patch,
+                    None => self.on_disk(move |store, group| store.patch(group, segment)).await?,
+                };
+                begun = Some(blocking(move || patch.add(entries).map(|()| patch)).await?);
+            }
+        }
+        blocking(move || begun.map_or(Ok(()), Patch::finish)).await
+    }
+
+    /// Returns the first consecutive entries of `range` that any replica has.
+    async fn fetch(&mut self, range: Range<Index>) -> io::Result<Vec<StoredEntry>> {
+        let start_of = |entries: &[StoredEntry]| {
+            entries.first().map_or(range.end, |it| it.header.position.index)
+        };
+        // The local cache may still have them.
+        let mut best = calls::read_local(self.store, self.group, range.clone()).await?;
+        let mut uncertain = Vec::new();
+        for (node, report) in &self.reports {
+            if start_of(&best) == range.start {
+                break;
+            }
+            let read = match report {
+                Some(_) => self.peer(*node).read(range.clone()).await,
+                None => None,
+            };
+            let (Some(Report { outline, .. }), Some(mut entries)) = (report, read) else {
+                uncertain.push(*node);
+                continue;
+            };
+            let offered = entries.len();
+            if !planted!(HealedFromOtherHistory) {
+                entries.retain(|it| rules::is_same_entry(&self.own, outline, it.header.position));
+            }
+            if entries.len() < offered || has_purged(outline, range.start) {
+                uncertain.push(*node);
+            }
+            if start_of(&entries) < start_of(&best) {
+                best = entries;
+            }
+        }
+        let start = start_of(&best);
+        if start > range.start {
+            self.uncertain.extend(uncertain);
+        }
+        let numbered = best.into_iter().zip(start.get()..);
+        let consecutive =
+            numbered.take_while(|(entry, index)| entry.header.position.index.get() == *index);
+        Ok(consecutive.map(|(entry, _)| entry).collect())
+    }
+
+    fn peer(&self, node: NodeId) -> Peer<'a> {
+        Peer { transport: self.transport, node, group: self.group }
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store, GroupId) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (store, group) = (self.store.clone(), self.group);
+        blocking(move || work(&store, group)).await
+    }
+}
+
+fn has_purged(log: &Outline, index: Index) -> bool {
+    log.purged.is_some_and(|purged| purged.index >= index)
+}

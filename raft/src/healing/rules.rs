@@ -1,0 +1,180 @@
+//! Decides which entries of another replica may fill a hole, and when a lost tail may be dropped.
+//!
+//! A replica may have acknowledged the entries of its lost tail. It drops the tail only with a
+//! *floor*: a position that is at least as recent as every committed one of them. It votes for no
+//! log below the floor, so every leader has those entries and sends them again.
+//!
+//! | the other replicas | plan |
+//! |---|---|
+//! | one leads in the term of this replica's vote, or later | the floor is that leader's last entry |
+//! | one does not respond, or is not running yet | wait |
+//! | every quorum has a voter with its whole tail | the floor is the most recent of their logs |
+//! | such a voter has all entries that any replica knows of | the floor is its last entry |
+//! | one has more entries than this one | wait, because an operator continues from that one |
+//! | otherwise | the tail is lost |
+
+use crate::transport::NodeId;
+use serde::{Deserialize, Serialize};
+use storage::damage::Outline;
+use storage::{Index, Position, Term};
+
+/// A replica's description of itself.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Report {
+    pub(super) outline: Outline,
+    pub(super) running: Option<Running>,
+}
+
+/// The part of a report that only a running replica knows.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Running {
+    /// The number of voters, if this replica is one of them.
+    pub(super) voters: Option<usize>,
+    pub(super) leads_in: Option<Term>,
+    /// Its own floor, until it has caught up with it.
+    pub(super) floor: Option<Position>,
+}
+
+/// The reports of the other replicas, with `None` for each that did not respond.
+pub(super) type Reports = [(NodeId, Option<Report>)];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum TailPlan {
+    Drop {
+        floor: Position,
+    },
+    Wait(Vec<NodeId>),
+    /// Some replica had the entries below `durable`.
+    Lost {
+        durable: Index,
+    },
+}
+
+/// Returns the index below which two logs have the same entries. All entries of a term come from
+/// one leader's log, so both agree with that log up to their last entry of the term (Raft, section
+/// 5.3).
+pub(super) fn common_end(own: &Outline, other: &Outline) -> Index {
+    let shared_end = |(term, last): &(Term, Index)| {
+        let (_, other_last) = other.terms.iter().find(|(other_term, _)| other_term == term)?;
+        Some(last.min(other_last).next())
+    };
+    own.terms.iter().rev().find_map(shared_end).unwrap_or(Index::ZERO)
+}
+
+/// Returns whether the entry that `other` has at `position` is the one that `own` had there.
+pub(super) fn is_same_entry(own: &Outline, other: &Outline, position: Position) -> bool {
+    // The other log may have been truncated since its outline was taken.
+    let term = other.terms.iter().find(|(_, last)| *last >= position.index).map(|(term, _)| *term);
+    position.index < common_end(own, other) && term == Some(position.term)
+}
+
+/// Returns the log of a leader that has every committed entry which a replica with a vote of term
+/// `voted` can have acknowledged.
+pub(super) fn leader_since(voted: Term, reports: &Reports) -> Option<&Outline> {
+    let term_of = |report: &&Report| report.running.and_then(|running| running.leads_in);
+    let leader = reports.iter().filter_map(|(_, report)| report.as_ref()).max_by_key(term_of)?;
+    (term_of(&leader) >= Some(voted)).then_some(&leader.outline)
+}
+
+/// Implements the table in the module documentation.
+pub(super) fn plan_tail(own: &Outline, voted: Term, reports: &Reports) -> TailPlan {
+    if let Some(floor) = leader_since(voted, reports).and_then(Outline::last) {
+        return TailPlan::Drop { floor };
+    }
+    let silent_or = |is_listed: &dyn Fn(&Report) -> bool| -> Vec<NodeId> {
+        let listed = reports.iter().filter(|(_, report)| report.as_ref().is_none_or(is_listed));
+        listed.map(|(node, _)| *node).collect()
+    };
+    let absent = silent_or(&|report| report.running.is_none() && report.outline.tail.is_none());
+    if !absent.is_empty() {
+        return TailPlan::Wait(absent);
+    }
+
+    let mut whole = Vec::new();
+    let mut newest = own.last();
+    let mut durable = own.tail.map_or(Index::ZERO, |tail| tail.durable);
+    for Report { outline, running } in reports.iter().filter_map(|(_, report)| report.as_ref()) {
+        newest = newest.max(outline.last()).max(running.and_then(|running| running.floor));
+        durable = durable.max(outline.tail.map_or(Index::ZERO, |tail| tail.durable));
+        if let Some(Running { voters: Some(voters), floor: None, .. }) = running {
+            whole.extend(outline.last().map(|last| (last, *voters)));
+        }
+    }
+    if let Some((floor, voters)) = whole.iter().copied().max() {
+        let meets_every_quorum = 2 * whole.len() >= voters;
+        let has_all_known = Some(floor) >= newest && floor.index.next() >= durable;
+        if meets_every_quorum || has_all_known {
+            return TailPlan::Drop { floor };
+        }
+    }
+    let ahead = silent_or(&|report| report.outline.last() > own.last());
+    if ahead.is_empty() { TailPlan::Lost { durable } } else { TailPlan::Wait(ahead) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage::Offset;
+    use storage::damage::LostTail;
+
+    fn at(term: u64, index: u64) -> Position {
+        Position::new(Term::new(term), Index::new(index))
+    }
+
+    fn log(terms: &[(u64, u64)]) -> Outline {
+        let terms = terms.iter().map(|(term, last)| (Term::new(*term), Index::new(*last)));
+        Outline { terms: terms.collect(), ..Outline::default() }
+    }
+
+    #[test]
+    fn only_an_entry_of_the_common_history_fills_a_hole() {
+        let own = log(&[(1, 5), (3, 9)]);
+        for (other, position, expected) in [
+            (log(&[(1, 5), (3, 20)]), at(3, 9), true),
+            (log(&[(1, 5), (3, 20)]), at(3, 10), false),
+            // The hole has taken all entries of term 2.
+            (log(&[(1, 5), (2, 7), (3, 8)]), at(2, 6), true),
+            (log(&[(1, 5), (2, 7)]), at(2, 6), false),
+            (log(&[(1, 9)]), at(1, 5), true),
+            (log(&[(1, 9)]), at(1, 6), false),
+            (log(&[(1, 5), (3, 9)]), at(4, 8), false),
+        ] {
+            assert_eq!(is_same_entry(&own, &other, position), expected, "{other:?} {position}");
+        }
+    }
+
+    #[test]
+    fn a_tail_is_dropped_only_if_another_replica_has_its_committed_entries() {
+        let cut = |last: u64, durable| {
+            let from = Index::new(last + 1);
+            let tail = LostTail { from, offset: Offset::ZERO, durable: Index::new(durable) };
+            Outline { tail: Some(tail), ..log(&[(2, last)]) }
+        };
+        let voter = Running { voters: Some(3), leads_in: None, floor: None };
+        let runs =
+            |last, running| Some(Report { outline: log(&[(2, last)]), running: Some(running) });
+        let leads = |term| runs(12, Running { leads_in: Some(Term::new(term)), ..voter });
+        let stopped = |outline| Some(Report { outline, running: None });
+        let drop_to = |index| TailPlan::Drop { floor: at(2, index) };
+        let wait_for = |node| TailPlan::Wait(vec![NodeId(node)]);
+        let lost = |durable| TailPlan::Lost { durable: Index::new(durable) };
+        for (others, expected) in [
+            (vec![], lost(10)),
+            (vec![leads(2), None], drop_to(12)),
+            (vec![leads(1), None], wait_for(3)),
+            (vec![runs(12, voter), stopped(log(&[(2, 12)]))], wait_for(3)),
+            (vec![runs(7, voter), runs(8, voter)], drop_to(8)),
+            (vec![runs(10, voter), stopped(cut(3, 11))], drop_to(10)),
+            (vec![runs(9, voter), stopped(cut(3, 11))], wait_for(2)),
+            (
+                vec![runs(9, voter), runs(3, Running { floor: Some(at(2, 11)), ..voter })],
+                wait_for(2),
+            ),
+            (vec![runs(12, Running { voters: None, ..voter })], wait_for(2)),
+            (vec![stopped(cut(5, 6)), stopped(cut(3, 11))], lost(11)),
+        ] {
+            let reports: Vec<_> = (2..).map(NodeId).zip(others).collect();
+            assert_eq!(plan_tail(&cut(5, 10), Term::new(2), &reports), expected, "{reports:?}");
+        }
+    }
+}
