@@ -38,6 +38,7 @@ mod copies;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod groups;
+mod healing;
 mod lag;
 mod limits;
 mod maintenance;

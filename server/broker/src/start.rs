@@ -20,14 +20,13 @@ use super::service::PeerService;
 use super::tiering::Tiering;
 use super::transactions::Transactions;
 use super::{Broker, BrokerComponents};
+use crate::healing::open_metadata;
 use raft::transport::{Endpoint, PeerTls};
 use raft::{ClusterSecret, GroupSpec, Node, NodeId, NodeOptions, Timing};
 use server_core::config::{Bootstrap, InitialMember, LiveConfig};
 use server_core::memory::{MemoryBudgets, NodeMemory};
 use server_core::metadata::settings::Tuning;
-use server_core::metadata::{
-    Listeners, METADATA_GROUP, MetadataMachine, Registration, Software, identity,
-};
+use server_core::metadata::{Listeners, METADATA_GROUP, Registration, Software, identity};
 use server_core::tasks::Tasks;
 use std::io;
 use std::sync::Arc;
@@ -133,8 +132,16 @@ impl Broker {
         let node = Node::start_within(node_options, budgets.transport, listener.into(), handler)?;
         set_peer_addresses(&node, &known_peers, &initial_members);
         let software = Software::current(options.feature_level);
-        let (machine, images) = MetadataMachine::new(software.clone());
-        let metadata = node.open(metadata_spec(&store, voters.clone()), Box::new(machine)).await?;
+        let others: Vec<NodeId> =
+            known_peers.iter().map(|peer| peer.id).filter(|peer| *peer != id).collect();
+        let spec = metadata_spec(&store, voters.clone());
+        let (metadata, images) = match open_metadata(&node, &spec, &software, &others).await {
+            Ok(opened) => opened,
+            Err(error) => {
+                node.shutdown().await;
+                return Err(error);
+            }
+        };
         let router = Arc::new(Router::new(node, images, peers));
         let admission = Admission::new(limits.fetches_max, limits.produce_bytes_max);
         let memory = NodeMemory::new(budgets);
@@ -314,6 +321,7 @@ impl BrokerComponents {
         tasks.spawn("check join", cluster().check_join());
         tasks.spawn("metadata members", cluster().maintain_metadata_group());
         tasks.spawn("repair", cluster().run_repairs());
+        tasks.spawn("heal", Arc::clone(&self.cluster.healer).run());
         tasks.spawn("rebuild", cluster().run_rebuilds());
         tasks.spawn("liveness", cluster().watch_liveness(tasks.clone()));
         tasks.spawn("condition", cluster().watch_condition());

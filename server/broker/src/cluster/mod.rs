@@ -93,6 +93,7 @@ pub(super) use tier_probe::{ReadProbe, has_tiered_topic, marker_path};
 use super::planner::History;
 use super::replicas::Replicas;
 use super::routing::Router;
+use crate::healing::Healer;
 use in_sync::LaggingReplicas;
 use liveness::Liveness;
 use parking_lot::Mutex;
@@ -121,6 +122,7 @@ pub struct Cluster {
     planning: ControllerPlanning,
     liveness: Liveness,
     conditions: condition::Conditions,
+    pub(crate) healer: Arc<Healer>,
     lagging: LaggingReplicas,
     membership: NodeMembershipState,
     /// The unused producer IDs of the most recently reserved block.
@@ -232,7 +234,9 @@ impl Cluster {
             rejection: watch::Sender::new(None),
             stopping: CancellationToken::new(),
         };
+        let healer = Healer::new(Arc::clone(&router), Arc::clone(&replicas), planning.live.clone());
         Self {
+            healer: Arc::new(healer),
             router,
             replicas,
             metadata,

@@ -1,12 +1,12 @@
-//! Replaces replicas whose log is damaged, or that an I/O error has stopped, by ordinary moves.
+//! Replaces replicas that cannot be healed, or that an I/O error has stopped, by ordinary moves.
 //!
 //! ```text
 //!   with a spare broker   1 2 3 ──move──► 1 4 3
 //!   without one           1 2 3 ──move──► 1 3 ──move──► 1 3 2      node 2 deletes its files, then copies the log again
 //! ```
 //!
-//! A move completes only when the other replicas form a quorum with the complete log, so the
-//! damaged files are kept for as long as they may be needed. No state is kept between the two
+//! A move completes only when the other replicas form a quorum with the complete log, and one of
+//! them is verified, so the damaged files are deleted last. No state is kept between the two
 //! moves: an even number of replicas indicates that one is missing.
 //!
 //! A damaged replica that still runs counts towards its group's quorum. It is replaced only while
@@ -49,6 +49,8 @@ impl Cluster {
             let running = self.running_damaged();
             waiting =
                 stopped.into_iter().chain(running.iter().map(|(id, _)| *id)).map(since).collect();
+            let unhealed = waiting.iter().filter(|(_, since)| since.elapsed() >= CHECK_INTERVAL);
+            self.hand_over_damaged(&image, unhealed.map(|((group, _), _)| *group).collect()).await;
             let mut due = Vec::new();
             for ((group, member), since) in &mut waiting {
                 if delay.is_zero() || since.elapsed() < delay {
@@ -71,6 +73,27 @@ impl Cluster {
                     tracing::debug!(why = reason, "cannot replace damaged replicas yet");
                 }
                 sleep(REQUEST_PAUSE).await;
+            }
+        }
+    }
+
+    /// Passes the leadership of damaged logs to healthy replicas, which can serve all readers.
+    async fn hand_over_damaged(&self, image: &Image, groups: Vec<GroupId>) {
+        let mut led: Vec<_> =
+            groups.into_iter().filter_map(|id| self.router.node().group(id)).collect();
+        led.retain(|group| group.replicas().is_some_and(|followers| !followers.is_empty()));
+        if led.is_empty() {
+            return;
+        }
+        let reports = self.gather_status(image, None).await;
+        for group in led {
+            let successor = group.replicas().unwrap_or_default().into_iter().find(|follower| {
+                group.may_succeed(follower)
+                    && reports.is_replica_healthy(follower.member.node, group.id())
+            });
+            if let Some(successor) = successor {
+                // The next check repeats a transfer that fails.
+                drop(group.transfer_leader(successor.member.node).await);
             }
         }
     }

@@ -43,11 +43,12 @@ impl Cluster {
     /// Returns the status of this broker and its replicas.
     async fn status(&self, groups: Option<&[GroupId]>) -> NodeStatus {
         let node = self.router.node();
-        let (requested, broken): (Vec<Group>, _) = match groups {
+        let (requested, mut broken): (Vec<Group>, Vec<_>) = match groups {
             // Every other broker sends this request twice a second, so it must not scan all groups.
             Some(groups) => (groups.iter().filter_map(|id| node.group(*id)).collect(), Vec::new()),
             None => (node.groups(), [node.broken(), node.damaged()].concat()),
         };
+        self.healer.explain(&mut broken);
         let lost = requested.iter().filter_map(|group| Some((group.id(), group.loss()?))).collect();
         let is_leader = |group: &Group| matches!(group.role(), Role::Leading { .. });
         let leading: Vec<Group> = requested.into_iter().filter(is_leader).collect();

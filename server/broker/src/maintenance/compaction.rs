@@ -379,6 +379,7 @@ impl Compactor {
     ) -> io::Result<()> {
         let CompactedReplica { group, state, .. } = replica;
         let started_at = Instant::now();
+        let repairs = *state.repairs.lock().await;
         let mut progress = state.compactions.progress();
         let start = Goal { upto: progress.clean, ..progress.reached };
         let aborts = state.transactions.abort_lookup();
@@ -397,10 +398,10 @@ impl Compactor {
             turn.record_step(bytes);
             if pass.clean() > progress.clean {
                 progress = progress.after_round(pass.clean());
-                save_progress(replica, progress).await?;
+                save_progress(replica, repairs, progress).await?;
             }
         }
-        save_progress(replica, progress.after_pass(goal, pass.live_bytes())).await?;
+        save_progress(replica, repairs, progress.after_pass(goal, pass.live_bytes())).await?;
         let swept = pass.swept();
         let took = started_at.elapsed();
         tracing::debug!(partition = group.name(), ?goal, ?swept, ?took, "compacted");
@@ -498,8 +499,17 @@ async fn first_timestamp(group: &Group, offset: Offset) -> Option<i64> {
     Some(batches.first()?.max_timestamp()).filter(|timestamp| *timestamp >= 0)
 }
 
-/// Stores a replica's progress, and then makes it visible.
-async fn save_progress(replica: &CompactedReplica, progress: Progress) -> io::Result<()> {
+/// Stores a replica's progress, and then makes it visible. `repairs` is their number at the start
+/// of the pass.
+async fn save_progress(
+    replica: &CompactedReplica,
+    repairs: u64,
+    progress: Progress,
+) -> io::Result<()> {
+    let current = replica.state.repairs.lock().await;
+    if *current != repairs {
+        return Err(io::Error::other("the log was repaired during the pass"));
+    }
     let log = replica.group.log().clone();
     blocking(move || progress.store(&log)).await??;
     replica.state.counts.forget_compacted();

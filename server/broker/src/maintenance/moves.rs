@@ -2,6 +2,7 @@
 //! the steps (see [`raft::Membership`]), and reports to the controller when the move is complete.
 //! The process is stateless, so a new leader simply continues it.
 
+use super::scrub;
 use crate::cluster::{Cluster, move_obstacle};
 use crate::planner::Condition;
 use crate::routing::Router;
@@ -35,6 +36,13 @@ fn is_synchronous(step: &Step) -> bool {
         Step::Settle | Step::CatchUp(_) | Step::HandOver(_) => false,
         Step::Done | Step::Add(_) | Step::Remove(_) | Step::Conclude(_) | Step::Replace(_) => true,
     }
+}
+
+/// Returns whether a step drops replicas without a new one, whose copying would have verified every
+/// entry. The leader, which stays, must then verify its own log: a dropped replica may have the
+/// only intact copy.
+fn only_drops_copies(step: &Step, voters: &[NodeId]) -> bool {
+    matches!(step, Step::Replace(kept) if kept.iter().all(|member| voters.contains(&member.node)))
 }
 
 /// Carries out the moves of the groups that this broker leads.
@@ -109,6 +117,7 @@ impl Mover {
     /// time to yield to other groups.
     async fn drive_move(&self, group: GroupId) -> GroupId {
         let mut yield_at = Instant::now() + STALL_TIMEOUT;
+        let mut is_verified = false;
         while Instant::now() < yield_at {
             let image = self.router.image();
             let (Some(pending), Some(target), Some(replica)) = (
@@ -140,6 +149,15 @@ impl Mover {
             {
                 sleep(SCAN_INTERVAL).await;
                 return group;
+            }
+            if !is_verified && only_drops_copies(&replica.next_step(&target), &voters) {
+                if !scrub::verify(&self.router, &replica).await {
+                    sleep(SCAN_INTERVAL).await;
+                    return group;
+                }
+                is_verified = true;
+                yield_at = Instant::now() + STALL_TIMEOUT;
+                continue;
             }
             let deadline = Instant::now() + STEP_TIMEOUT;
             // Another leader may have completed a later move, so the replicas that this step would

@@ -2,8 +2,7 @@
 //! other replicas are still intact.
 //!
 //! Nothing else reads a follower's old segments. A failed read marks the log as damaged, just like
-//! a failed consumer read. The health report then shows it, and `cluster::rebuild` replaces the
-//! replica.
+//! a failed consumer read. The [healer](crate::healing) then repairs it.
 
 use crate::periodic::is_due;
 use crate::replicas::Replicas;
@@ -40,7 +39,7 @@ impl Scrubber {
             self.live.pause(|config| check_interval(config.scrub_every)).await;
             window = window.end..now_ms();
             for (group, entries) in self.due_segments(&window) {
-                self.scrub(group, entries).await;
+                scrub(&self.router, group, entries).await;
             }
         }
     }
@@ -59,19 +58,27 @@ impl Scrubber {
         }
         due
     }
+}
 
-    async fn scrub(&self, id: GroupId, mut entries: Range<Index>) {
-        // Look up the log for each read, so that it is not kept open after the group closes.
-        while let Some(log) = self.router.node().group(id).map(|group| group.log().clone()) {
-            let rest = entries.clone();
-            // The log itself reports an error.
-            let Ok(Ok(Some(next))) = blocking(move || log.scrub(rest, CHUNK_BYTES)).await else {
-                return;
-            };
-            entries.start = next;
-            sleep(PAUSE).await;
+/// Reads the whole log of a local replica, and returns whether it is intact.
+pub(super) async fn verify(router: &Router, group: &raft::Group) -> bool {
+    let end = group.log().state().last.map_or(Index::ZERO, |last| last.index.next());
+    let has_no_damage = || group.log().corruption().is_none();
+    has_no_damage() && scrub(router, group.id(), Index::ZERO..end).await && has_no_damage()
+}
+
+/// Reads `entries`, and returns whether it reached their end. The log itself reports an error.
+async fn scrub(router: &Router, id: GroupId, mut entries: Range<Index>) -> bool {
+    // Look up the log for each read, so that it is not kept open after the group closes.
+    while let Some(log) = router.node().group(id).map(|group| group.log().clone()) {
+        let rest = entries.clone();
+        match blocking(move || log.scrub(rest, CHUNK_BYTES)).await {
+            Ok(Ok(Some(next))) => entries.start = next,
+            ended => return matches!(ended, Ok(Ok(None))),
         }
+        sleep(PAUSE).await;
     }
+    false
 }
 
 fn check_interval(scrub_interval: Duration) -> Duration {

@@ -134,6 +134,14 @@ impl Replicas {
         }
     }
 
+    /// Schedules a replica that is not running to be reopened, unless it is being opened or gone.
+    pub(crate) fn reopen_repaired(&self, group: GroupId) {
+        let state = self.hosted.states.borrow().get(&group).copied();
+        if matches!(state, Some(LocalReplicaState::Open(_) | LocalReplicaState::Broken)) {
+            self.reopen(&[group]);
+        }
+    }
+
     /// Waits until replicas are scheduled to be reopened.
     pub(crate) async fn await_reopen_request(&self) {
         self.hosted.reopening.notified().await;

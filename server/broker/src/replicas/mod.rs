@@ -219,7 +219,7 @@ impl Replicas {
     }
 
     /// Returns this node's access to the location of tiered storage.
-    pub(super) fn remote_tier(&self) -> &Arc<RemoteTier> {
+    pub(crate) fn remote_tier(&self) -> &Arc<RemoteTier> {
         &self.remote_tier
     }
 

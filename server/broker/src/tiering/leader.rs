@@ -41,6 +41,14 @@ enum Step {
 
 type StepResult = Result<Step, TieringError>;
 
+/// Returns the offset below which an eviction lets the log be purged beyond its uploaded holes. A
+/// purge cannot replay them, so it needs a later checkpoint, and everything uploaded is evicted.
+fn damaged_below(partition: &Partition, uploaded: u64) -> Option<Offset> {
+    let damage = partition.raft_group().log().known_damage();
+    let uploaded = Offset::new(uploaded);
+    damage.holes.first().is_some_and(|hole| hole.offsets.end <= uploaded).then_some(uploaded)
+}
+
 impl Tiering {
     /// Starts the maintenance of every partition at each check, unless it is still running. So a
     /// slow upload delays no other partition. Partitions on a low disk start every second.
@@ -327,8 +335,14 @@ impl Tiering {
         // them, because its tier may be about to end, which deletes the evicted records.
         let needs_space =
             policy.uploads && self.replicas.is_on_low_disk(partition.raft_group().id());
+        // A hole that could not be healed leaves the log with its segment.
+        let is_unhealed =
+            || self.cluster.healer.verdicts().contains_key(&partition.raft_group().id());
+        let damaged_below =
+            damaged_below(partition, tier.end).filter(|_| policy.uploads && is_unhealed());
+        let is_urgent = needs_space || damaged_below.is_some();
         // With equal limits, retention deletes the records from both tiers at once.
-        if start >= tier.end || (policy.local_retention == policy.retention && !needs_space) {
+        if start >= tier.end || (policy.local_retention == policy.retention && !is_urgent) {
             return Ok(Step::Idle);
         }
         // The objects may come from the wrong replica, and an eviction deletes every other copy.
@@ -345,7 +359,7 @@ impl Tiering {
         let due = if needs_space {
             Some(Offset::new(tier.end))
         } else {
-            policy.local_retention.trim_to(local, self.cluster.now_ms())
+            policy.local_retention.trim_to(local, self.cluster.now_ms()).max(damaged_below)
         };
         let Some(due) = due else {
             return Ok(Step::Idle);

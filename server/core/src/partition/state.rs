@@ -28,6 +28,9 @@ pub struct PartitionState {
     /// Held exclusively while a compaction goal is proposed, and shared by comparisons, which need
     /// all replicas at one goal.
     pub goal_lock: RwLock<()>,
+    /// The number of repairs of the log, each of which voids the running compaction pass. It is
+    /// locked during a repair, and while a pass stores its progress.
+    pub repairs: tokio::sync::Mutex<u64>,
     /// The offset below which the last pass has left no record.
     pub first_kept: Mutex<Offset>,
     /// The memory that the reads of all partitions of the node share.

@@ -1,0 +1,209 @@
+//! Heals the damaged logs of this node, from other replicas and from the tier.
+//!
+//! Healing deletes nothing, so it starts at once. A replica that it cannot heal is
+//! [replaced](crate::cluster) after `repair-after-ms`, or waits until an operator accepts the loss.
+
+mod metadata;
+mod tier;
+
+pub(crate) use metadata::open_metadata;
+pub(crate) use raft::Verdict;
+
+use crate::replicas::Replicas;
+use crate::routing::Router;
+use raft::{GroupHealth, GroupId, NodeId};
+use server_core::compaction::Progress;
+use server_core::config::LiveConfig;
+use server_core::metadata::{Image, METADATA_GROUP, Placement};
+use server_core::tasks::blocking;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::damage::Damage;
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::{Instant, sleep};
+
+/// The interval between checks for damaged logs, and the first pause between attempts on one.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest pause while a log waits for its entries.
+const WAITING_PAUSE_MAX: Duration = Duration::from_secs(4);
+/// The longest pause after an attempt that has failed, or that found nothing to repair.
+const FAILED_PAUSE_MAX: Duration = Duration::from_mins(1);
+
+/// Heals the replicas on this node, one at a time.
+pub(crate) struct Healer {
+    router: Arc<Router>,
+    replicas: Arc<Replicas>,
+    live: LiveConfig,
+    patching: Mutex<()>,
+    verdicts: parking_lot::Mutex<BTreeMap<GroupId, Verdict>>,
+}
+
+impl Healer {
+    pub(crate) fn new(router: Arc<Router>, replicas: Arc<Replicas>, live: LiveConfig) -> Self {
+        Self {
+            router,
+            replicas,
+            live,
+            patching: Mutex::default(),
+            verdicts: parking_lot::Mutex::default(),
+        }
+    }
+
+    /// Heals damaged logs for the lifetime of the broker.
+    pub(crate) async fn run(self: Arc<Self>) {
+        // The time of each log's next attempt, and the pause before it.
+        let mut retries: BTreeMap<GroupId, (Instant, Duration)> = BTreeMap::new();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let damaged = self.router.node().in_need_of_healing();
+            retries.retain(|group, _| damaged.contains(group));
+            self.verdicts.lock().retain(|group, _| damaged.contains(group));
+            for group in damaged {
+                let (due, pause) =
+                    retries.get(&group).copied().unwrap_or((Instant::now(), CHECK_INTERVAL));
+                let started_at = Instant::now();
+                if started_at < due {
+                    continue;
+                }
+                let pause = match Box::pin(self.heal(group)).await {
+                    Ok(Verdict::Intact) if self.is_running(group) => continue,
+                    Ok(Verdict::Intact) => pause.min(FAILED_PAUSE_MAX),
+                    Ok(Verdict::Waiting { .. } | Verdict::Lost(_)) => pause.min(WAITING_PAUSE_MAX),
+                    Err(error) => {
+                        tracing::warn!("cannot heal {} yet: {error}", self.router.name_of(group));
+                        pause.min(FAILED_PAUSE_MAX)
+                    }
+                };
+                // An attempt may read a whole segment, which must leave time for other reads.
+                retries
+                    .insert(group, (Instant::now() + pause + 2 * started_at.elapsed(), 2 * pause));
+            }
+        }
+    }
+
+    /// Makes one attempt to heal the local replica of a group, and reopens it if that may help.
+    pub(crate) async fn heal(&self, group: GroupId) -> io::Result<Verdict> {
+        let _only_patch = self.lock().await;
+        let store = self.replicas.store().clone();
+        let found = blocking(move || store.damage(group)).await??;
+        let verdict =
+            if found.is_empty() { Verdict::Intact } else { self.repair(group, &found).await? };
+        let name = self.router.name_of(group);
+        if verdict == Verdict::Intact {
+            self.verdicts.lock().remove(&group);
+            if !found.is_empty() {
+                let text = format!(
+                    "{name} was healed on node {}; the finding was: {found}",
+                    self.router.id()
+                );
+                tracing::warn!("{text}");
+                self.replicas.remote_tier().add_event("replica-healed", text);
+            }
+            self.reopen(group);
+        } else if self.verdicts.lock().insert(group, verdict.clone()).as_ref() != Some(&verdict) {
+            tracing::error!("{name}: {}", explain(&self.router.image(), group, &verdict));
+            // The remaining holes may be before the entries that the replica must apply.
+            self.reopen(group);
+        }
+        Ok(verdict)
+    }
+
+    /// Repairs a log, and restarts its compaction if it may have received entries. Those can have
+    /// records that this replica had already removed.
+    async fn repair(&self, group: GroupId, found: &Damage) -> io::Result<Verdict> {
+        let (Some(replica), Some(state)) =
+            (self.router.node().group(group), self.replicas.replicated(group))
+        else {
+            return self.copy_entries(group, found).await;
+        };
+        let mut repairs = state.repairs.lock().await;
+        let verdict = self.copy_entries(group, found).await;
+        if verdict.is_err() || replica.log().known_damage() != *found {
+            *repairs += 1;
+            state.counts.forget_compacted();
+            state.set_compaction_progress(Progress::load(
+                replica.log(),
+                replica.member().incarnation,
+            )?);
+        }
+        verdict
+    }
+
+    async fn copy_entries(&self, group: GroupId, found: &Damage) -> io::Result<Verdict> {
+        let image = self.router.image();
+        let mut peers: Vec<NodeId> = if group == METADATA_GROUP {
+            image.brokers().map(|broker| broker.id).collect()
+        } else {
+            image.placement(group).map(Placement::candidates).unwrap_or_default()
+        };
+        peers.retain(|node| *node != self.router.id() && image.broker(*node).is_some());
+        if self.live.current().repair_after.is_zero() && !peers.is_empty() {
+            return Ok(Verdict::Waiting { damage: found.clone(), silent: peers });
+        }
+        let has_records = group != METADATA_GROUP && !image.is_coordinator(group);
+        let heal = || self.router.node().heal(group, &peers, has_records);
+        let verdict = heal().await?;
+        match self.replicas.local_replica(group) {
+            Some(partition) if tier::fill(self.replicas.store(), &partition).await? => heal().await,
+            Some(_) | None => Ok(verdict),
+        }
+    }
+
+    /// Excludes other changes to damaged segments.
+    pub(crate) async fn lock(&self) -> MutexGuard<'_, ()> {
+        self.patching.lock().await
+    }
+
+    fn is_running(&self, group: GroupId) -> bool {
+        self.router.node().group(group).is_some_and(|it| it.health() == GroupHealth::Running)
+    }
+
+    /// Schedules a replica to be reopened, if damage has stopped it or kept it from opening.
+    pub(crate) fn reopen(&self, group: GroupId) {
+        if group != METADATA_GROUP && !self.is_running(group) {
+            self.replicas.reopen_repaired(group);
+        }
+    }
+
+    /// Returns the latest verdict on each log that is still damaged.
+    pub(crate) fn verdicts(&self) -> BTreeMap<GroupId, Verdict> {
+        self.verdicts.lock().clone()
+    }
+
+    /// Adds the offsets and the remedy to the reasons why replicas are stopped or damaged.
+    pub(crate) fn explain(&self, reasons: &mut [(GroupId, String)]) {
+        let verdicts = self.verdicts.lock();
+        for (group, reason) in reasons {
+            if let Some(verdict) = verdicts.get(group) {
+                *reason = format!("{reason}; {}", explain(&self.router.image(), *group, verdict));
+            }
+        }
+    }
+}
+
+fn explain(image: &Image, group: GroupId, verdict: &Verdict) -> String {
+    let damage = match verdict {
+        Verdict::Intact => return "the log is intact".to_owned(),
+        Verdict::Waiting { damage, silent } => return describe_wait(damage, silent),
+        Verdict::Lost(damage) => damage,
+    };
+    let offset =
+        damage.holes.first().map(|it| it.offsets.start).or(damage.tail.map(|it| it.offset));
+    let remedy = match image.group(group).zip(offset) {
+        Some(((topic, partition, ..), offset)) => {
+            format!(
+                "accept the loss with `ottla topic discard {topic} -p {partition} --offset {offset}`"
+            )
+        }
+        None if group == METADATA_GROUP => "see `ottla recover metadata`".to_owned(),
+        None => "see `ottla recover plan`".to_owned(),
+    };
+    format!("{damage}, and no other replica has them; {remedy}")
+}
+
+fn describe_wait(damage: &Damage, silent: &[NodeId]) -> String {
+    let nodes: Vec<String> = silent.iter().map(NodeId::to_string).collect();
+    format!("{damage}, and node {} may have them", nodes.join(" or "))
+}
