@@ -389,8 +389,8 @@ proptest! {
         disk.flip(&path(segment), position, 1 << bit);
 
         // Read through the running engine.
-        let read = engine.read(segment, Index::ZERO, usize::MAX);
-        prop_assert!(is_intact_or_crc_error(read, &frames) , "byte {position} passed a read");
+        let read = read_to_end(&engine, segment);
+        prop_assert!(is_intact_or_crc_error(read, &frames), "byte {position} passed a read");
         engine.create(id(1, next), Offset::ZERO).unwrap();
         drop(engine);
 
@@ -398,7 +398,7 @@ proptest! {
         let engine = open(&disk);
         engine.open_sealed(segment, Offset::ZERO).unwrap();
         engine.open_sealed(id(1, next), Offset::ZERO).unwrap();
-        let read = engine.read(segment, Index::ZERO, usize::MAX);
+        let read = read_to_end(&engine, segment);
         prop_assert!(is_intact_or_crc_error(read, &frames), "byte {position} passed a sealed read");
         drop(engine);
 
@@ -418,6 +418,13 @@ proptest! {
             Err(RecoverError::Io(error)) => panic!("{error}"),
         }
     }
+}
+
+/// Reads a whole segment. A read ends before damage, and the next one reports it.
+fn read_to_end(engine: &SegmentEngine, segment: SegmentId) -> std::io::Result<Vec<StoredEntry>> {
+    let mut entries = engine.read(segment, Index::ZERO, usize::MAX)?;
+    entries.extend(engine.read(segment, Index::new(entries.len() as u64), usize::MAX)?);
+    Ok(entries)
 }
 
 /// Returns whether the read either failed with a CRC error that includes the byte position, or

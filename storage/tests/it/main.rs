@@ -17,6 +17,7 @@
 mod engine_contract;
 mod engine_power_cuts;
 mod engine_segment;
+mod log_damage;
 mod log_faults;
 mod log_model;
 mod log_packs;

@@ -1,5 +1,5 @@
 //! Corruption in a sealed segment is never served, is reported in health, readiness, metrics and
-//! the log, and affects only that segment. Corruption in the active segment stops the replica.
+//! the log, and affects only its own batch. Replicas heal each other.
 
 use crate::harness::cli::{ottla_json, run_on_node};
 use crate::harness::{Cluster, Options, eventually};
@@ -129,111 +129,146 @@ async fn a_sole_replica_that_cannot_be_opened_is_explained_and_can_be_dumped() {
     assert!(std::fs::read(&active).unwrap() == bytes, "the dump modified the segment");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn another_replica_serves_reads_until_the_corrupt_leader_is_rebuilt() {
-    let mut cluster = start_with_records(3).await;
-    let leader = cluster.leader("t", 0).await;
+/// Overwrites 4 KiB around the start of a record in a node's files. That destroys its frame header,
+/// and the end of the record before it.
+fn destroy_record(cluster: &Cluster, node: usize, number: u64) {
+    let marker = format!("{number}-zzzz");
+    let files = std::fs::read_dir(first_segment(cluster, node).parent().unwrap()).unwrap();
+    for path in files.map(|file| file.unwrap().path()) {
+        let bytes = std::fs::read(&path).unwrap();
+        if let Some(at) = bytes.windows(marker.len()).position(|it| it == marker.as_bytes()) {
+            let file = File::options().write(true).open(path).unwrap();
+            return file.write_all_at(&[0xff; 4096], at as u64 - 2048).unwrap();
+        }
+    }
+    panic!("node {node} lacks record {number}");
+}
+
+/// Restarts three nodes, each with the given records destroyed.
+async fn restart_damaged(cluster: &mut Cluster, numbers: [&[u64]; 3]) {
+    cluster.wait_until_in_sync("t").await;
     for node in 0..3 {
         cluster.terminate(node).await;
     }
-    corrupt_first_segment(&cluster, leader);
-    for node in 0..3 {
+    for (node, numbers) in numbers.into_iter().enumerate() {
+        for number in numbers {
+            destroy_record(cluster, node, *number);
+        }
         cluster.start_node(node);
     }
     cluster.wait_until_healthy().await;
-    // The damaged replica may not be read until leadership returns to it as the preferred leader.
-    eventually("the damaged replica is found and stopped", async || {
-        let (status, body) = fetch_batch_at(&cluster, 1).await;
-        assert!(status == 200 || body["retriable"] == true, "{status}: {body}");
-        let health = cluster.get(0, "/v1/cluster/health").await?;
-        let prefix = format!("t-0 on node {}: ", leader + 1);
-        health["broken"]
-            .as_array()?
-            .iter()
-            .any(|reason| reason.as_str().unwrap().starts_with(&prefix))
-            .then_some(())
-    })
-    .await;
-    let log = cluster.read_all(0, "t", 0).await;
-    assert_eq!(log.len() as u64, RECORDS);
-    assert!(log.iter().all(|(offset, actual)| *actual == padded_value(*offset)));
-    let produced = eventually("the other replicas accept records", async || {
-        Some(try_produce_number(&cluster, RECORDS).await).filter(|status| *status == 200)
-    });
-    produced.await;
-
-    ottla_json(&cluster, 0, &["config", "set", "repair-after-ms", "1000"]).await;
-    cluster.wait_until_healthy().await;
-    let rebuilt = cluster.nodes[leader].id.to_string();
-    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", &rebuilt, "--wait"]).await;
-    assert!(cluster.read_all(0, "t", 0).await.starts_with(&log), "the replica was fully rebuilt");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_replica_whose_damage_keeps_raft_from_starting_is_rebuilt() {
-    let mut cluster = start_with_records(3).await;
-    cluster.wait_until_in_sync("t").await;
-    ottla_json(&cluster, 0, &["config", "set", "repair-after-ms", "5000"]).await;
-    // openraft reads the first entry at startup, which scans the frame headers of its segment.
-    cluster.terminate(2).await;
-    let file = File::options().write(true).open(first_segment(&cluster, 2)).unwrap();
-    file.write_all_at(&vec![0xff; 3 * VALUE_BYTES], 20_000).unwrap();
-    cluster.start_node(2);
-    eventually("the replica fails to start", async || {
-        cluster.log_text(2).contains("t-0 cannot be opened").then_some(())
-    })
-    .await;
-    cluster.wait_until_healthy().await;
-    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "3", "--wait"]).await;
-    assert_eq!(cluster.read_all(0, "t", 0).await.len() as u64, RECORDS);
-}
-
-/// Corrupts the log of each node in `damaged` while it is stopped, then shortens the scrub interval
-/// and the repair delay.
-async fn damage_and_scrub(cluster: &mut Cluster, damaged: &[usize]) {
-    for node in damaged {
-        cluster.terminate(*node).await;
-        corrupt_first_segment(cluster, *node);
-        cluster.start_node(*node);
-        cluster.wait_until_healthy().await;
-    }
-    ottla_json(cluster, 0, &["config", "set", "scrub-every-ms", "1000"]).await;
-    eventually("every damaged replica is found", async || {
-        let health = cluster.get(0, "/v1/cluster/health").await?;
-        (health["broken"].as_array()?.len() == damaged.len()).then_some(())
-    })
-    .await;
-    ottla_json(cluster, 0, &["config", "set", "repair-after-ms", "1000"]).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn scrubbing_finds_unread_corruption_and_the_replica_is_rebuilt() {
-    let mut cluster = start_with_records(3).await;
-    let follower = (cluster.leader("t", 0).await + 1) % 3;
-    damage_and_scrub(&mut cluster, &[follower]).await;
-    let metrics = cluster.client.get(cluster.url(follower, "/metrics")).send().await.unwrap();
-    assert!(metrics.text().await.unwrap().contains("ottla_storage_scrubbed_bytes_total "));
-
-    cluster.wait_until_healthy().await;
-    let rebuilt = cluster.nodes[follower].id.to_string();
-    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", &rebuilt, "--wait"]).await;
+async fn assert_all_records(cluster: &Cluster) {
     let log = cluster.read_all(0, "t", 0).await;
     assert!(log.into_iter().eq((0..RECORDS).map(|offset| (offset, padded_value(offset)))));
 }
 
+/// Moves the partition to one node, and reads it from there.
+async fn assert_complete_alone(cluster: &Cluster, node: usize) {
+    let id = cluster.nodes[node].id.to_string();
+    ottla_json(cluster, 0, &["partition", "move", "t-0", "--to", &id, "--wait"]).await;
+    assert_all_records(cluster).await;
+}
+
+async fn wait_for_log(cluster: &Cluster, node: usize, text: &str) {
+    eventually(text, async || cluster.log_text(node).contains(text).then_some(())).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn two_corrupt_replicas_keep_running_until_the_partition_moves_to_the_third() {
+async fn three_replicas_that_cannot_be_opened_heal_each_other() {
     let mut cluster = start_with_records(3).await;
-    let leader = cluster.leader("t", 0).await;
-    damage_and_scrub(&mut cluster, &[(leader + 1) % 3, (leader + 2) % 3]).await;
-    let message = "t-0 is damaged on this node and is not replaced: another of its replicas";
-    eventually("both nodes log that their replica is not replaced", async || {
-        (1..3).all(|other| cluster.log_text((leader + other) % 3).contains(message)).then_some(())
+    // The records from 36 on are in the active segment. Only the first node has record 38.
+    restart_damaged(&mut cluster, [&[11, 37], &[20, 38], &[20, 29, 39]]).await;
+    assert_all_records(&cluster).await;
+    assert_complete_alone(&cluster, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scrubbing_finds_unread_damage_and_the_replicas_are_healed_in_place() {
+    let mut cluster = start_with_records(3).await;
+    cluster.wait_until_in_sync("t").await;
+    for node in 0..3 {
+        destroy_record(&cluster, node, 13 + 7 * node as u64);
+    }
+    ottla_json(&cluster, 0, &["config", "set", "scrub-every-ms", "1000"]).await;
+    for node in 0..3 {
+        let first = 12 + 7 * node;
+        let text = format!("the finding was: offsets {first} to {} are damaged", first + 1);
+        wait_for_log(&cluster, node, &text).await;
+    }
+    let metrics = cluster.client.get(cluster.url(0, "/metrics")).send().await.unwrap();
+    assert!(metrics.text().await.unwrap().contains("ottla_storage_scrubbed_bytes_total "));
+    restart_damaged(&mut cluster, [&[], &[], &[]]).await;
+    assert_complete_alone(&cluster, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_without_files_is_healed_from_two_damaged_ones() {
+    let mut cluster = start_with_records(3).await;
+    restart_damaged(&mut cluster, [&[11], &[20], &[]]).await;
+    cluster.kill(2);
+    std::fs::remove_dir_all(first_segment(&cluster, 2).parent().unwrap()).unwrap();
+    cluster.start_node(2);
+    wait_for_log(&cluster, 2, "offsets from 36 on are damaged").await;
+    cluster.wait_until_healthy().await;
+    assert_complete_alone(&cluster, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_keeps_the_intact_replicas_until_the_remaining_one_is_healed() {
+    let mut cluster = start_with_records(3).await;
+    ottla_json(&cluster, 0, &["config", "set", "repair-after-ms", "0"]).await;
+    restart_damaged(&mut cluster, [&[], &[20], &[]]).await;
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "2"]).await;
+    wait_for_log(&cluster, 1, "t-0: offsets 19 to 20 are damaged, and node ").await;
+    let health = cluster.get(0, "/v1/cluster/health").await.unwrap();
+    assert!(health["broken"][0].as_str().unwrap().ends_with("may have them"), "{health}");
+
+    ottla_json(&cluster, 0, &["config", "set", "repair-after-ms", "900000"]).await;
+    assert_complete_alone(&cluster, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_whose_damaged_entries_the_others_have_purged_is_rebuilt() {
+    let mut cluster = start_with_records(3).await;
+    cluster.wait_until_in_sync("t").await;
+    ottla_json(&cluster, 0, &["config", "set", "repair-after-ms", "5000"]).await;
+    let old = [0, 1].map(|node| first_segment(&cluster, node).parent().unwrap().to_owned());
+    cluster.terminate(2).await;
+    destroy_record(&cluster, 2, 38);
+    ottla_json(&cluster, 0, &["topic", "trim", "t", "-p", "0", "--before", "40", "--yes"]).await;
+    assert_eq!(try_produce_number(&cluster, RECORDS).await, 200);
+    eventually("the other replicas have purged the records", async || {
+        old.iter().all(|dir| std::fs::read_dir(dir).unwrap().count() == 1).then_some(())
     })
     .await;
 
-    let intact = cluster.nodes[leader].id.to_string();
-    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", &intact, "--wait"]).await;
+    cluster.start_node(2);
+    wait_for_log(&cluster, 2, "t-0 cannot be opened").await;
     cluster.wait_until_healthy().await;
-    assert_eq!(cluster.read_all(0, "t", 0).await.len() as u64, RECORDS);
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "3", "--wait"]).await;
+    let (_, body) = fetch_batch_at(&cluster, RECORDS).await;
+    assert_eq!(body["records"][0]["value"], padded_value(RECORDS));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_survives_the_damage_that_it_reads_for_a_lagging_follower() {
+    let options = Options::three("segment").with_flag("--segment-bytes", SEGMENT_BYTES);
+    let mut cluster = Cluster::start(options).await;
+    ottla_json(&cluster, 0, &["topic", "create", "t", "--partitions", "1"]).await;
+    cluster.terminate(2).await;
+    for number in 0..RECORDS {
+        assert_eq!(try_produce_number(&cluster, number).await, 200);
+    }
+    for (node, number) in [(0, 11), (1, 20)] {
+        cluster.terminate(node).await;
+        destroy_record(&cluster, node, number);
+    }
+    for node in 0..3 {
+        cluster.start_node(node);
+    }
+    cluster.wait_until_healthy().await;
+    assert_complete_alone(&cluster, 2).await;
+    assert!((0..3).all(|node| !cluster.log_text(node).contains("t-0 stopped")));
 }

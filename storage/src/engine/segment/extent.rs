@@ -87,6 +87,16 @@ impl Extent {
         self.end = start.after(header);
     }
 
+    /// Ends the extent with a stride of damaged bytes if it lacks entries before `next`, so that a
+    /// read of them fails.
+    pub(super) fn pad_to(&mut self, next: Index) {
+        if self.end.index < next {
+            self.rows.push(self.end);
+            self.end =
+                Boundary { index: next, position: self.end.position + frame_bytes(0), ..self.end };
+        }
+    }
+
     /// Returns the last row at or before `index`, or `None` if the segment does not contain that
     /// entry.
     pub(super) fn floor_row(&self, index: Index) -> Option<Boundary> {

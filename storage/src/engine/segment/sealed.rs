@@ -68,6 +68,7 @@ impl SealedSegmentHandle {
         let is_complete = next.is_some_and(|next| next <= extent.end.index);
         if !is_complete {
             FileSearch::with_seed(Arc::clone(&file), seed, self.id.first)?.extend(&mut extent)?;
+            extent.pad_to(next.unwrap_or(self.id.first));
         }
         let segment = SegmentFile::new(self.id, self.path.clone(), file, seed, extent);
         if is_complete {
