@@ -75,6 +75,8 @@ pub const DISK_SIZES_LEVEL: u32 = 7;
 pub const REQUEST_KEYS_LEVEL: u32 = 7;
 /// Topic ids in event ids and responses, which clients send back to any node.
 pub const TOPIC_IDS_LEVEL: u32 = 7;
+/// The recorded resets of groups, which overrule the event ids of streams.
+pub const RESET_MARKS_LEVEL: u32 = 7;
 /// The call that reports whether a broker has a stalled disk or lacks CPU time.
 pub const CONDITIONS_LEVEL: u32 = 7;
 /// The call that reports the topics that fill a low disk.

@@ -600,6 +600,7 @@ mod tests {
         Bug::CutSplitsTransaction,
         Bug::OffsetsAheadOfOutput,
         Bug::RecordsBeforeSchemas,
+        Bug::ResetNotRecorded,
         Bug::SweepStateFirst,
         Bug::MissingAsOutOfRange,
         Bug::AbortWithoutMarker,

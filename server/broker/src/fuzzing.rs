@@ -12,7 +12,7 @@ use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
-    GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
+    GetPositions, GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
@@ -115,6 +115,7 @@ pub const CALLS: &[Row] = &[
     codec::<GetOrphanDecision>(),
     codec::<ListTransactions>(),
     codec::<GetOffsetsWithStability>(),
+    codec::<GetResets>(),
     codec::<GetStableEnds>(),
     codec::<ReadBatches>(),
     codec::<ConfirmFollower>(),

@@ -15,7 +15,7 @@ use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
-    GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
+    GetPositions, GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
@@ -213,6 +213,7 @@ impl PeerService {
             CheckClaim::KIND => raw.serve::<CheckClaim>(replicas.copies()).await,
             CheckPollDelivery::KIND => raw.serve::<CheckPollDelivery>(groups).await,
             GetOffsetsWithStability::KIND => raw.serve::<GetOffsetsWithStability>(groups).await,
+            GetResets::KIND => raw.serve::<GetResets>(groups).await,
             AbortTransaction::KIND => raw.serve::<AbortTransaction>(transactions).await,
             AppendInTransaction::KIND => raw.serve::<AppendInTransaction>(transactions).await,
             BeginRequest::KIND => raw.serve::<BeginRequest>(transactions).await,

@@ -3,7 +3,6 @@
 use crate::harness::embedded::events::{EVENTS, EventBlock, EventReader};
 use crate::harness::embedded::{Client, DEADLINE, eventually, header, start_one_node};
 use crate::harness::http::{send, values};
-use crate::harness::records::now_ms;
 use client::Consumer;
 use client::consumer::StartPosition;
 use serde_json::{Value, json};
@@ -85,14 +84,24 @@ async fn an_old_event_id_does_not_undo_a_reset() {
         (id, value) = read_after(&client, &path, &id, 1).await;
         assert_eq!(value, expected);
     }
-    let received_ms = now_ms();
-    eventually("the group is empty and can be reset", async || {
-        let is_later = now_ms() > received_ms;
-        let reset = client.line("POST /v1/groups/g/reset", &json!({ "to": "earliest" }));
-        (send(reset).await.0 == 200 && is_later).then_some(())
-    })
-    .await;
-    assert_eq!(read_after(&client, &path, &id, 1).await.1, "0");
+    // From the second round on, the reset does not even change the committed offset.
+    for deletes_group in [false, false, true] {
+        let when_empty = async |line: &str, body: Value| {
+            eventually("the group is empty", async || {
+                let response = client.line(line, &body).send().await.unwrap();
+                response.status().is_success().then_some(())
+            })
+            .await;
+        };
+        if deletes_group {
+            when_empty("DELETE /v1/groups/g", Value::Null).await;
+        }
+        when_empty("POST /v1/groups/g/reset", json!({ "to": "earliest", "topics": ["t"] })).await;
+        let value;
+        (id, value) = read_after(&client, &path, &id, 1).await;
+        assert_eq!(value, "0", "the reset was undone");
+    }
+    assert_eq!(read_after(&client, &path, &id, 1).await.1, "1");
     cluster.stop().await;
 }
 

@@ -12,13 +12,15 @@ use futures::stream;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::TopicPartition;
-use protocol::levels::{FENCING_LEVEL, LARGE_COORDINATORS_LEVEL, UNSUBSCRIBED_EXPIRY_LEVEL};
+use protocol::levels::{
+    FENCING_LEVEL, LARGE_COORDINATORS_LEVEL, RESET_MARKS_LEVEL, UNSUBSCRIBED_EXPIRY_LEVEL,
+};
 use raft::{Group, GroupId, GroupSpec, Ordered, Proposal, Role};
 use server_core::coordinator::clock::CONFIRM_INTERVAL;
 use server_core::coordinator::fencing::FencingCommand;
 use server_core::coordinator::groups::MEMORY_BYTES_MAX as GROUPS_BYTES_MAX;
 use server_core::coordinator::limits::{Capacity, SHARE_MEMBERS_BYTES_MAX};
-use server_core::coordinator::machine::entry_within;
+use server_core::coordinator::machine::{entry_with_resets, entry_within};
 use server_core::coordinator::{
     Applied, ApplyResult, Catalog, Command, Committer, CoordinatorMachine, Delivery,
     Group as Members, GroupName, Groups, GroupsReader, Leadership, Member, Moment, OffsetCommit,
@@ -277,7 +279,12 @@ impl CoordinatorContext<'_> {
         command: Vec<u8>,
         ordered: Option<Ordered>,
     ) -> Result<Applied, NotServed> {
-        let proposal = Proposal::command(entry_within(self.groups.capacity(), command));
+        let entry = if self.groups.router.image().has_level(RESET_MARKS_LEVEL) {
+            entry_with_resets(command)
+        } else {
+            entry_within(self.groups.capacity(), command)
+        };
+        let proposal = Proposal::command(entry);
         let outcome = propose(&self.coordinator.group, proposal, ordered, self.deadline).await;
         let appended = self.groups.router.check_appended(self.target, outcome)?;
         let response: ApplyResult = storage::codec::decode(&appended.answer).map_err(|error| {

@@ -33,6 +33,7 @@ mod progress;
 mod receipts;
 mod request;
 mod reset;
+mod reset_marks;
 mod serve;
 mod share;
 mod start_offsets;
@@ -54,6 +55,7 @@ pub use request::{
     AUTO_COMMIT, AUTO_OFFSET_RESET, CommitOffsets, Delivered, Heartbeat, JoinGroup, Joined,
     NewOffset, OffsetReset, Poll, Polled, PolledPartition, ResetOffsets, ResetTo, SeekTo,
 };
+pub(super) use reset_marks::GetResets;
 
 use super::access::Access;
 use super::cluster::{Change, Cluster};

@@ -17,6 +17,9 @@ pub const OFFSETS_MAX: usize = 50_000;
 pub const STATE_BYTES_MAX: usize = 12 << 20;
 /// The maximum length in bytes of a group name, member id, instance id or client id.
 pub const NAME_BYTES_MAX: usize = 255;
+/// The number of a group's resets whose order is kept. They add less than 600 KB to a checkpoint,
+/// and the mark of each offset fits into `ROW_BYTES_MAX`.
+pub(super) const RECENT_RESETS_MAX: usize = 8;
 
 /// The limits under which an entry is applied. Each entry selects them by its encoding, so a replay
 /// decides as the first apply did.

@@ -17,6 +17,7 @@
 //! subscriptions, targets and commits, and never a command that frees space.
 
 mod invariants;
+mod resets;
 
 use super::applied::{Applied, ApplyResult};
 use super::apply_limits::{Capacity, JOIN_BYTES_MAX, LENGTH_BYTES_MAX, STATE_BYTES_MAX};
@@ -87,6 +88,9 @@ pub struct Groups {
     /// The offsets of open transactions, which the state machine stores next to the groups.
     #[serde(skip)]
     pub(super) pending: PendingOffsets,
+    /// Whether an entry of feature level 7 has been applied.
+    #[serde(skip)]
+    pub(super) records_resets: bool,
 }
 
 impl Groups {
@@ -264,6 +268,9 @@ impl Groups {
             }
             Command::Commit { group, by, offsets, rule, metadata_revision, at_ms } => {
                 self.check_commit(capacity, &group, Some(&by), &offsets)?;
+                if rule == CommitRule::Explicit {
+                    self.record_reset(&group, Some(&by), &offsets, at_ms);
+                }
                 self.store_offsets(&group, offsets, rule, metadata_revision, at_ms);
                 Ok(Applied::Done)
             }
@@ -327,6 +334,7 @@ impl Groups {
             FencingCommand::Commit { group, member, offsets, metadata_revision, at_ms } => {
                 self.check_kafka_member(&group, &member, &offsets)?;
                 self.check_commit(capacity, &group, None, &offsets)?;
+                self.record_reset(&group, None, &offsets, at_ms);
                 self.store_offsets(&group, offsets, CommitRule::Explicit, metadata_revision, at_ms);
                 Ok(Applied::Done)
             }
@@ -455,6 +463,7 @@ impl Groups {
     fn resolve_pending(&mut self, key: TransactionKey, decision: Decision, at_ms: i64) -> Applied {
         let is_commit = decision == Decision::Commit;
         for (name, row) in self.pending.take(key, is_commit).into_iter().filter(|_| is_commit) {
+            self.record_reset(&name, None, std::slice::from_ref(&row.commit), at_ms);
             self.update_offsets(&name, |stored| {
                 stored.commit(vec![row.commit], CommitRule::Explicit, row.metadata_revision, at_ms);
             });

@@ -14,6 +14,7 @@ use super::group::Group;
 use super::groups::Groups;
 use super::name::GroupName;
 use super::pending::PendingOffsets;
+use super::resets::StoredResets;
 use super::transactions::{TransactionCommand, TransactionResult, Transactions};
 use crate::error::Error;
 use crate::invariants::enforce;
@@ -29,10 +30,20 @@ use tokio::sync::watch;
 /// coordinator without transactions stores only the groups, which nodes below feature level 2 can
 /// read.
 const VERSION_WITH_TRANSACTIONS: u8 = 3;
+/// The version that adds the resets of each group, from feature level 7 on.
+const VERSION_WITH_RESETS: u8 = 4;
 
 /// The first byte of an entry that is applied with [`Capacity::LARGE`]. The encoded command
 /// follows. No format of the codec starts with it.
 const LARGE_CAPACITY_PREFIX: u8 = 0x80;
+/// Replaces that byte in an entry from which on [resets](super::resets) are recorded.
+const RESETS_PREFIX: u8 = 0x81;
+
+/// Returns the entry that applies an encoded command by the rules of feature level 7.
+pub fn entry_with_resets(mut command: Vec<u8>) -> Vec<u8> {
+    command.insert(0, RESETS_PREFIX);
+    command
+}
 
 /// Returns the entry that applies an encoded command with the given capacity.
 pub fn entry_within(capacity: Capacity, mut command: Vec<u8>) -> Vec<u8> {
@@ -48,6 +59,24 @@ struct CheckpointV3<'a> {
     groups: Cow<'a, Groups>,
     pending: Cow<'a, PendingOffsets>,
     transactions: Cow<'a, Transactions>,
+}
+
+impl CheckpointV3<'_> {
+    fn into_state(self) -> io::Result<(Groups, Transactions)> {
+        let mut groups = self.groups.into_owned();
+        let mut transactions = self.transactions.into_owned();
+        groups.pending = self.pending.into_owned();
+        groups.rebuild_derived()?;
+        transactions.rebuild_derived();
+        Ok((groups, transactions))
+    }
+}
+
+/// A checkpoint of [`VERSION_WITH_RESETS`].
+#[derive(Serialize, Deserialize)]
+struct CheckpointV4<'a> {
+    third: CheckpointV3<'a>,
+    resets: Vec<StoredResets>,
 }
 
 /// The state machine that applies commands. It is the only writer of the groups and the
@@ -135,6 +164,10 @@ impl Machine for CoordinatorMachine {
     fn apply(&mut self, at: Position, entry: &[u8]) -> io::Result<Vec<u8>> {
         let (capacity, command) = match entry {
             [LARGE_CAPACITY_PREFIX, command @ ..] => (Capacity::LARGE, command),
+            [RESETS_PREFIX, command @ ..] => {
+                self.groups.write().records_resets = true;
+                (Capacity::LARGE, command)
+            }
             command => (Capacity::SMALL, command),
         };
         if storage::codec::version_of(command) == fencing::COMMAND_VERSION {
@@ -151,7 +184,7 @@ impl Machine for CoordinatorMachine {
     fn checkpoint(&self) -> Vec<u8> {
         let groups = self.groups.read();
         let transactions = self.transactions.read();
-        if groups.pending.is_empty() && transactions.is_empty() {
+        if groups.pending.is_empty() && transactions.is_empty() && !groups.records_resets {
             return groups.encode();
         }
         let state = CheckpointV3 {
@@ -159,22 +192,26 @@ impl Machine for CoordinatorMachine {
             pending: Cow::Borrowed(&groups.pending),
             transactions: Cow::Borrowed(&transactions),
         };
+        if groups.records_resets {
+            let state = CheckpointV4 { third: state, resets: groups.store_resets() };
+            return storage::codec::encode_versioned(VERSION_WITH_RESETS, &state);
+        }
         storage::codec::encode_versioned(VERSION_WITH_TRANSACTIONS, &state)
     }
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
-        let (groups, transactions) =
-            if storage::codec::version_of(state) == VERSION_WITH_TRANSACTIONS {
-                let checkpoint: CheckpointV3<'_> = storage::codec::decode(state)?;
-                let mut groups = checkpoint.groups.into_owned();
-                let mut transactions = checkpoint.transactions.into_owned();
-                groups.pending = checkpoint.pending.into_owned();
-                groups.rebuild_derived()?;
-                transactions.rebuild_derived();
+        let (groups, transactions) = match storage::codec::version_of(state) {
+            VERSION_WITH_RESETS => {
+                let CheckpointV4 { third, resets } = storage::codec::decode(state)?;
+                let (mut groups, transactions) = third.into_state()?;
+                groups.load_resets(resets);
                 (groups, transactions)
-            } else {
-                (Groups::decode(state)?, Transactions::default())
-            };
+            }
+            VERSION_WITH_TRANSACTIONS => {
+                storage::codec::decode::<CheckpointV3<'_>>(state)?.into_state()?
+            }
+            _ => (Groups::decode(state)?, Transactions::default()),
+        };
         enforce(|| groups.check_invariants());
         enforce(|| transactions.check_invariants());
         *self.groups.write() = groups;

@@ -26,6 +26,7 @@
 use super::apply_limits::{OFFSETS_BYTES_MAX, ROW_BYTES_MAX};
 use super::limits::{COMMIT_BYTES_MAX, METADATA_BYTES_MAX};
 use super::name::MemberId;
+use super::resets::{Resets, StoredResets};
 use crate::error::{Error, ErrorKind};
 use crate::invariants::{CheckResult, ensure};
 use protocol::TopicPartition;
@@ -107,6 +108,9 @@ pub struct Offsets {
     /// An upper bound on the encoded size of `rows`, derived from them.
     #[serde(skip)]
     bytes: usize,
+    /// The state machine stores them next to the groups.
+    #[serde(skip)]
+    pub(super) resets: Resets,
 }
 
 /// Checks the size limits of a commit before it is proposed.
@@ -176,6 +180,12 @@ impl Offsets {
         (count, bytes)
     }
 
+    /// Returns whether a commit is below the stored offset.
+    pub(super) fn is_rewind(&self, commit: &OffsetCommit) -> bool {
+        let stored = self.rows.get(&commit.partition);
+        stored.is_some_and(|it| it.topic_id == commit.topic_id && commit.offset < it.offset)
+    }
+
     pub(super) fn commit(
         &mut self,
         commits: Vec<OffsetCommit>,
@@ -184,10 +194,7 @@ impl Offsets {
         at_ms: i64,
     ) {
         for commit in commits {
-            let is_rewind = self.rows.get(&commit.partition).is_some_and(|stored| {
-                stored.topic_id == commit.topic_id && commit.offset < stored.offset
-            });
-            if rule == CommitRule::Forward && is_rewind {
+            if rule == CommitRule::Forward && self.is_rewind(&commit) {
                 continue;
             }
             let stored = Committed {
@@ -204,12 +211,17 @@ impl Offsets {
     }
 
     fn insert(&mut self, partition: TopicPartition, stored: Committed) {
-        self.remove(&partition);
+        self.remove_row(&partition);
         self.bytes += row_bytes_max(&partition, &stored.metadata);
         self.rows.insert(partition, stored);
     }
 
     pub(super) fn remove(&mut self, partition: &TopicPartition) {
+        self.remove_row(partition);
+        self.resets.forget(partition);
+    }
+
+    fn remove_row(&mut self, partition: &TopicPartition) {
         if let Some(stored) = self.rows.remove(partition) {
             self.bytes -= row_bytes_max(partition, &stored.metadata);
         }
@@ -239,7 +251,15 @@ impl Offsets {
             bytes += row_bytes_max(partition, &stored.metadata);
         }
         ensure!(self.bytes == bytes, "the offsets count {} bytes instead of {bytes}", self.bytes);
-        Ok(())
+        self.resets.check_invariants(&self.rows)
+    }
+
+    pub(super) fn store_resets(&self) -> StoredResets {
+        self.resets.store(&self.rows)
+    }
+
+    pub(super) fn load_resets(&mut self, stored: StoredResets) {
+        self.resets = Resets::load(stored, &self.rows);
     }
 
     /// Rebuilds the derived fields after decoding.

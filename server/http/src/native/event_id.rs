@@ -6,7 +6,7 @@
 //!   orders/0:12,users/3:7       several topics, in a group stream
 //!   orders/0:12,1:9@67777b55    two partitions of the topic with this tag
 //!   3:12@67777b55.0BAEC         the event's own partition, and many others in packed form
-//!   …,~g4vX                     when a group stream sent the event
+//!   …,~g4vX                     the group's latest reset before the event
 //! ```
 //!
 //! Every event repeats all positions, so that any node can resume after it. The packed form
@@ -15,6 +15,7 @@
 
 use crate::records::Tag;
 use axum::http::{HeaderMap, HeaderName};
+use server_core::coordinator::resets::ResetMark;
 use server_core::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -35,8 +36,8 @@ const PLACEHOLDER: char = '#';
 pub(super) struct EventId {
     /// The position in each topic. In a stream of a single topic, the name is empty.
     pub(super) topics: BTreeMap<String, TopicPosition>,
-    /// When the event was sent, in milliseconds since the Unix epoch.
-    pub(super) sent_ms: Option<i64>,
+    /// In a group stream, the latest reset that the positions follow.
+    pub(super) reset: Option<ResetMark>,
 }
 
 /// The position of a stream in one topic.
@@ -68,8 +69,8 @@ impl EventId {
         let mut id = Self::default();
         let mut topic = "";
         for mut item in text.split(',') {
-            if let Some(time) = item.strip_prefix('~') {
-                id.sent_ms = Some(take_number(&mut time.bytes())?.try_into().ok()?);
+            if let Some(mark) = item.strip_prefix('~') {
+                id.reset = Some(ResetMark(take_number(&mut mark.bytes())?.try_into().ok()?));
                 continue;
             }
             (topic, item) = item.split_once('/').unwrap_or((topic, item));
@@ -100,9 +101,9 @@ impl EventId {
             let prefix = if name.is_empty() { String::new() } else { format!("{name}/") };
             items.push(position.render(&prefix, open));
         }
-        if let Some(sent_ms) = self.sent_ms {
+        if let Some(ResetMark(mark)) = self.reset {
             let mut item = "~".to_owned();
-            push_number(&mut item, sent_ms.max(0).into());
+            push_number(&mut item, mark.into());
             items.push(item);
         }
         items.join(",")
@@ -111,7 +112,7 @@ impl EventId {
 
 impl From<TopicPosition> for EventId {
     fn from(position: TopicPosition) -> Self {
-        Self { topics: [(String::new(), position)].into(), sent_ms: None }
+        Self { topics: [(String::new(), position)].into(), reset: None }
     }
 }
 

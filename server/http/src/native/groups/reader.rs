@@ -2,7 +2,7 @@
 //! the client's progress.
 
 use super::join::Share;
-use super::resume::{Positions, Topics, commit_metadata, event_id};
+use super::resume::{Positions, Topics, event_id};
 use crate::auth::RequestPrincipal;
 use crate::codec::record::native_with_topic;
 use crate::connection::delivery::DeliveryTracker;
@@ -14,13 +14,13 @@ use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use futures::stream;
-use jiff::Timestamp;
 use protocol::TopicPartition;
 use serde_json::json;
 use server_broker::{
     CommitOffsets, Freshness, LogEnds, NewOffset, Poll, Polled, PolledPartition, ReadSource, SeekTo,
 };
 use server_core::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
+use server_core::coordinator::resets::{LaterResets, ResetMark};
 use server_core::coordinator::{Committer, GroupName, MemberAssignment, MemberId};
 use server_core::error::{Error, ErrorKind};
 use std::convert::Infallible;
@@ -55,8 +55,11 @@ pub(super) struct GroupStream {
     pub(super) resume_from: Positions,
     /// The topics that all positions of the stream belong to.
     pub(super) topics: Topics,
-    /// When the stream was opened, in milliseconds since the Unix epoch.
-    pub(super) opened_ms: i64,
+    /// The group's latest reset when the assignment last changed. Nobody else can reset a partition
+    /// while the member owns it.
+    pub(super) reset: ResetMark,
+    /// The reset that `resume_from` follows. An id without one is never overruled.
+    pub(super) resumed_reset: Option<ResetMark>,
     /// The auto-commit state, or `None` if auto-commit is off.
     pub(super) auto_commit: Option<AutoCommit>,
     /// The number of the last delivery that the stream accepted.
@@ -99,6 +102,7 @@ struct Page {
     records: u64,
     assignment: MemberAssignment,
     coordinator_term: u64,
+    resets: LaterResets,
 }
 
 impl AutoCommit {
@@ -115,8 +119,9 @@ impl GroupStream {
     pub(super) fn respond(self) -> Response {
         let framing = self.framing;
         let member = json!({ "group": self.group.as_str(), "member_id": self.member.as_str() });
-        let preamble = (!self.resume_from.is_empty())
-            .then(|| framing.preamble(event_id(&self.resume_from, &self.topics, self.opened_ms)));
+        let preamble = (!self.resume_from.is_empty()).then(|| {
+            framing.preamble(event_id(&self.resume_from, &self.topics, self.resumed_reset))
+        });
         let initial = [preamble, framing.named_event("member", &member.to_string())];
         let chunks = stream::iter(initial.into_iter().flatten().filter(|chunk| !chunk.is_empty()))
             .chain(stream::unfold(self, Self::step));
@@ -168,16 +173,25 @@ impl GroupStream {
             page_bytes_max: self.bytes_max,
             decompressed_bytes_max: self.state.limits.inflated_bytes_max,
         };
+        let stream = &*self;
         let prepare = |polled: &Polled| {
             let pages = polled.partitions.iter().map(|it| (&it.at.topic, &it.found));
-            self.decoder.decode(pages, bounds, u64::MAX, &self.budget)
+            let decoding = stream.decoder.decode(pages, bounds, u64::MAX, &stream.budget);
+            let is_reassigned = stream.reported.as_ref() != Some(&polled.assignment);
+            async move { Ok((stream.later_resets(is_reassigned).await?, decoding.await?)) }
         };
-        let render = |polled: &Polled, decoded: Decoded| self.render_page(polled, &decoded);
+        let render = |polled: &Polled, (resets, decoded): (LaterResets, Decoded)| {
+            self.render_page(polled, &decoded, resets)
+        };
         let delivered =
             self.state.broker.groups().poll_prepared(poll, self.source, prepare, render).await?;
-        let Page { buf, topics, position, records, assignment, coordinator_term } =
+        let Page { buf, topics, position, records, assignment, coordinator_term, resets } =
             delivered.answer;
         self.adopt_topics(topics);
+        self.reset = resets.latest;
+        for overruled in &resets.partitions {
+            self.resume_from.remove(overruled);
+        }
         if self.seek_after_failover(&assignment, coordinator_term).await? {
             return Ok(self.framing.heartbeat());
         }
@@ -211,15 +225,31 @@ impl GroupStream {
         })
     }
 
+    /// Returns the latest reset, and the positions in `resume_from` that resets have overruled.
+    async fn later_resets(&self, is_reassigned: bool) -> Result<LaterResets, Error> {
+        if !is_reassigned {
+            return Ok(LaterResets { latest: self.reset, partitions: Vec::new() });
+        }
+        let resumed =
+            self.resumed_reset.map(|seen| (seen, self.resume_from.keys().cloned().collect()));
+        let (seen, partitions) = resumed.unwrap_or_default();
+        self.state.broker.groups().resets_since(&self.group, seen, partitions).await
+    }
+
     /// Renders as many polled records as fit. Returns the page and the next offset of each
     /// partition.
-    fn render_page(&self, polled: &Polled, decoded: &Decoded) -> Result<(Page, Vec<u64>), Error> {
+    fn render_page(
+        &self,
+        polled: &Polled,
+        decoded: &Decoded,
+        resets: LaterResets,
+    ) -> Result<(Page, Vec<u64>), Error> {
         self.principal.check_polled(&self.state, polled)?;
         let topics = self.current_topics(polled.partitions.iter().map(|it| &it.at));
         let is_current = |at: &TopicPartition| is_same_topic(&self.topics, &topics, at);
         let mut position = self.position.clone();
         position.retain(|at, _| is_current(at));
-        let now_ms = Timestamp::now().as_millisecond();
+        let reset = Some(resets.latest);
         let mut page = Page {
             buf: ResponseBuffer::new(&self.budget),
             topics: topics.clone(),
@@ -227,6 +257,7 @@ impl GroupStream {
             records: 0,
             assignment: polled.assignment.clone(),
             coordinator_term: polled.coordinator_term,
+            resets,
         };
         let mut next_offsets = Vec::with_capacity(polled.partitions.len());
         for (index, PolledPartition { at, found }) in polled.partitions.iter().enumerate() {
@@ -235,12 +266,13 @@ impl GroupStream {
             if let Some(next) = self
                 .resume_from
                 .get(&key)
+                .filter(|_| page.resets.partitions.binary_search(at).is_err())
                 .filter(|next| is_current(at) && is_within_log(**next, &found.tail))
             {
                 found.from = found.from.max(*next);
                 page.position.insert(key.clone(), found.from);
             }
-            let id = event_id(page.position.iter().chain([(at, &found.from)]), &topics, now_ms);
+            let id = event_id(page.position.iter().chain([(at, &found.from)]), &topics, reset);
             let (id_prefix, id_suffix) = id.affixes(at.topic.as_str(), at.partition.0);
             if id_prefix.len() + id_suffix.len() > ID_BYTES_MAX {
                 let message = format!(
@@ -414,12 +446,8 @@ impl GroupStream {
         if offsets.is_empty() {
             return Ok(());
         }
-        let new_offset = |(at, offset)| NewOffset {
-            at,
-            offset,
-            metadata: commit_metadata(offset, self.opened_ms),
-            leader_epoch: None,
-        };
+        let new_offset =
+            |(at, offset)| NewOffset { at, offset, metadata: String::new(), leader_epoch: None };
         let commit = CommitOffsets {
             group: self.group.clone(),
             by: Committer::Member { id: self.member.clone(), generation: None },

@@ -29,10 +29,10 @@ use axum::extract::{Extension, FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
-use jiff::Timestamp;
 use serde::Deserialize;
 use server_broker::{JoinGroup, Joined, OffsetReset};
 use server_core::client_limits::Budget;
+use server_core::coordinator::resets::ResetMark;
 use server_core::coordinator::{Delivery, GroupName, InstanceId};
 use server_core::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
@@ -148,8 +148,7 @@ pub(super) async fn stream(
     let join = principal.attach_origin(query.into_join(group.clone())?);
     principal.authorize_subscription(&state, &join.subscription)?;
     let resets = join.auto_offset_reset == OffsetReset::Earliest;
-    let (mut resume_from, topics) =
-        resume::current_positions(&state, &principal, &last_event, resets)?;
+    let (resume_from, topics) = resume::current_positions(&state, &principal, &last_event, resets)?;
     // A static member stays in the group after a disconnect, so that it can return to its
     // assignment.
     let leave_on_close = join.instance.is_none();
@@ -157,9 +156,6 @@ pub(super) async fn stream(
     let Joined { member, heartbeat_interval, .. } = joined;
     let membership = Membership { group: group.clone(), member: member.clone(), leave_on_close };
     let keep_alive = membership.keep_alive(&state, heartbeat_interval);
-    if let Some(sent_ms) = last_event.sent_ms {
-        resume::drop_overruled(&state, &group, &mut resume_from, sent_ms).await?;
-    }
     let reader = GroupStream {
         principal,
         framing,
@@ -168,7 +164,8 @@ pub(super) async fn stream(
         reported: None,
         position: Positions::new(),
         topics,
-        opened_ms: Timestamp::now().as_millisecond(),
+        reset: ResetMark::default(),
+        resumed_reset: last_event.reset,
         resume_from,
         auto_commit,
         delivery: None,

@@ -1,0 +1,69 @@
+//! Finds the [resets](server_core::coordinator::resets) of a group that a reader has not seen.
+
+use super::ConsumerGroups;
+use super::coordinator::CoordinatorContext;
+use crate::replicas::READ_TIMEOUT;
+use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use protocol::TopicPartition;
+use protocol::levels::RESET_MARKS_LEVEL;
+use serde::{Deserialize, Serialize};
+use server_core::coordinator::GroupName;
+use server_core::coordinator::resets::{LaterResets, ResetMark};
+use server_core::error::{Error, ErrorKind};
+use tokio::time::Instant;
+
+/// Requests the resets after a mark. Needs feature level 7.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetResets {
+    group: GroupName,
+    seen: ResetMark,
+    partitions: Vec<TopicPartition>,
+}
+
+plain_messages!(GetResets, LaterResets);
+
+impl Call for GetResets {
+    type Reply = LaterResets;
+    const KIND: u8 = 243;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+impl Serve<GetResets> for ConsumerGroups {
+    async fn serve(
+        &self,
+        target: &Target,
+        call: GetResets,
+        deadline: Instant,
+    ) -> Result<LaterResets, NotServed> {
+        let coordinator = self.coordinator(target.group)?;
+        let context =
+            CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
+        context.confirm_leadership().await?;
+        let GetResets { group, seen, partitions } = call;
+        Ok(coordinator.groups.with_groups(|groups| groups.resets_since(&group, seen, &partitions)))
+    }
+}
+
+impl ConsumerGroups {
+    /// Returns the resets of `partitions` that were acknowledged after the one marked `seen`.
+    #[doc(hidden)]
+    pub async fn resets_since(
+        &self,
+        group: &GroupName,
+        seen: ResetMark,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<LaterResets, Error> {
+        let level = self.router.image().require_level(RESET_MARKS_LEVEL, "this event id");
+        match level {
+            Ok(()) => {}
+            Err(_) if partitions.is_empty() => return Ok(LaterResets::default()),
+            // The mark comes from a node that has seen the upgrade before this one.
+            Err(message) => return Err(Error::new(ErrorKind::NotReady, message)),
+        }
+        let request = GetResets { group: group.clone(), seen, partitions };
+        self.call_coordinator(group, request, Instant::now() + READ_TIMEOUT).await
+    }
+}
