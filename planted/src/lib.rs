@@ -138,6 +138,7 @@ bugs! {
     SchemaIdShared      = "schema-id-shared"      "concurrent registrations are appended without checking that the registry is unchanged";
     SchemaReadStale     = "schema-read-stale"     "a node reports a schema as missing without catching up with the registry";
     RecordsBeforeSchemas = "records-before-schemas" "a mirror copies records before the schemas that they name";
+    LostSchemaIdReused  = "lost-schema-id-reused" "a restored or recreated registry assigns the ids of lost schemas again";
     ResetNotRecorded    = "reset-not-recorded"    "the event id of a group stream undoes a later reset";
     EvictWithoutAdd     = "evict-without-add"     "local records are evicted although no listed object has them";
     TierNotCheckpointed = "tier-not-checkpointed" "a checkpoint leaves out the list of objects";

@@ -77,6 +77,8 @@ pub const REQUEST_KEYS_LEVEL: u32 = 7;
 pub const TOPIC_IDS_LEVEL: u32 = 7;
 /// The recorded resets of groups, which overrule the event ids of streams.
 pub const RESET_MARKS_LEVEL: u32 = 7;
+/// The record that `_schemas` was deleted. At this level, all brokers skip the ids of lost schemas.
+pub const LOST_SCHEMAS_LEVEL: u32 = 7;
 /// The call that reports whether a broker has a stalled disk or lacks CPU time.
 pub const CONDITIONS_LEVEL: u32 = 7;
 /// The call that reports the topics that fill a low disk.

@@ -600,6 +600,7 @@ mod tests {
         Bug::CutSplitsTransaction,
         Bug::OffsetsAheadOfOutput,
         Bug::RecordsBeforeSchemas,
+        Bug::LostSchemaIdReused,
         Bug::ResetNotRecorded,
         Bug::SweepStateFirst,
         Bug::MissingAsOutOfRange,

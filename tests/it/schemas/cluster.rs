@@ -1,6 +1,6 @@
 //! The registry on several nodes. The fault harness has a workload for it as well.
 
-use super::{ORDER, refusal, register, variant};
+use super::{ORDER, assert_ids_skip, refusal, register, variant};
 use crate::copies::site::Site;
 use crate::harness::eventually;
 use crate::harness::http::send;
@@ -76,7 +76,16 @@ async fn an_id_that_a_recovery_has_lost_is_not_assigned_again() {
     site.cluster.kill(0);
     assert_eq!(register(&site, "lost", &variant(2)).await, 2);
     site.recover().await;
-    assert_eq!(register(&site, "new", &variant(3)).await, 2_000_002);
-    assert_eq!(register(&site, "newer", &variant(4)).await, 2_000_003);
+    assert_ids_skip(&site, 1).await;
     assert_eq!(register(&site, "kept", &variant(1)).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_registry_that_the_metadata_has_lost_does_not_begin_at_the_same_id() {
+    let mut site = Site::start(3, &[]).await;
+    site.cluster.wait_until_healthy().await;
+    site.cluster.kill(0);
+    assert_eq!(register(&site, "lost", ORDER).await, 1);
+    site.recover().await;
+    assert_ids_skip(&site, 0).await;
 }

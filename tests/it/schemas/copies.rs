@@ -1,6 +1,6 @@
 //! Backups and mirrors keep records together with their schemas.
 
-use super::{ORDER, decoded_records, produce_order, refusal, register, variant};
+use super::{ORDER, assert_ids_skip, decoded_records, produce_order, refusal, register, variant};
 use crate::copies::site::{Site, backup_dir};
 use serde_json::json;
 
@@ -32,7 +32,7 @@ async fn a_mirrored_registry_is_read_only_until_it_is_promoted() {
     assert!(message.contains("mirror promote"), "{message}");
     target.run_ok(&format!("mirror promote --from {}", source.address())).await;
     assert_eq!(mirror.wait_for_exit().await, Some(0));
-    assert_eq!(register(&target, "t-value", &variant(6)).await, 6);
+    assert_ids_skip(&target, 5).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -72,7 +72,29 @@ async fn a_restore_to_a_point_in_time_has_the_schemas_of_backdated_records() {
     source.run_ok(&format!("backup restore {path} --topic t --as again")).await;
     target.run_ok(&format!("backup restore {path} --until 2021-01-01T00:00:00Z")).await;
     assert_eq!(decoded_records(&target, "t").await, decoded_records(&source, "t").await[..1]);
-    assert_eq!(register(&target, "t-value", &variant(2)).await, 2);
+    // A change without a new id does not use up the skip.
+    assert_eq!(register(&target, "other", ORDER).await, 1);
+    assert_ids_skip(&target, 1).await;
     source.run_ok(&format!("backup restore {path} --topic _schemas --as earlier")).await;
     assert_eq!(source.partition("earlier", 0).await.end, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_registry_skips_ids_once_whether_it_is_recreated_or_restored() {
+    let mut site = Site::start(1, &[]).await;
+    let delete = async |site: &Site| {
+        site.run_ok("topic alter _schemas -c schema.registry.builtin=false").await;
+        site.call("DELETE /v1/topics/_schemas", json!(null)).await;
+    };
+    assert_eq!(register(&site, "s", ORDER).await, 1);
+    delete(&site).await;
+    let last = assert_ids_skip(&site, 0).await;
+    let (_dir, path) = backup_dir();
+    site.run_ok(&format!("backup create {path}")).await;
+    site.cluster.kill(0);
+    site.cluster.start_node(0);
+    assert_eq!(register(&site, "s", ORDER).await, last + 1);
+    delete(&site).await;
+    site.run_ok(&format!("backup restore {path}")).await;
+    assert_ids_skip(&site, last).await;
 }

@@ -20,9 +20,19 @@ fn variant(number: usize) -> String {
     ORDER.replacen('{', &format!(r#"{{"doc":"{number}","#), 1)
 }
 
-async fn register(site: &Site, subject: &str, schema: &str) -> u64 {
+pub async fn register(site: &Site, subject: &str, schema: &str) -> u64 {
     let line = format!("POST /subjects/{subject}/versions");
     site.call(&line, json!({ "schema": schema })).await["id"].as_u64().unwrap()
+}
+
+/// Checks that the next id skips all that may have followed `known`, and that the one after it does
+/// not. Returns the last id.
+pub async fn assert_ids_skip(site: &Site, known: u64) -> u64 {
+    let schema = |name| json!({"type": "fixed", "name": name, "size": known + 1}).to_string();
+    let id = register(site, &format!("first-after-{known}"), &schema("First")).await;
+    assert!(id > known + 2_000_000, "id {id} may belong to a lost schema");
+    assert_eq!(register(site, &format!("second-after-{known}"), &schema("Second")).await, id + 1);
+    id + 1
 }
 
 /// Sends a request that must fail with an error code, and returns the message.

@@ -17,8 +17,9 @@ use server_core::memory::decompression;
 use server_core::metadata::{Image, METADATA_GROUP};
 use server_core::partition::{FetchFrom, Freshness};
 use server_core::registry::limits::LOADED_BYTES_MAX;
-use server_core::registry::{Catalog, TOPIC, topic_name};
+use server_core::registry::{Catalog, ROLLBACK_HEADER, TOPIC, topic_name};
 use server_core::tasks::blocking;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -33,6 +34,8 @@ const POLL_WAIT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The maximum number of skipped records that one replay logs.
 const LOGGED_SKIPS_MAX: u64 = 10;
+/// The maximum number of rollbacks that a replay keeps. The ids suffice for fewer skips.
+const ROLLBACKS_MAX: usize = 10_000;
 
 /// This node's copy of the registry.
 #[derive(Default)]
@@ -59,6 +62,18 @@ struct Replay {
     recoveries: u64,
     /// Whether the replay has reached a high watermark.
     is_loaded: bool,
+    records: u64,
+    rollbacks: Arc<BTreeSet<String>>,
+}
+
+/// What a writer must know about the log behind a catalog.
+#[derive(Default)]
+pub(crate) struct SchemaLogState {
+    pub(crate) end: u64,
+    /// The number of offsets that have no record.
+    pub(crate) lost_offsets: u64,
+    /// The rollbacks for which ids were skipped.
+    pub(crate) rollbacks: Arc<BTreeSet<String>>,
 }
 
 /// Distinguishes logs whose offsets may hold different records.
@@ -131,16 +146,21 @@ impl Replicas {
         replay.map(|replay| replay.catalog.clone()).unwrap_or_default()
     }
 
-    /// Returns a catalog with every change that was acknowledged before the call, and the offset at
-    /// which it ends.
-    pub(crate) async fn current_catalog(&self, deadline: Instant) -> Result<(Catalog, u64), Error> {
+    /// Returns a catalog with every change that was acknowledged before the call, and the state of
+    /// its log.
+    pub(crate) async fn current_catalog(
+        &self,
+        deadline: Instant,
+    ) -> Result<(Catalog, SchemaLogState), Error> {
         let mut image = self.router.image();
         if LogIdentity::of(&image).is_none() {
             // This node may not have learned of the topic yet.
             self.await_current_metadata(deadline).await?;
             image = self.router.image();
         }
-        let Some(log) = LogIdentity::of(&image) else { return Ok((Catalog::default(), 0)) };
+        let Some(log) = LogIdentity::of(&image) else {
+            return Ok((Catalog::default(), SchemaLogState::default()));
+        };
         let [placement] = image.topic(&topic_name())?.partitions.as_slice() else {
             let message = format!("topic {TOPIC} has several partitions, so it is not a registry");
             return Err(Error::new(ErrorKind::PolicyViolation, message));
@@ -151,7 +171,8 @@ impl Replicas {
         let tail = tail.map_err(|error| unavailable(&error.message))?;
         let mut replay = self.await_replay(log, tail.high_watermark, deadline).await?;
         replay.enter_epoch(tail.leader_epoch);
-        Ok((replay.catalog, replay.end))
+        let Replay { catalog, end, records, rollbacks, .. } = replay;
+        Ok((catalog, SchemaLogState { end, lost_offsets: end.saturating_sub(records), rollbacks }))
     }
 
     async fn await_replay(
@@ -217,8 +238,15 @@ impl Replicas {
     /// Replays a log from its start. Returns if the replay must start again.
     async fn follow_log(&self, log: LogIdentity) {
         let published = &self.schema_log.published;
-        let mut replay =
-            Replay { log, end: 0, catalog: Catalog::default(), recoveries: 0, is_loaded: false };
+        let mut replay = Replay {
+            log,
+            end: 0,
+            catalog: Catalog::default(),
+            recoveries: 0,
+            is_loaded: false,
+            records: 0,
+            rollbacks: Arc::default(),
+        };
         let mut is_at_end = false;
         loop {
             let advanced = match self.read_schemas(replay.end, is_at_end).await {
@@ -316,6 +344,12 @@ impl Replay {
         let records = decompression::decode(batch).map_err(corrupt)?;
         for record in records.iter_from(i64::try_from(self.end).unwrap_or(i64::MAX)) {
             let record = record.map_err(corrupt)?;
+            self.records += 1;
+            let named = record.headers().filter(|(name, _)| name == ROLLBACK_HEADER);
+            let room = ROLLBACKS_MAX - self.rollbacks.len();
+            for name in named.filter_map(|(_, value)| str::from_utf8(value?).ok()).take(room) {
+                Arc::make_mut(&mut self.rollbacks).insert(name.to_owned());
+            }
             if let Err(reason) = self.catalog.replay(record.key, record.value)
                 && self.catalog.skipped_records() <= LOGGED_SKIPS_MAX
             {

@@ -1,8 +1,9 @@
 //! The built-in schema registry. `server_core::registry` has its state and its rules.
 //!
 //! ```text
-//!   write     sends changes to the leader of `_schemas`, which appends them
-//!   compiled  the cache of schemas that are ready to decode and encode records
+//!   write      sends changes to the leader of `_schemas`, which appends them
+//!   rollbacks  the events after which ids skip ahead
+//!   compiled   the cache of schemas that are ready to decode and encode records
 //! ```
 //!
 //! The topic setting `schema.registry.builtin` says who writes `_schemas`. Without it the topic
@@ -10,6 +11,7 @@
 //! the setting with the topic.
 
 mod compiled;
+mod rollbacks;
 mod write;
 
 pub(super) use write::ChangeSchemas;

@@ -6,6 +6,7 @@
 //! That condition alone keeps ids unique, also across leader changes. The single queue on the
 //! leader adds fairness: nodes that raced for the end would starve each other.
 
+use super::rollbacks::{self, Evidence};
 use super::{SchemaTopicOwner, Schemas};
 use crate::cluster::NewTopic;
 use crate::replicas::AppendBatch;
@@ -16,10 +17,13 @@ use protocol::batch::{BatchBuilder, Compression};
 use raft::{Acks, Offset};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
+use server_core::metadata::METADATA_GROUP;
 use server_core::metadata::settings::{SCHEMA_REGISTRY_BUILTIN, registry_topic_settings};
 use server_core::registry::{
-    Catalog, Change, ChangeOutcome, Decision, Record, RegistryError, TOPIC, topic_name,
+    Catalog, Change, ChangeOutcome, Decision, ROLLBACK_HEADER, Record, RegistryError, TOPIC,
+    topic_name,
 };
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::planted;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -151,18 +155,26 @@ impl Schemas {
         }
     }
 
+    fn evidence(&self, lost_offsets: u64) -> Result<Evidence, NotServed> {
+        let metadata = self.router.node().group(METADATA_GROUP).ok_or_else(NotServed::no_leader)?;
+        let takeovers_due = self.replicas.remote_tier().takeovers_due.load(Ordering::Relaxed);
+        Ok(Evidence { metadata_term: metadata.role().term().get(), takeovers_due, lost_offsets })
+    }
+
     async fn append(
         &self,
         target: &Target,
         records: &[Record],
+        rollbacks: &[String],
         end: u64,
         deadline: Instant,
     ) -> Result<(), NotServed> {
         self.check_ownership()?;
         let mut batch = BatchBuilder::new();
         let now_ms = self.replicas.now_ms();
+        let headers = rollbacks.iter().map(|name| (ROLLBACK_HEADER, Some(name.as_bytes())));
         for record in records {
-            batch.push(now_ms, Some(&record.key()), record.value().as_deref(), []);
+            batch.push(now_ms, Some(&record.key()), record.value().as_deref(), headers.clone());
         }
         let mut expected_end = Some(Offset::new(end));
         if planted!(SchemaIdShared) {
@@ -188,7 +200,17 @@ impl Serve<ChangeSchemas> for Schemas {
             drop(turn);
         }
         while Instant::now() < deadline {
-            let (catalog, end) = Box::pin(self.replicas.current_catalog(deadline)).await?;
+            let (mut catalog, log) = Box::pin(self.replicas.current_catalog(deadline)).await?;
+            let evidence = self.evidence(log.lost_offsets)?;
+            let mut rollbacks = rollbacks::pending(&self.router.image(), evidence, &log.rollbacks);
+            if planted!(LostSchemaIdReused) {
+                rollbacks.clear();
+            }
+            let known = catalog.last_id();
+            if !rollbacks.is_empty() {
+                catalog.skip_other_history(rand::random());
+            }
+            let skipped = catalog.last_id();
             let Decision { records, outcome } = match self.decide(&change, catalog, deadline).await
             {
                 Ok(decision) => decision,
@@ -197,8 +219,21 @@ impl Serve<ChangeSchemas> for Schemas {
             if records.is_empty() {
                 return Ok(Verdict(Ok(outcome)));
             }
-            match Box::pin(self.append(target, &records, end, deadline)).await {
-                Ok(()) => return Ok(Verdict(Ok(outcome))),
+            // Only a record with a new id makes the skip durable.
+            if !matches!(outcome, ChangeOutcome::Registered { id, .. } if id > skipped) {
+                rollbacks.clear();
+            }
+            match Box::pin(self.append(target, &records, &rollbacks, log.end, deadline)).await {
+                Ok(()) => {
+                    if !rollbacks.is_empty() {
+                        tracing::warn!(
+                            ?rollbacks,
+                            "skipped schema ids {} to {skipped}, which lost schemas may have",
+                            known + 1
+                        );
+                    }
+                    return Ok(Verdict(Ok(outcome)));
+                }
                 // An earlier change whose caller gave up is still being committed.
                 Err(NotServed::Failed(error)) if error.kind == ErrorKind::EndMoved => {
                     sleep(RETRY_DELAY).await;

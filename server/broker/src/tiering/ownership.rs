@@ -20,8 +20,9 @@ use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages
 use protocol::levels::{TIER_MANIFESTS_LEVEL, TIERING_LEVEL};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
-use server_core::metadata::tier_location::{Generation, LocationChange};
+use server_core::metadata::tier_location::{Generation, LocationChange, TAKEOVER_STEP};
 use server_core::tier::{ObjectError, decode_checked, encode_checked};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::planted;
 use tokio::time::Instant;
@@ -170,7 +171,7 @@ impl Tiering {
     pub(super) async fn check_ownership(&self) -> Result<bool, TieringError> {
         self.check_location().await?;
         if planted!(CloneUsesLocation) {
-            self.advance_generation(self.read_generation().await?).await.ok();
+            self.advance_generation(self.read_generation().await?, 1).await.ok();
             return Ok(true);
         }
         let before = self.router.image();
@@ -194,6 +195,9 @@ impl Tiering {
         }
         let newest = self.router.image().tier_location().number();
         self.location.lock().ownership.observe(stored, newest);
+        if matches!(verdict, Err(TieringError::Superseded)) {
+            self.remote().takeovers_due.store(number / TAKEOVER_STEP + 1, Ordering::Relaxed);
+        }
         if verdict.is_err() {
             // The other cluster may have written manifests that this node has not seen.
             self.manifests.lock().clear();
@@ -205,7 +209,7 @@ impl Tiering {
         let period = self.period();
         if self.location.lock().ownership.is_due(period) {
             // Another broker may have been faster, and the next check tries again in any case.
-            self.advance_generation(stored).await.ok();
+            self.advance_generation(stored, 1).await.ok();
         }
         let ownership = &self.location.lock().ownership;
         match ownership.write_error.clone() {
@@ -221,12 +225,18 @@ impl Tiering {
     }
 
     /// Commits the generation that follows `stored`, and then writes it. No other broker may write
-    /// it, or two copies of the location would both appear to be current.
-    async fn advance_generation(&self, stored: Option<StoredGeneration>) -> Result<(), Error> {
+    /// it, or two copies of the location would both appear to be current. Its number is the next
+    /// multiple of `step`.
+    async fn advance_generation(
+        &self,
+        stored: Option<StoredGeneration>,
+        step: u64,
+    ) -> Result<(), Error> {
         let base = stored.map(|it| it.generation);
         let after = self.location.lock().ownership.committed.map(|(number, _)| number);
         let after = after.unwrap_or_else(|| self.router.image().tier_location().number());
-        let number = after.max(base.map_or(0, |it| it.number)).saturating_add(1);
+        let newest = after.max(base.map_or(0, |it| it.number));
+        let number = (newest - newest % step).saturating_add(step);
         let next = Generation { number, token: Uuid::new_v4() };
         self.change_location(LocationChange::Advance { after, base, next }).await?;
         let stored = StoredGeneration { generation: next, period: self.period() };
@@ -298,7 +308,7 @@ impl Tiering {
                 format!("it takes {seconds} s more to see that no cluster uses the location");
             return Err(refusal(ErrorKind::NotReady, &reason));
         }
-        Box::pin(self.advance_generation(stored)).await?;
+        Box::pin(self.advance_generation(stored, TAKEOVER_STEP)).await?;
         tracing::warn!(replaced = ?generation, "took over the tier's location, as requested");
         self.remote()
             .add_event("tier-taken-over", "the cluster took over its tier location".into());

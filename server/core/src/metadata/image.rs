@@ -20,6 +20,7 @@
 //! - From feature level 6 on, the move state has a removed broker only while it has a replica
 //!   there.
 //! - From feature level 7 on, the number of a topic's key homes never changes.
+//! - From feature level 7 on, a deletion of `_schemas` is never forgotten.
 //! - The running totals equal those that are computed from the rest of the image.
 //! - The coordinators are created by a single command, and their number never changes afterwards.
 //!
@@ -50,7 +51,7 @@ use crate::config::ClusterSettings;
 use crate::error::{Error, ErrorKind};
 use crate::invariants::enforce;
 use moves::Relocation;
-use protocol::levels::{REQUEST_KEYS_LEVEL, TIER_MANIFESTS_LEVEL};
+use protocol::levels::{LOST_SCHEMAS_LEVEL, REQUEST_KEYS_LEVEL, TIER_MANIFESTS_LEVEL};
 use protocol::partitioner::murmur2;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
@@ -150,6 +151,9 @@ pub struct Image {
     /// [`Image::encode`] writes them separately.
     #[serde(skip)]
     key_homes: PersistentMap<Uuid, u32>,
+    /// [`Image::encode`] writes it separately.
+    #[serde(skip)]
+    has_deleted_registry: bool,
     /// The owner of each Raft group, derived from `topics` and `coordinators`.
     #[serde(skip)]
     pub(super) groups: PersistentMap<GroupId, RaftGroupOwner>,
@@ -189,6 +193,7 @@ impl Default for Image {
             queues: Arc::default(),
             tier_location: Arc::default(),
             key_homes: PersistentMap::default(),
+            has_deleted_registry: false,
             groups: PersistentMap::default(),
             names: PersistentMap::default(),
             totals: Totals::default(),
@@ -276,6 +281,12 @@ impl Image {
     #[doc(hidden)]
     pub fn key_homes(&self, topic: &Topic) -> u32 {
         self.key_homes.get(&topic.id).copied().unwrap_or_else(|| topic.partition_count())
+    }
+
+    /// Returns whether a topic `_schemas` was ever deleted. Records may still carry its ids.
+    #[doc(hidden)]
+    pub fn has_deleted_registry(&self) -> bool {
+        self.has_deleted_registry
     }
 
     /// Returns the cluster-wide broker settings.
@@ -774,6 +785,8 @@ impl Image {
             self.totals.placed_bytes -= KEY_HOMES_BYTES;
         }
         self.unsubscribe_queues(id);
+        self.has_deleted_registry |=
+            self.has_level(LOST_SCHEMAS_LEVEL) && name.as_str() == crate::registry::TOPIC;
         if self.has_level(TIER_MANIFESTS_LEVEL) {
             Arc::make_mut(&mut self.tier_location).record_deletion(id, topic.settings.is_tiered());
         }

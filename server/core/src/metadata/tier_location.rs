@@ -18,6 +18,10 @@ use uuid::Uuid;
 /// The codec version that tells a [`LocationChange`] from a [`Command`](super::Command) in the log.
 pub(super) const CHANGE_VERSION: u8 = 2;
 
+/// A takeover continues at the next multiple of this number, which the generations of 2,000 years
+/// do not reach.
+pub const TAKEOVER_STEP: u64 = 1 << 32;
+
 // These limits decide how a command is applied, so a change needs a new feature level.
 
 /// The maximum number of generations whose write may still arrive.
@@ -67,6 +71,11 @@ impl TierLocation {
     /// Returns the number of the newest generation, or 0 if there is none.
     pub fn number(&self) -> u64 {
         self.pending.last().map_or(0, |it| it.number)
+    }
+
+    /// Returns how often `ottla recover tier` has taken over the location.
+    pub fn takeovers(&self) -> u64 {
+        self.number() / TAKEOVER_STEP
     }
 
     /// Returns whether the location that has this generation is the cluster's own.

@@ -57,6 +57,9 @@ use protocol::TopicName;
 /// The name of the topic that stores the registry.
 pub const TOPIC: &str = "_schemas";
 
+/// The header in which a record names a restore or recovery for which its id has skipped ahead.
+pub const ROLLBACK_HEADER: &str = "ottla-rollback";
+
 /// Returns [`TOPIC`] as a topic name.
 pub fn topic_name() -> TopicName {
     TopicName::new(TOPIC).expect("the name is valid")

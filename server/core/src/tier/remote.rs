@@ -50,6 +50,9 @@ pub struct RemoteTier {
     pub uploaded_bytes: AtomicU64,
     pub downloaded_bytes: AtomicU64,
     pub failed_requests: AtomicU64,
+    /// If this node has found the location ahead of the cluster, the count of takeovers after the
+    /// one that ends that state.
+    pub takeovers_due: AtomicU64,
 }
 
 impl RemoteTier {
@@ -67,6 +70,7 @@ impl RemoteTier {
             events: Mutex::default(),
             uploaded_bytes: AtomicU64::new(0),
             downloaded_bytes: AtomicU64::new(0),
+            takeovers_due: AtomicU64::new(0),
             failed_requests: AtomicU64::new(0),
         }
     }

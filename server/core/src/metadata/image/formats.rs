@@ -179,13 +179,17 @@ struct ImageFormatV12<'a> {
 #[derive(Serialize, Deserialize)]
 enum Section {
     KeyHomes(PersistentMap<Uuid, u32>),
+    DeletedRegistry,
 }
 
 impl From<ImageFormatV12<'_>> for Image {
     fn from(ImageFormatV12 { eleventh, sections }: ImageFormatV12<'_>) -> Self {
         let mut image = Self::from(eleventh);
-        for Section::KeyHomes(key_homes) in sections {
-            image.key_homes = key_homes;
+        for section in sections {
+            match section {
+                Section::KeyHomes(key_homes) => image.key_homes = key_homes,
+                Section::DeletedRegistry => image.has_deleted_registry = true,
+            }
         }
         image
     }
@@ -204,9 +208,15 @@ pub(super) fn encode_image(image: &Image) -> Vec<u8> {
     let ninth = ImageFormatV9 { eighth, origins: Arc::clone(&image.origins) };
     let tenth = ImageFormatV10 { ninth, queues: Arc::clone(&image.queues) };
     let tier_location = Arc::clone(&image.tier_location);
+    let mut sections = Vec::new();
     if !image.key_homes.is_empty() {
+        sections.push(Section::KeyHomes(image.key_homes.clone()));
+    }
+    if image.has_deleted_registry {
+        sections.push(Section::DeletedRegistry);
+    }
+    if !sections.is_empty() {
         let eleventh = ImageFormatV11 { tenth, tier_location };
-        let sections = vec![Section::KeyHomes(image.key_homes.clone())];
         encode_versioned(12, &ImageFormatV12 { eleventh, sections })
     } else if *tier_location != TierLocation::default() {
         encode_versioned(11, &ImageFormatV11 { tenth, tier_location })

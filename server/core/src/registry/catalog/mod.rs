@@ -98,6 +98,13 @@ impl Catalog {
         self.last_id = self.last_id.saturating_add(skipped);
     }
 
+    /// Skips the ids that another history may have assigned. That history may have begun with a
+    /// skip from the same id, so `random` decides where this one ends.
+    pub fn skip_other_history(&mut self, random: i32) {
+        self.skip_lost_ids(1);
+        self.last_id = self.last_id.saturating_add(random.rem_euclid(LOST_IDS_MAX / 2));
+    }
+
     pub(super) fn apply(&mut self, record: Record) {
         match record {
             Record::Version { subject, number, schema, is_deleted } => {
