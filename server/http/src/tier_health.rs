@@ -19,7 +19,7 @@ pub(crate) fn add_problems(health: &mut HealthReport, nodes: &[TierStatus]) {
     let mut undeleted = Vec::new();
     let mut stranded = Vec::new();
     for status in nodes {
-        if let (Some(error), None) = (&status.deletion_error, &status.error) {
+        if let (Some(error), false) = (&status.deletion_error, status.is_unusable()) {
             undeleted.push(format!(
                 "node {} cannot delete unused objects, and has left at least {} bytes: {error}",
                 status.node, status.undeleted_bytes
@@ -40,12 +40,13 @@ pub(crate) fn add_problems(health: &mut HealthReport, nodes: &[TierStatus]) {
             )
         }));
         if let Some(error) = &status.error {
-            unusable.push(format!("node {} cannot use the location: {error}", status.node));
+            let effect = if status.is_unusable() { "cannot use the location: " } else { "" };
+            unusable.push(format!("node {} {effect}{error}", status.node));
         }
         for PartitionTierStatus { topic, partition, error, unreadable: ranges, .. } in
             &status.partitions
         {
-            if let (Some(error), None) = (error, &status.error) {
+            if let (Some(error), false) = (error, status.is_unusable()) {
                 failing.push(format!("uploads of {topic}-{partition} fail: {error}"));
             }
             unreadable.extend(ranges.iter().map(|it| {

@@ -56,7 +56,7 @@ impl TopicTiering {
                 .push(format!("node {} cannot use the tier location: {error}", status.node));
         }
         for PartitionTierStatus { topic, partition, error, unreadable, .. } in &status.partitions {
-            if let (Some(error), None) = (error, &status.error) {
+            if let (Some(error), false) = (error, status.is_unusable()) {
                 self.warnings.push(format!("uploads of partition {partition} fail: {error}"));
             }
             for UnreadableOffsets { first_offset, last_offset, reason, .. } in unreadable {

@@ -24,6 +24,8 @@ impl Tiering {
         let mut marked = BTreeMap::<Uuid, Instant>::new();
         let mut swept_at = Instant::now();
         let mut has_listed = false;
+        // Whether this node has looked for false marks since it became the keeper.
+        let mut has_unmarked = false;
         loop {
             self.live.pause(check_interval).await;
             let is_due = swept_at.elapsed() >= sweep_interval(&self.live.current());
@@ -40,7 +42,13 @@ impl Tiering {
                 has_listed = true;
                 self.deletions.lock().stored_topics = stored;
             }
+            has_unmarked &= self.is_keeper();
             if self.is_keeper() {
+                if is_due || !has_unmarked {
+                    let unmarking = Box::pin(self.unmark_existing()).await;
+                    has_unmarked = unmarking.is_ok();
+                    leftovers.fail(unmarking.err());
+                }
                 // If this fails, the next check repeats it, and the sweep reports the cause.
                 let marking = self.mark_deleted(deleted, &mut marked).await;
                 if is_due {
@@ -89,6 +97,26 @@ impl Tiering {
                     .await?;
             }
             marked.insert(id, Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Removes the marks of topics that exist, because a snapshot or a recovery has undone their
+    /// deletion. If such a topic is being deleted again, the keeper marks it again.
+    async fn unmark_existing(&self) -> Result<(), ObjectError> {
+        for id in self.topic_directories().await? {
+            if self.router.image().topic_of(id).is_none() {
+                continue;
+            }
+            let path = format!("{}/{DELETED_FILE}", self.directory_of(id));
+            match self.remote().check_exists(&path).await {
+                Ok(()) if self.is_keeper() => {
+                    self.remote().delete(&path).await?;
+                    tracing::warn!(path, "removed the deletion mark of a topic that exists");
+                }
+                Ok(()) | Err(ObjectError::Missing) => {}
+                Err(error) => return Err(error),
+            }
         }
         Ok(())
     }

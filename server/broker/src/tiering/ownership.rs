@@ -21,7 +21,7 @@ use protocol::levels::{TIER_MANIFESTS_LEVEL, TIERING_LEVEL};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::tier_location::{Generation, LocationChange, TAKEOVER_STEP};
-use server_core::tier::{ObjectError, decode_checked, encode_checked};
+use server_core::tier::{ObjectError, STALE_GENERATION, decode_checked, encode_checked};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::planted;
@@ -62,6 +62,8 @@ pub(super) struct Ownership {
     written: Option<u64>,
     /// Why it could not write its last one.
     write_error: Option<ObjectError>,
+    /// The number of that generation.
+    attempted: u64,
 }
 
 impl Ownership {
@@ -77,6 +79,12 @@ impl Ownership {
 
     fn stored_number(&self) -> u64 {
         self.stored.and_then(|(stored, _)| stored).map_or(0, |it| it.generation.number)
+    }
+
+    /// Describes this node's failure to write a generation, until any broker succeeds.
+    pub(super) fn write_failure(&self) -> Option<String> {
+        let error = self.write_error.as_ref().filter(|_| self.stored_number() < self.attempted)?;
+        Some(format!("{STALE_GENERATION}: {error}"))
     }
 
     /// Returns whether the stored generation, which must be the cluster's, is recent enough.
@@ -243,7 +251,11 @@ impl Tiering {
         let written =
             self.remote().put(&self.generation_path(), vec![encode_checked(&stored)]).await;
         let ownership = &mut self.location.lock().ownership;
+        if let (Err(error), None) = (&written, ownership.write_failure()) {
+            tracing::warn!(%error, "this node {STALE_GENERATION}");
+        }
         ownership.write_error = written.clone().err();
+        ownership.attempted = number;
         written.map_err(|error| Error::new(ErrorKind::NotReady, error.to_string()))?;
         ownership.written = Some(number);
         ownership.observe(Some(stored), number);
@@ -325,6 +337,16 @@ mod tests {
 
     fn stored(number: u64, period: Duration) -> StoredGeneration {
         StoredGeneration { generation: Generation { number, token: Uuid::nil() }, period }
+    }
+
+    #[test]
+    fn a_failed_write_is_reported_until_any_broker_succeeds() {
+        let write_error = Some(ObjectError::Missing);
+        let mut ownership = Ownership { write_error, attempted: 9, ..Ownership::default() };
+        for (number, is_reported) in [(8, true), (9, false), (10, false)] {
+            ownership.observe(Some(stored(number, PERIOD)), 10);
+            assert_eq!(ownership.write_failure().is_some(), is_reported, "{number}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -38,5 +38,8 @@ pub use replica::ReplicaTier;
 pub use state::PageSize;
 pub use state::{DISCARDS_MAX, OBJECTS_MAX, Object, ObjectName, Tier, TierChange, TierCommand};
 pub(crate) use state::{Piece, TierExtension};
-pub use store::{MESSAGE_PREFIX, ObjectError, ObjectStore, StoreError, StoreResult, TierReadError};
+pub use store::{
+    MESSAGE_PREFIX, ObjectError, ObjectStore, STALE_GENERATION, StoreError, StoreResult,
+    TierReadError,
+};
 pub(crate) use summary::Summary;

@@ -90,3 +90,6 @@ pub enum TierReadError {
 
 /// The start of each message about tiered storage that reaches a client.
 pub const MESSAGE_PREFIX: &str = "tiered storage: ";
+/// Begins the error of a broker that still uses the location, but could not after a restart.
+pub const STALE_GENERATION: &str =
+    "cannot replace the object `generation`, so a restart would stop tiering";

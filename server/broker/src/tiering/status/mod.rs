@@ -12,7 +12,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use server_core::metadata::{Image, METADATA_GROUP};
 use server_core::partition::Partition;
-use server_core::tier::Object;
+use server_core::tier::{Object, STALE_GENERATION};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -56,6 +56,14 @@ pub struct TierStatus {
     /// The first directories in the location with records that no tiered partition has, and that
     /// were not deleted.
     pub unknown_topics: Vec<String>,
+}
+
+impl TierStatus {
+    /// Returns whether `error` stops all use of the location, and so explains the other failures.
+    #[doc(hidden)]
+    pub fn is_unusable(&self) -> bool {
+        self.error.as_ref().is_some_and(|error| !error.starts_with(STALE_GENERATION))
+    }
 }
 
 /// A tiered partition, according to its leader.
@@ -156,7 +164,11 @@ impl Tiering {
         let stranded = untiered.filter_map(|it| self.described(it)).filter(|it| it.abandoned > 0);
         let mut unknown_topics: Vec<String> = stranded.map(|it| it.directory).collect();
         let partitions = led.iter().filter_map(|it| self.partition_status(&image, it)).collect();
-        let error = self.location.lock().error.clone();
+        let error = {
+            let location = self.location.lock();
+            let stale = location.ownership.write_failure().filter(|_| has_tiered_topic(&image));
+            location.error.clone().or(stale)
+        };
         let deletions = self.deletions.lock();
         let (of_partitions, of_topics) = (&deletions.of_partitions, &deletions.of_topics);
         unknown_topics.extend_from_slice(&deletions.unknown_topics);
