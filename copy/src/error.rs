@@ -113,7 +113,9 @@ impl From<bucket::Error> for Error {
             bucket::ErrorKind::InvalidInput => ErrorKind::InvalidInput,
             bucket::ErrorKind::NotFound => ErrorKind::NotFound,
             bucket::ErrorKind::Unavailable => ErrorKind::Unavailable,
-            bucket::ErrorKind::Other => ErrorKind::Other,
+            bucket::ErrorKind::Archived | bucket::ErrorKind::Denied | bucket::ErrorKind::Other => {
+                ErrorKind::Other
+            }
         };
         Self { hint: error.hint, ..Self::new(kind, error.message) }
     }

@@ -22,7 +22,7 @@ pub const VALUE_HEADER: &str = "__value_schema_id";
 const LIKELY_ID_MAX: i32 = 1 << 24;
 
 /// The identifier of a schema in a registry. In JSON it is a number or a string.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum SchemaId {
     /// An id that the registry assigned.

@@ -12,6 +12,10 @@ pub enum ErrorKind {
     NotFound,
     /// The service did not respond in time.
     Unavailable,
+    /// The object is in an archive storage class, and must be retrieved before it can be read.
+    Archived,
+    /// The credentials do not permit the request.
+    Denied,
     /// Any other failure.
     Other,
 }

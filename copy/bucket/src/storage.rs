@@ -42,6 +42,7 @@ pub(super) const HINTS: &[(&str, &str)] = &[
         "failed to lookup address",
         "check the host name in AWS_ENDPOINT_URL, and the region in AWS_REGION",
     ),
+    ("InvalidObjectState", "retrieve the object from its archive storage class"),
     ("InvalidAccessKeyId", s3::CREDENTIALS_HINT),
     ("SignatureDoesNotMatch", s3::CREDENTIALS_HINT),
 ];
@@ -51,6 +52,10 @@ pub(super) const HINTS: &[(&str, &str)] = &[
 pub struct Storage {
     store: Arc<dyn ObjectStore>,
     name: String,
+    /// The percent-encoded prefix, if it differs. Releases up to 0.5 wrote backups there.
+    encoded: Option<Arc<dyn ObjectStore>>,
+    /// The top-level directories that are taken from `encoded`.
+    encoded_directories: &'static [&'static str],
 }
 
 /// A file in a listing.
@@ -75,16 +80,20 @@ impl Storage {
         let name = location.to_owned();
         let bucket_and_prefix =
             name.strip_prefix("s3://").map(|it| it.split_once('/').unwrap_or((it, "")));
+        let mut encoded = None;
         let store: Arc<dyn ObjectStore> =
             match bucket_and_prefix.filter(|(bucket, _)| !bucket.is_empty()) {
                 Some((bucket, prefix)) => {
                     let add_location =
                         |it: Error| Error { message: format!("{name}: {}", it.message), ..it };
                     let store = s3::open(bucket, begin_wait).map_err(add_location)?;
-                    match prefix.trim_matches('/') {
-                        "" => Arc::new(store),
-                        prefix => Arc::new(PrefixStore::new(store, prefix)),
-                    }
+                    let store: Arc<dyn ObjectStore> = Arc::new(store);
+                    let below = |prefix: Path| -> Arc<dyn ObjectStore> {
+                        Arc::new(PrefixStore::new(Arc::clone(&store), prefix))
+                    };
+                    let (literal, other) = prefixes(prefix);
+                    encoded = other.map(below);
+                    below(literal)
                 }
                 None if looks_like_url(&name) => {
                     let message = format!("{name}: expected a directory or s3://BUCKET/PREFIX");
@@ -103,7 +112,24 @@ impl Storage {
                     Arc::new(store.map_err(|error| store_failure(&name, &error))?.with_fsync(true))
                 }
             };
-        Ok(Self { store, name })
+        Ok(Self { store, name, encoded, encoded_directories: &[] })
+    }
+
+    /// Returns the location under the percent-encoded form of its prefix, if that differs.
+    pub fn encoded(&self) -> Option<Self> {
+        Some(Self { store: self.encoded.clone()?, encoded: None, ..self.clone() })
+    }
+
+    /// Takes these top-level directories from the [encoded](Self::encoded) location.
+    #[must_use]
+    pub fn with_encoded(self, encoded_directories: &'static [&'static str]) -> Self {
+        Self { encoded_directories, ..self }
+    }
+
+    fn store_of(&self, path: &str) -> &Arc<dyn ObjectStore> {
+        let top = path.split_once('/').map_or(path, |(top, _)| top);
+        let encoded = self.encoded.as_ref().filter(|_| self.encoded_directories.contains(&top));
+        encoded.unwrap_or(&self.store)
     }
 
     /// Returns the location as the user wrote it.
@@ -114,7 +140,7 @@ impl Storage {
     /// Writes a file atomically.
     pub async fn write(&self, path: &str, chunks: Vec<Bytes>) -> Result<(), Error> {
         let location = Path::from(path);
-        let put = || self.store.put(&location, chunks.iter().cloned().collect());
+        let put = || self.store_of(path).put(&location, chunks.iter().cloned().collect());
         self.transfer(path, put).await.map(drop)
     }
 
@@ -122,7 +148,7 @@ impl Storage {
     pub async fn create(&self, path: &str, content: Bytes) -> Result<bool, Error> {
         let location = Path::from(path);
         let options = PutMode::Create.into();
-        match self.store.put_opts(&location, content.clone().into(), options).await {
+        match self.store_of(path).put_opts(&location, content.clone().into(), options).await {
             Ok(_) => Ok(true),
             Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
             // Some services and file systems do not support conditional writes, so fall back to a
@@ -134,7 +160,8 @@ impl Storage {
     /// Reads a whole file.
     pub async fn read(&self, path: &str) -> Result<Bytes, Error> {
         let location = Path::from(path);
-        self.transfer(path, || async { self.store.get(&location).await?.bytes().await }).await
+        self.transfer(path, || async { self.store_of(path).get(&location).await?.bytes().await })
+            .await
     }
 
     async fn transfer<T, F>(&self, path: &str, attempt: impl Fn() -> F) -> Result<T, Error>
@@ -157,7 +184,7 @@ impl Storage {
 
     /// Lists the files below a directory.
     pub async fn list(&self, directory: &str) -> Result<Listing, Error> {
-        let mut objects = self.store.list(Some(&Path::from(directory)));
+        let mut objects = self.store_of(directory).list(Some(&Path::from(directory)));
         let mut files = Listing::new();
         while let Some(file) = self.with_timeout(directory, objects.try_next()).await? {
             let ObjectMeta { location, size: bytes, last_modified, .. } = file;
@@ -170,7 +197,7 @@ impl Storage {
     /// Returns the names of the directories and of the files that are directly in a directory.
     pub async fn children(&self, directory: &str) -> Result<Vec<String>, Error> {
         let location = Path::from(directory);
-        let listing = self.store.list_with_delimiter(Some(&location));
+        let listing = self.store_of(directory).list_with_delimiter(Some(&location));
         let listing = self.with_timeout(directory, listing).await?;
         let files = listing.objects.iter().map(|it| &it.location);
         let paths = listing.common_prefixes.iter().chain(files);
@@ -180,7 +207,7 @@ impl Storage {
     /// Removes a file, if it exists.
     pub async fn remove(&self, path: &str) -> Result<(), Error> {
         let delete = async {
-            match self.store.delete(&Path::from(path)).await {
+            match self.store_of(path).delete(&Path::from(path)).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(()),
                 deleted => deleted,
             }
@@ -207,6 +234,16 @@ impl Storage {
     }
 }
 
+/// Returns a prefix as brokers take it, which is literally, and its encoded form if that differs.
+/// One that they refuse has only the encoded form.
+fn prefixes(prefix: &str) -> (Path, Option<Path>) {
+    let encoded = Path::from(prefix);
+    match Path::parse(prefix.trim_matches('/')) {
+        Ok(literal) if literal != encoded => (literal, Some(encoded)),
+        Ok(_) | Err(_) => (encoded, None),
+    }
+}
+
 /// Returns whether a name begins with a URL scheme, perhaps mistyped as in `s3:/bucket` or
 /// `s3//bucket`.
 pub(super) fn looks_like_url(name: &str) -> bool {
@@ -228,7 +265,12 @@ fn store_failure(location: &str, error: &object_store::Error) -> Error {
     let s3_error = xml_element(&text, "Code").zip(xml_element(&text, "Message"));
     let is_missing = matches!(error, object_store::Error::NotFound { .. })
         || s3_error.is_some_and(|(code, _)| code == "NoSuchBucket");
-    let kind = if is_missing { ErrorKind::NotFound } else { ErrorKind::Other };
+    let kind = match xml_element(&text, "Code") {
+        _ if is_missing => ErrorKind::NotFound,
+        Some("InvalidObjectState") => ErrorKind::Archived,
+        Some("AccessDenied") => ErrorKind::Denied,
+        _ => ErrorKind::Other,
+    };
     let reason = match (s3_error, cause.filter(|cause| !text.contains(cause))) {
         (Some((code, message)), _) => format!("{code}: {message}"),
         (None, Some(cause)) => format!("{text}: {cause}"),
@@ -254,6 +296,21 @@ pub(super) fn xml_element<'a>(text: &'a str, element: &str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_prefix_is_literal_and_has_an_encoded_fallback() {
+        for (prefix, literal, encoded) in [
+            ("", "", None),
+            ("/a/b/", "a/b", None),
+            ("a//b", "a/b", None),
+            ("prod~eu", "prod~eu", Some("prod%7Eeu")),
+            ("zürich/50%", "zürich/50%", Some("z%C3%BCrich/50%25")),
+        ] {
+            let (first, second) = prefixes(prefix);
+            assert_eq!(first.to_string(), literal);
+            assert_eq!(second.map(|it| it.to_string()).as_deref(), encoded);
+        }
+    }
 
     #[test]
     fn a_storage_service_error_is_formatted_on_one_line() {

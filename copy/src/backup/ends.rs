@@ -19,6 +19,7 @@ use crate::report::Reporter;
 use crate::text::{first_names, pluralize};
 use crate::transfer::cut::{describe_old_target, describe_split, describe_unmarked};
 use crate::transfer::log::Log;
+use crate::transfer::schemas::NamedSchemas;
 use crate::transfer::source::SourceTopic;
 use planted::planted;
 use protocol::api::TransactionSpans;
@@ -36,6 +37,8 @@ pub(super) struct Ends {
     /// The partitions that lack committed transactions which the offsets of the backup rely on.
     pub(super) lacking: Vec<LackingPartition>,
     pub(super) stored: Vec<StoredEnd>,
+    /// The schemas that the records from a tier location name.
+    pub(super) schemas: NamedSchemas,
 }
 
 /// What a restore takes of a partition in a tier location.
@@ -52,6 +55,8 @@ pub struct StoredEnd {
     pub end_offset: u64,
     /// The offsets in between whose records are lost.
     pub gaps: Vec<Gap>,
+    /// False if its manifest is missing, or records that no operator has discarded.
+    pub is_complete: bool,
     /// The offset below which no transaction is left out.
     #[serde(skip)]
     pub(super) stable_end: u64,
@@ -136,8 +141,8 @@ pub(super) async fn choose(
     can_abort: bool,
     reporter: &dyn Reporter,
 ) -> Result<Ends, Error> {
-    let mut scans = scan(sources, until, reporter).await?;
     let mut ends = Ends::default();
+    let mut scans = scan(sources, until, &mut ends.schemas, reporter).await?;
     let mut unbounded = Vec::new();
     let mut has_transactions = false;
     let mut stored_with_transactions = Vec::new();
@@ -165,6 +170,7 @@ pub(super) async fn choose(
                     log_start_offset,
                     end_offset,
                     gaps,
+                    is_complete: saved.is_complete,
                     stable_end,
                 });
                 continue;
@@ -214,6 +220,7 @@ pub(super) async fn choose(
 async fn scan(
     sources: &[(SourceTopic, Vec<SavedLog<'_>>)],
     until: Option<i64>,
+    schemas: &mut NamedSchemas,
     reporter: &dyn Reporter,
 ) -> Result<Vec<Scan>, Error> {
     let logs: Vec<&SavedLog<'_>> = sources.iter().flat_map(|(_, logs)| logs).collect();
@@ -227,8 +234,11 @@ async fn scan(
         let files = files.flat_map(|(log, files)| files.iter().map(|file| (*log, file)));
         let counts = scanned.map(<[_]>::len).enumerate();
         let mut owners = counts.flat_map(|(index, count)| std::iter::repeat_n(index, count));
-        let follow = |file| {
+        let follow = |file: FileCheckResult| {
             if let Some(scan) = owners.next().and_then(|index| scans.get_mut(index)) {
+                if scan.limit.is_none() {
+                    schemas.add(file.schemas.iter());
+                }
                 scan.follow(file);
             }
         };

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   snapshot      the manifest of one backup
+//!   prefix        finds backups under a percent-encoded prefix
 //!   create        plans and runs a backup
 //!   writer        writes the files of one partition
 //!   merge         joins the short files of frequent backups
@@ -13,6 +14,7 @@
 //!   verify        lists and checks backups
 //!   ends          where a restore ends each partition
 //!   safe_offsets  the group offsets that are not ahead of the restored output
+//!   lost_schemas  the schemas that restored records lack
 //!   restore       plans and runs a restore
 //!   restore_guards its decisions about what would be missing
 //! ```
@@ -24,7 +26,9 @@
 mod create;
 mod ends;
 mod gap;
+mod lost_schemas;
 mod merge;
+mod prefix;
 mod prune;
 mod queues;
 mod reader;
@@ -43,5 +47,6 @@ mod writer;
 pub use create::{BackupOptions, BackupSummary, create};
 pub use ends::StoredEnd;
 pub use gap::Gap;
+pub use prefix::locate;
 pub use restore::{RestoreDryRun, RestoreOptions, RestoreOutcome, RestoreSummary, restore};
 pub use verify::{BackupListEntry, TieredTopicEntry, VerifySummary, list, verify};

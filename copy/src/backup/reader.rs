@@ -7,6 +7,7 @@ use crate::error::{Error, ErrorKind};
 use crate::transfer::batch::{self, span};
 use crate::transfer::log::{History, Log, Page};
 use crate::transfer::remote::UNKNOWN_COMPACTION;
+use crate::transfer::schemas::NamedSchemas;
 use crate::transfer::source::{SourceTopic, parse_topic_name};
 use bucket::{Listing, Storage};
 use parking_lot::Mutex;
@@ -23,6 +24,8 @@ use uuid::Uuid;
 
 /// The maximum number of cached files per partition: the one being copied and the prefetched one.
 const CACHED_FILES_MAX: usize = 2;
+const LOST_OBJECT_HINT: &str =
+    "put the object back, or restore the other records with --allow-incomplete";
 
 /// A partition of a backup.
 pub(super) struct SavedLog<'a> {
@@ -34,6 +37,8 @@ pub(super) struct SavedLog<'a> {
     /// The end offset of the log. With `--until`, it may be lower than the end of the backup.
     end: u64,
     is_compacted: bool,
+    /// Whether its records may name schemas that are newer than the backup.
+    may_lack_schemas: bool,
     /// The batches of the cached files, keyed by each file's first offset.
     cache: Mutex<VecDeque<(u64, Vec<RecordBatch>)>>,
 }
@@ -48,6 +53,8 @@ pub(super) struct FileCheckResult {
     pub(super) transactions: Vec<TransactionBatch>,
     /// The offsets and the size of each batch.
     pub(super) sizes: Vec<(Range<u64>, u64)>,
+    /// In a tier location, the schemas that the records name.
+    pub(super) schemas: NamedSchemas,
 }
 
 /// A batch or the commit marker of a transaction, without its records.
@@ -119,6 +126,7 @@ pub(super) fn open_topic<'a>(
         saved: partition,
         end: partition.next,
         is_compacted: topic.settings().cleaning().is_some(),
+        may_lack_schemas: saved.is_in_location && snapshot.registry_id.is_some(),
         cache: Mutex::default(),
     };
     let logs: Vec<SavedLog<'a>> = (0..).zip(&saved.partitions).map(log).collect();
@@ -200,11 +208,15 @@ impl<'a> SavedLog<'a> {
         let log_start = self.saved.log_start;
         let batches = batch::flatten_below(batches, self.unmarked_below());
         let lists_transactions = until.is_some() || self.is_in_location();
+        let lists_schemas = self.may_lack_schemas;
         let result = blocking(move || {
             batches.into_iter().try_fold(FileCheckResult::default(), |mut result, batch| {
                 result.records += batch::record_count(&batch);
                 result.sizes.push((span(&batch), batch::total_bytes(std::slice::from_ref(&batch))));
                 batch.validate_records(DECOMPRESSED_BATCH_BYTES_MAX)?;
+                if lists_schemas && result.cutoff.is_none() && span(&batch).end > log_start {
+                    result.schemas.add_batch(&batch);
+                }
                 if let (None, Some(until)) = (result.cutoff, until) {
                     result.cutoff = first_at_or_after(&batch, log_start, until)?;
                 }
@@ -252,7 +264,12 @@ impl<'a> SavedLog<'a> {
         file: &SavedFile,
         object: Object,
     ) -> Result<Vec<RecordBatch>, Error> {
-        let mut read = read_object(self.storage, &file.path(&self.directory), object).await?;
+        let path = file.path(&self.directory);
+        let mut read = read_object(self.storage, &path, object).await?.map_err(|reason| {
+            let gap = Gap::new(&object.offsets(), format!("the object {path} {reason}"));
+            Error::new(ErrorKind::Conflict, format!("{}: {}", self.name, gap.describe()))
+                .hint(LOST_OBJECT_HINT)
+        })?;
         let gaps = self.saved.gaps.as_deref().unwrap_or_default();
         for offsets in read.damaged.iter().filter(|it| it.end > self.saved.log_start) {
             let (first, last) = (offsets.start.max(self.saved.log_start), offsets.end - 1);
@@ -282,7 +299,7 @@ impl<'a> SavedLog<'a> {
         let location = self.storage.name();
         let path = file.path(&self.directory);
         let hint = if self.is_in_location() {
-            "put the object back, or restore the other records with --allow-incomplete"
+            LOST_OBJECT_HINT
         } else {
             "`ottla backup create --full` writes it again, if the cluster still has its records"
         };

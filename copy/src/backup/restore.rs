@@ -1,6 +1,7 @@
 //! Restores a backup: checks it and the target, reports a plan, and only then changes anything.
 
 use super::ends::{self, StoredEnd};
+use super::lost_schemas;
 use super::reader::{SavedLog, open_topic};
 use super::restore_guards as guards;
 use super::safe_offsets::{self, Fallback};
@@ -31,6 +32,7 @@ use bucket::Storage;
 use client::{Client, Commit, TopicName};
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{CopyKind, ImportMode, Inventory, InventoryTopic};
+use schema::SchemaId;
 use serde::Serialize;
 use server_core::metadata::Settings;
 use server_core::metadata::settings::SCHEMA_REGISTRY_BUILTIN;
@@ -103,6 +105,9 @@ pub struct RestoreSummary {
     /// The partitions that come from a tier location.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tiered_partitions: Vec<StoredEnd>,
+    /// The ids in their records whose schemas were not found.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_schemas: Vec<SchemaId>,
 }
 
 /// The result of a dry run.
@@ -116,6 +121,9 @@ pub struct RestoreDryRun {
     /// The partitions that come from a tier location.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tiered_partitions: Vec<StoredEnd>,
+    /// The ids in their records whose schemas were not found.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_schemas: Vec<SchemaId>,
 }
 
 /// A restore that is being planned.
@@ -137,6 +145,7 @@ struct Plan<'a> {
     /// The topics whose group offsets and queues are restored.
     offset_topics: Vec<SourceTopic>,
     stored: Vec<StoredEnd>,
+    missing_schemas: Vec<SchemaId>,
     lines: Vec<String>,
 }
 
@@ -168,6 +177,7 @@ pub async fn restore(
                 dry_run: true,
                 bytes_max,
                 tiered_partitions: plan.stored,
+                missing_schemas: plan.missing_schemas,
             };
             return Ok(RestoreOutcome::Planned(dry_run));
         }
@@ -203,6 +213,9 @@ async fn open_snapshot(
                 .hint("pass the cluster's location with --tier-location"));
         }
         (None, _) => {}
+    }
+    if let Some(warning) = &snapshot.deleted_warning {
+        reporter.warn(warning);
     }
     Ok(snapshot)
 }
@@ -241,6 +254,13 @@ impl<'a> Restore<'a> {
         if self.lacks_schemas() {
             lines.push(format!("! the restore stops if {}", schemas::describe_missing()));
         }
+        let target = self.session.target();
+        let mut missing_schemas = Vec::new();
+        if let Some(id) = self.snapshot.registry_id {
+            let finding = lost_schemas::find(&ends.schemas, id, &sources, target, &self.inventory);
+            missing_schemas = Box::pin(finding).await?;
+        }
+        lines.extend(lost_schemas::warning(&missing_schemas, target));
         lines.extend(self.session.warning());
         let mut plan = Plan {
             cluster_state,
@@ -249,6 +269,7 @@ impl<'a> Restore<'a> {
             target_ids: BTreeMap::new(),
             offset_topics: Vec::new(),
             stored: std::mem::take(&mut ends.stored),
+            missing_schemas,
             lines,
         };
         if let Some(new_name) = &self.options.new_name {
@@ -267,11 +288,7 @@ impl<'a> Restore<'a> {
         }
         self.check_earlier_gaps(&plan).await?;
         plan.lines.extend(plan.stored.iter().flat_map(StoredEnd::lines));
-        if self.options.topics.is_empty() {
-            let omitted = self.snapshot.omitted.iter().map(|omission| format!("! {omission}"));
-            let unlisted: Vec<String> = omitted.filter(|it| !plan.lines.contains(it)).collect();
-            plan.lines.extend(unlisted);
-        }
+        self.plan_omissions(&mut plan.lines)?;
         if !plan.stored.is_empty() && !self.snapshot.without_tiered_records {
             plan.lines.push(
                 "! a tier location has no group offsets, queues, schemas, ACLs or topics that are not tiered"
@@ -284,6 +301,17 @@ impl<'a> Restore<'a> {
             combine_failures(check_missing_files(&plan.topics, is_cut, limit, reporter).await?)?;
         }
         Ok(plan)
+    }
+
+    /// Adds a warning for everything that the backup lacks of the selection.
+    fn plan_omissions(&self, lines: &mut Vec<String>) -> Result<(), Error> {
+        let general = self.snapshot.omitted.iter().filter(|_| self.options.topics.is_empty());
+        let topics = self.selected_topics()?.into_iter();
+        let omissions =
+            general.cloned().chain(topics.flat_map(|it| self.snapshot.omissions_of(it)));
+        let mut listed: BTreeSet<String> = lines.iter().cloned().collect();
+        lines.extend(omissions.map(|it| format!("! {it}")).filter(|it| listed.insert(it.clone())));
+        Ok(())
     }
 
     /// Fails if an earlier restore from a tier location has left a gap whose records exist now.
@@ -766,6 +794,7 @@ impl<'a> Restore<'a> {
             records,
             bytes,
             tiered_partitions: plan.stored,
+            missing_schemas: plan.missing_schemas,
         })
     }
 }

@@ -31,7 +31,7 @@ const VERSION_WITH_TRANSACTIONS: u32 = 3;
 /// The first version that records leader epochs.
 pub(super) const VERSION_WITH_EPOCHS: u32 = 2;
 /// The directory of the snapshots.
-const SNAPSHOTS_DIR: &str = "snapshots";
+pub(super) const SNAPSHOTS_DIR: &str = "snapshots";
 /// The directory of the records.
 pub(super) const RECORDS_DIR: &str = "records";
 /// The maximum number of omissions that a snapshot lists.
@@ -60,6 +60,9 @@ pub(super) struct Snapshot {
     /// The topic id of the built-in registry, according to the manifests in a tier location.
     #[serde(skip)]
     pub(super) registry_id: Option<Uuid>,
+    /// Names the selected topics that a tier location has, but marks as deleted.
+    #[serde(skip)]
+    pub(super) deleted_warning: Option<String>,
     /// What is missing from a finished but incomplete backup, with the reason for each item.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) omitted: Vec<String>,
@@ -209,6 +212,7 @@ impl Snapshot {
             selection,
             without_tiered_records: false,
             registry_id: None,
+            deleted_warning: None,
             omitted: Vec::new(),
             cluster: Declaration::default(),
             replaced_offsets: None,
@@ -330,6 +334,23 @@ impl Snapshot {
     /// Returns whether every partition of a topic was saved completely.
     pub(super) fn is_topic_complete(&self, topic: &SavedTopic) -> bool {
         self.is_complete || topic.partitions.iter().all(|partition| partition.is_complete)
+    }
+
+    /// Returns what is missing from a topic, with at least one item for each incomplete partition.
+    pub(super) fn omissions_of(&self, name: &str) -> Vec<String> {
+        let about = |subject: String| {
+            self.omitted.iter().filter(move |it| it.starts_with(&subject)).cloned()
+        };
+        let mut omissions: Vec<String> = about(format!("topic {name}: ")).collect();
+        let topic = self.topics.get(name).filter(|_| !self.is_complete && omissions.is_empty());
+        for (number, partition) in topic.iter().flat_map(|it| it.partitions.iter().enumerate()) {
+            let count = omissions.len();
+            omissions.extend(about(format!("{name}-{number}: ")));
+            if !partition.is_complete && omissions.len() == count {
+                omissions.push(format!("{name}-{number}: it may lack records"));
+            }
+        }
+        omissions
     }
 
     /// Returns the error for a command that requires a complete backup.

@@ -2,8 +2,10 @@
 //!
 //! The state `CLUSTER_ID` has the newest history of each topic. `CLUSTER_ID.1` has, for the topics
 //! that have one, the history before it that a recovery or a snapshot has abandoned, and so on.
+//! `CLUSTER_ID.deleted` and its numbered states have the topics that are marked as deleted.
 
 use crate::error::{Error, ErrorKind};
+use crate::text::first_names;
 use bucket::Storage;
 use futures::{StreamExt, TryStreamExt, stream};
 use server_core::metadata::Settings;
@@ -18,6 +20,7 @@ use uuid::Uuid;
 pub(super) const CONCURRENT_READS_MAX: usize = 16;
 /// How often the manifests of a partition are listed, because a running cluster replaces them.
 const LISTINGS_MAX: usize = 5;
+const DELETED_SUFFIX: &str = ".deleted";
 const NO_MANIFEST: &str = "no manifest describes its objects, which needs feature level 6";
 
 /// One history of a topic.
@@ -32,13 +35,17 @@ pub(super) struct StoredTopic {
 }
 
 /// The tiered topics of one cluster.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Catalog {
     pub(super) cluster: Uuid,
     /// The histories of each topic name, newest first. In some, the topic may not be tiered.
     histories: BTreeMap<String, Vec<StoredTopic>>,
     /// The directories with objects that no readable manifest describes, each with the reason.
     pub(super) undescribed: Vec<String>,
+    /// The histories of the topics that are marked as deleted. A snapshot may have undone that.
+    deleted: BTreeMap<String, Vec<StoredTopic>>,
+    /// The name of the newest state.
+    name: String,
 }
 
 /// The manifests of a partition: the current one, and then those of abandoned histories.
@@ -52,15 +59,26 @@ pub(super) async fn clusters(storage: &Storage) -> Result<Vec<Uuid>, Error> {
     Ok(clusters)
 }
 
-/// Returns the cluster and the depth of the state with this name, if it names one.
-pub(super) fn parse_name(name: &str) -> Option<(Uuid, usize)> {
-    let (cluster, depth) = name.split_once('.').unwrap_or((name, "0"));
-    Some((cluster.parse().ok()?, depth.parse().ok()?))
+/// Selects a state of a location.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct StateName {
+    pub(super) cluster: Uuid,
+    pub(super) is_deleted: bool,
+    pub(super) depth: usize,
+}
+
+/// Returns the state with this name, if it names one.
+pub(super) fn parse_name(name: &str) -> Option<StateName> {
+    let numbered = name.rsplit_once('.').and_then(|(name, it)| Some((name, it.parse().ok()?)));
+    let (name, depth) = numbered.unwrap_or((name, 0));
+    let deleted = name.strip_suffix(DELETED_SUFFIX);
+    let cluster = deleted.unwrap_or(name).parse().ok()?;
+    Some(StateName { cluster, is_deleted: deleted.is_some(), depth })
 }
 
 impl Catalog {
     pub(super) async fn read(storage: &Storage, cluster: Uuid) -> Result<Self, Error> {
-        let mut catalog = Self { cluster, histories: BTreeMap::new(), undescribed: Vec::new() };
+        let mut catalog = Self { cluster, name: cluster.to_string(), ..Self::default() };
         let names = storage.children(&cluster.to_string()).await?;
         if names.is_empty() {
             let message = format!("{} has no tiered storage of cluster {cluster}", storage.name());
@@ -69,24 +87,53 @@ impl Catalog {
         let mut topics = Vec::new();
         for id in names.iter().filter_map(|name| name.parse::<Uuid>().ok()) {
             let directory = format!("{cluster}/{id}");
-            if storage.children(&directory).await?.iter().any(|it| it == DELETED_FILE) {
-                continue;
-            }
-            let partitions = read_partitions(storage, &directory).await?;
+            let is_deleted =
+                storage.children(&directory).await?.iter().any(|it| it == DELETED_FILE);
+            let partitions = match read_partitions(storage, &directory).await {
+                // A sweep is removing the topic.
+                Err(error) if is_deleted && error.kind == ErrorKind::NotFound => continue,
+                partitions => partitions?,
+            };
             let histories = histories_of(id, &partitions);
-            if histories.is_empty() && !storage.list(&directory).await?.is_empty() {
+            if histories.is_empty() && !is_deleted && !storage.list(&directory).await?.is_empty() {
                 let damage = partitions.values().flatten().find_map(|it| it.as_ref().err());
                 let reason = damage.map_or(NO_MANIFEST, String::as_str);
                 catalog.undescribed.push(format!("{directory}: {reason}"));
             }
-            topics.push(histories);
+            topics.push((histories, is_deleted));
         }
         // A topic that the metadata has lost shares its name with the one that was created again.
-        topics.sort_by_key(|histories| Reverse(histories.first().map(|it| it.newest.written_ms)));
-        for topic in topics.into_iter().flatten() {
-            catalog.histories.entry(topic.newest.topic.name.clone()).or_default().push(topic);
+        topics.sort_by_key(|(histories, _)| {
+            Reverse(histories.first().map(|it| it.newest.written_ms))
+        });
+        for (histories, is_deleted) in topics {
+            let by_name = if is_deleted { &mut catalog.deleted } else { &mut catalog.histories };
+            for topic in histories {
+                by_name.entry(topic.newest.topic.name.clone()).or_default().push(topic);
+            }
         }
+        catalog.deleted.retain(|_, histories| histories.iter().any(StoredTopic::is_tiered));
         Ok(catalog)
+    }
+
+    /// Returns the catalog of the topics that are marked as deleted, if there are any.
+    pub(super) fn into_deleted(self) -> Option<Self> {
+        let Self { cluster, deleted: histories, .. } = self;
+        let name = format!("{cluster}{DELETED_SUFFIX}");
+        (!histories.is_empty()).then(|| Self { cluster, histories, name, ..Self::default() })
+    }
+
+    /// Returns a warning that names the selected topics which are marked as deleted.
+    pub(super) fn deleted_warning(&self, selects: impl Fn(&str) -> bool) -> Option<String> {
+        let names: Vec<String> = self.deleted.keys().filter(|it| selects(it)).cloned().collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "topics that are marked as deleted are left out: {}; restore them from the tier \
+                 location with --snapshot {}{DELETED_SUFFIX}",
+                first_names(&names),
+                self.cluster
+            )
+        })
     }
 
     /// Returns the number of states.
@@ -96,7 +143,7 @@ impl Catalog {
     }
 
     pub(super) fn name(&self, depth: usize) -> String {
-        if depth == 0 { self.cluster.to_string() } else { format!("{}.{depth}", self.cluster) }
+        if depth == 0 { self.name.clone() } else { format!("{}.{depth}", self.name) }
     }
 
     /// Returns the topics of a state, by name.
@@ -172,7 +219,12 @@ async fn read_partitions(
 async fn read_partition(storage: &Storage, directory: &str) -> Result<PartitionHistories, Error> {
     let read = async |file: String| {
         let path = format!("{directory}/{file}");
-        let manifest = Manifest::decode(&storage.read(&path).await?).map(Arc::new);
+        let manifest = match storage.read(&path).await {
+            Err(error) if error.kind == bucket::ErrorKind::Archived => {
+                return Ok(Err(format!("its manifest {path} is archived")));
+            }
+            contents => Manifest::decode(&contents?).map(Arc::new),
+        };
         Ok::<_, Error>(
             manifest.map_err(|error| format!("its manifest {path} is unreadable: {error}")),
         )

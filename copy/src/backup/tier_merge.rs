@@ -55,6 +55,14 @@ pub(super) async fn merge(source: &TierSource<'_>, backup: &mut Snapshot) -> Res
         let partitions = vec![empty; topic.partitions.len()];
         backup.topics.insert(name, SavedTopic { partitions, ..topic });
     }
+    if source.topics.is_empty() && backup.selection.is_none() {
+        // These may be topics that were created after the backup.
+        let saved: Vec<String> = backup.topics.values().map(|it| it.id.to_string()).collect();
+        let unknown =
+            catalog.undescribed.iter().filter(|it| !saved.iter().any(|id| it.contains(id)));
+        unknown.for_each(|directory| backup.omit(directory.clone()));
+    }
+    backup.deleted_warning = catalog.deleted_warning(|name| source.selects(name));
     backup.is_complete &= backup.omitted.is_empty();
     for (names, warning) in [
         (shorter, "records that were not uploaded yet are lost"),

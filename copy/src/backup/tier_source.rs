@@ -7,6 +7,7 @@ use super::tier_catalog::{CONCURRENT_READS_MAX, Catalog, StoredTopic};
 use crate::declaration::TopicDeclaration;
 use crate::error::{Error, ErrorKind};
 use bucket::Storage;
+use bytes::Bytes;
 use client::TopicName;
 use futures::{StreamExt, TryStreamExt, stream};
 use server_core::tasks::blocking;
@@ -21,7 +22,8 @@ pub(super) struct TierSource<'a> {
     pub(super) storage: &'a Storage,
     /// The topics to read; an empty list selects all.
     pub(super) topics: &'a [TopicName],
-    /// Whether damaged blocks become gaps, which takes a further read of every object.
+    /// Whether damaged blocks and archived objects become gaps, which takes a further read of
+    /// every object.
     pub(super) skips_damage: bool,
 }
 
@@ -39,6 +41,7 @@ impl TierSource<'_> {
         }
         let mut snapshot = Snapshot::new(catalog.cluster, None);
         snapshot.begun = name;
+        snapshot.deleted_warning = catalog.deleted_warning(|name| self.selects(name));
         snapshot.omitted.extend(catalog.undescribed.iter().filter(|_| depth == 0).cloned());
         for (name, topic) in catalog.topics(depth).filter(|(name, _)| self.selects(name)) {
             self.add_topic(&mut snapshot, name, topic).await?;
@@ -110,7 +113,7 @@ impl TierSource<'_> {
             }
         }
         if self.skips_damage {
-            gaps.extend(self.find_damage(&files).await?);
+            gaps.extend(self.find_damage(&mut files).await?);
         }
         gaps.retain_mut(|gap| {
             gap.first_offset = gap.first_offset.max(*log_start);
@@ -149,18 +152,17 @@ impl TierSource<'_> {
     ) -> Result<Vec<Object>, Error> {
         let reads = stream::iter(tier.objects_from(log_start)).map(|entry| async move {
             if entry.page.is_none() {
-                return Ok((entry, Some(vec![*entry])));
+                return Ok((entry, Ok(vec![*entry])));
             }
-            match self.storage.read(&tier.path_of(entry)).await.map_err(Error::from) {
-                Err(error) if error.kind == ErrorKind::NotFound => Ok((entry, None)),
-                contents => contents.map(|contents| (entry, entry.objects_of_page(&contents))),
-            }
+            let contents = read_stored(self.storage, &tier.path_of(entry)).await?;
+            let listed = contents.and_then(|it| entry.objects_of_page(&it).ok_or("is damaged"));
+            Ok::<_, Error>((entry, listed))
         });
         let mut reads = reads.buffered(CONCURRENT_READS_MAX);
         let mut objects = Vec::new();
         while let Some((entry, listed)) = reads.try_next().await? {
-            if listed.is_none() {
-                let reason = format!("the page {} is missing or damaged", tier.path_of(entry));
+            if let Err(reason) = &listed {
+                let reason = format!("the page {} {reason}", tier.path_of(entry));
                 gaps.push(Gap::new(&entry.offsets(), reason));
             }
             let listed = listed.into_iter().flatten();
@@ -169,14 +171,38 @@ impl TierSource<'_> {
         Ok(objects)
     }
 
-    async fn find_damage(&self, files: &[SavedFile]) -> Result<Vec<Gap>, Error> {
-        let objects = files.iter().filter_map(|file| Some((file.object?, file.name.as_ref()?)));
+    /// Returns the offsets that cannot be read, and removes the files that cannot be read at all.
+    async fn find_damage(&self, files: &mut Vec<SavedFile>) -> Result<Vec<Gap>, Error> {
+        let objects = std::mem::take(files).into_iter().filter_map(|it| it.object.zip(it.name));
         let reads = stream::iter(objects).map(|(object, path)| async move {
-            let damaged = read_object(self.storage, path, object).await?.damaged;
-            let gap = |offsets| Gap::new(offsets, format!("the object {path} is damaged"));
-            Ok::<_, Error>(damaged.iter().map(gap).collect::<Vec<_>>())
+            let read = read_object(self.storage, &path, object).await?;
+            Ok::<_, Error>((object, path, read.map(|it| it.damaged)))
         });
-        reads.buffered(CONCURRENT_OBJECTS_MAX).try_concat().await
+        let mut reads = reads.buffered(CONCURRENT_OBJECTS_MAX);
+        let mut gaps = Vec::new();
+        while let Some((object, path, read)) = reads.try_next().await? {
+            let gap =
+                |offsets: &_, reason| Gap::new(offsets, format!("the object {path} {reason}"));
+            match read {
+                Ok(damaged) => {
+                    gaps.extend(damaged.iter().map(|offsets| gap(offsets, "is damaged")));
+                    files.push(SavedFile::of_object(object, path));
+                }
+                Err(reason) => gaps.push(gap(&object.offsets(), reason)),
+            }
+        }
+        Ok(gaps)
+    }
+}
+
+/// The contents of an object, or why no further attempt would get them.
+type Stored<T> = Result<T, &'static str>;
+
+async fn read_stored(storage: &Storage, path: &str) -> Result<Stored<Bytes>, Error> {
+    match storage.read(path).await {
+        Err(error) if error.kind == bucket::ErrorKind::NotFound => Ok(Err("does not exist")),
+        Err(error) if error.kind == bucket::ErrorKind::Archived => Ok(Err("is archived")),
+        contents => Ok(Ok(contents?)),
     }
 }
 
@@ -184,8 +210,8 @@ pub(super) async fn read_object(
     storage: &Storage,
     path: &str,
     object: Object,
-) -> Result<CommittedBatches, Error> {
-    let contents = storage.read(path).await?;
-    let batches = blocking(move || object.committed_batches(&contents)).await;
+) -> Result<Stored<CommittedBatches>, Error> {
+    let contents = read_stored(storage, path).await?;
+    let batches = blocking(move || contents.map(|it| object.committed_batches(&it))).await;
     batches.map_err(|error| Error::new(ErrorKind::Other, error.to_string()))
 }

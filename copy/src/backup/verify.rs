@@ -3,7 +3,7 @@
 use super::reader::{FileCheckResult, SavedLog, open_topic};
 use super::restore_guards;
 use super::snapshot::{RECORDS_DIR, SavedFile, Snapshot};
-use super::tier_catalog::{self, Catalog};
+use super::tier_catalog::{self, Catalog, StateName};
 use super::tier_source::TierSource;
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
@@ -103,6 +103,9 @@ pub async fn list(storage: &Storage) -> Result<Vec<BackupListEntry>, Error> {
     for cluster in tier_catalog::clusters(storage).await? {
         let catalog = Catalog::read(storage, cluster).await?;
         entries.extend((0..catalog.depth()).map(|depth| state_entry(&catalog, depth)));
+        if let Some(deleted) = catalog.into_deleted() {
+            entries.extend((0..deleted.depth()).map(|depth| state_entry(&deleted, depth)));
+        }
     }
     Ok(entries)
 }
@@ -144,6 +147,9 @@ pub async fn verify(
 ) -> Result<VerifySummary, Error> {
     let source = TierSource { storage, topics: &[], skips_damage: false };
     let snapshot = select_snapshot(&source, name, reporter).await?;
+    if let Some(warning) = &snapshot.deleted_warning {
+        reporter.warn(warning);
+    }
     if snapshot.without_tiered_records {
         reporter.note("the records of tiered topics are in the tier location; verify that too");
     }
@@ -250,10 +256,18 @@ pub(super) async fn select_snapshot(
     let TierSource { storage, topics, .. } = *source;
     let state = match name {
         Some(name) => tier_catalog::parse_name(name),
-        None => only_cluster(storage).await?.map(|cluster| (cluster, 0)),
+        None => only_cluster(storage)
+            .await?
+            .map(|cluster| StateName { cluster, ..StateName::default() }),
     };
-    if let Some((cluster, depth)) = state {
-        return Box::pin(source.snapshot(&Catalog::read(storage, cluster).await?, depth)).await;
+    if let Some(StateName { cluster, is_deleted, depth }) = state {
+        let mut catalog = Catalog::read(storage, cluster).await?;
+        if is_deleted {
+            let message = format!("{} has no deleted topics of cluster {cluster}", storage.name());
+            catalog =
+                catalog.into_deleted().ok_or_else(|| Error::new(ErrorKind::NotFound, message))?;
+        }
+        return Box::pin(source.snapshot(&catalog, depth)).await;
     }
     let snapshot = match name {
         Some(name) => Snapshot::read(storage, name).await?,

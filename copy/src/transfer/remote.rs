@@ -16,8 +16,8 @@ use protocol::api::{
 };
 use protocol::batch::RecordBatch;
 use protocol::levels::{
-    COPIED_TRANSACTIONS_LEVEL, COPIES_LEVEL, QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL, REGISTRY_LEVEL,
-    TIER_MANIFESTS_LEVEL, TIERING_LEVEL,
+    COPIED_TRANSACTIONS_LEVEL, COPIES_LEVEL, LOST_SCHEMAS_LEVEL, QUEUE_EXTENSIONS_LEVEL,
+    QUEUES_LEVEL, REGISTRY_LEVEL, TIER_MANIFESTS_LEVEL, TIERING_LEVEL,
 };
 use reqwest::Method;
 use serde::Deserialize;
@@ -147,6 +147,11 @@ impl RemoteCluster {
     /// Returns whether the cluster's feature level includes the built-in schema registry.
     pub(crate) fn supports_registry(&self) -> bool {
         self.feature_level.load(Ordering::Relaxed) >= REGISTRY_LEVEL
+    }
+
+    /// Returns whether all brokers are known to skip the ids of lost schemas after a restore.
+    pub(crate) fn skips_lost_schemas(&self) -> bool {
+        self.feature_level.load(Ordering::Relaxed) >= LOST_SCHEMAS_LEVEL
     }
 
     /// Returns whether the cluster has the feature level and the location to tier a topic.

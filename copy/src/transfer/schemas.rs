@@ -1,7 +1,6 @@
 //! What copies must know about the schema registry.
 //!
-//! A copy must never have a record without its schema. Its registry would give that id to another
-//! schema, and the record would then be decoded wrongly. So a backup reads `_schemas` last, and a
+//! A copy must never have a record without its schema. So a backup reads `_schemas` last, and a
 //! restore and a mirror write it first.
 
 use super::remote::{RemoteCluster, is_deleted};
@@ -9,11 +8,46 @@ use crate::error::Error;
 use client::PartitionId;
 use protocol::api::{CopyState, InventoryTopic, PartitionHistory};
 use protocol::batch::{Compression, RecordBatch, RecordRef};
-use schema::{Frame, KEY_HEADER, VALUE_HEADER};
+use schema::{Frame, KEY_HEADER, SchemaId, VALUE_HEADER};
 use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server_core::metadata::Settings;
 use server_core::registry::{TOPIC, topic_name};
+use std::collections::BTreeSet;
 use uuid::Uuid;
+
+/// The maximum number of ids that are collected from records.
+const NAMED_MAX: usize = 100_000;
+
+/// The lowest schema ids in some records. Binary data that only looks like an id is mostly higher.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct NamedSchemas(BTreeSet<SchemaId>);
+
+impl NamedSchemas {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = SchemaId> {
+        self.0.iter().copied()
+    }
+
+    pub(crate) fn add(&mut self, ids: impl IntoIterator<Item = SchemaId>) {
+        for id in ids {
+            if self.0.insert(id) && self.0.len() > NAMED_MAX {
+                self.0.pop_last();
+            }
+        }
+    }
+
+    /// Adds the ids in the keys, values and headers of a batch that is known to be valid.
+    pub(crate) fn add_batch(&mut self, batch: &RecordBatch) {
+        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).ok();
+        let Some(records) = records.filter(|_| !batch.is_control()) else { return };
+        for record in records.iter().map_while(Result::ok) {
+            for (bytes, header) in [(record.key, KEY_HEADER), (record.value, VALUE_HEADER)] {
+                let header = record.headers().filter(|(name, _)| name == header).last();
+                let header = header.and_then(|(_, value)| value);
+                self.add(bytes.and_then(|it| Frame::parse(it, header)).map(|frame| frame.id));
+            }
+        }
+    }
+}
 
 /// Returns whether the built-in registry owns a topic.
 pub(crate) fn is_registry(topic: &InventoryTopic) -> bool {

@@ -48,7 +48,7 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let storage = args.location.open(true)?;
+    let storage = args.location.open(true, output).await?;
     let options = BackupOptions {
         topics: args.topics.clone(),
         include_users: args.include.contains(&OptionalBackupContent::Users),

@@ -19,7 +19,7 @@ pub(crate) struct ListArgs {
 
 /// Lists the backups, oldest first.
 pub(super) async fn run(args: &ListArgs, output: &mut Output) -> Result<Exit, Failure> {
-    let storage = args.location.open(false)?;
+    let storage = args.location.open(false, output).await?;
     let entries = backup::list(&storage).await?;
     output.result(&entries, |entries| {
         let mut table = Table::new(["SNAPSHOT", "TOPICS", "SIZE", "COMPLETE"]).right_align([1, 2]);
@@ -46,16 +46,23 @@ pub(super) async fn run(args: &ListArgs, output: &mut Output) -> Result<Exit, Fa
 
 fn format_tiered_topics(entry: &BackupListEntry) -> Option<String> {
     let topics = entry.tiered_topics.as_ref().filter(|topics| !topics.is_empty())?;
-    let mut table = Table::new(["TOPIC", "PARTITIONS", "SIZE", "UPDATED"]).right_align([1, 2]);
+    let mut table =
+        Table::new(["TOPIC", "PARTITIONS", "SIZE", "UPDATED", "ENDS"]).right_align([1, 2]);
     for topic in topics {
         let updated = Timestamp::from_millisecond(topic.updated_ms).unwrap_or_default();
+        let end = |end: &Option<u64>| end.map_or_else(|| "?".to_owned(), |end| end.to_string());
         table.row([
             topic.topic.clone(),
             topic.end_offsets.len().to_string(),
             Size(topic.bytes).to_string(),
             updated.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+            topic.end_offsets.iter().map(end).collect::<Vec<_>>().join(","),
         ]);
     }
-    let kind = if entry.snapshot.contains('.') { "Abandoned histories" } else { "Tiered topics" };
+    let kind = match entry.snapshot.split('.').nth(1) {
+        None => "Tiered topics",
+        Some("deleted") => "Deleted topics",
+        Some(_) => "Abandoned histories",
+    };
     Some(format!("{kind} in {}:\n{}", entry.snapshot, table.render()))
 }

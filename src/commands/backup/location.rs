@@ -1,6 +1,8 @@
 //! The argument that names the directory or bucket of the backups.
 
 use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::reporter::OutputReporter;
 use crate::cli::wait::Wait;
 use bucket::Storage;
 use clap::Args;
@@ -16,8 +18,8 @@ pub(super) struct Location {
 
 impl Location {
     /// Opens the location. A missing directory is created if `create` is set.
-    pub(super) fn open(&self, create: bool) -> Result<Storage, Failure> {
-        open(&self.place, create)
+    pub(super) async fn open(&self, create: bool, output: &mut Output) -> Result<Storage, Failure> {
+        Ok(copy::backup::locate(open(&self.place, create)?, &OutputReporter::new(output)).await?)
     }
 }
 

@@ -93,7 +93,7 @@ pub(super) async fn run(
     if args.new_name.is_some() && args.topic.len() > 1 {
         return Err(Failure::new(Exit::Usage, "--as takes a single --topic"));
     }
-    let storage = args.location.open(false)?;
+    let storage = args.location.open(false, output).await?;
     let reporter = OutputReporter::new(output);
     let stop = stop_copy(ErrorKind::Interrupted);
     match backup::restore(&storage, client, &args.options()?, &reporter, stop).await? {

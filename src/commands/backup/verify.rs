@@ -21,7 +21,7 @@ pub(crate) struct VerifyArgs {
 
 /// Checks a backup.
 pub(super) async fn run(args: &VerifyArgs, output: &mut Output) -> Result<Exit, Failure> {
-    let storage = args.location.open(false)?;
+    let storage = args.location.open(false, output).await?;
     let summary =
         backup::verify(&storage, args.snapshot.as_deref(), &OutputReporter::new(output)).await?;
     output.done(&summary, |summary| {

@@ -3,6 +3,7 @@
 use super::{ONE_OBJECT_EACH, Tiered, copy_tree, options_at};
 use crate::copies::site::{Site, backup_dir};
 use crate::harness::{Cluster, eventually};
+use crate::schemas::{assert_ids_skip, register};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -58,6 +59,7 @@ async fn a_clone_changes_nothing_in_the_location_of_the_original() {
     assert_eq!(tiered.objects(), objects, "the clone has changed the objects");
     clone.wait_for_health("reasons", "a cluster with the same id has used the location").await;
     assert_eq!(clone.offsets_of_t().await, [2, 3, 4]);
+    assert_ids_skip(&clone, 0).await;
 
     clone.call("DELETE /v1/topics/t", Value::Null).await;
     sleep(SEVERAL_SWEEPS).await;
@@ -108,6 +110,49 @@ async fn a_restored_snapshot_keeps_what_it_has_lost_for_a_restore() {
     };
     eventually("the abandoned objects are deleted", async || is_gone(5).then_some(())).await;
     assert!(site.offsets_of_t().await.into_iter().eq(0..8));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_undoes_a_deletion_but_repeats_no_ids() {
+    let (mut tiered, target) = tokio::join!(Tiered::start(1, "segment"), Site::start(1, &[]));
+    tiered.site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    register(&tiered.site, "kept", r#""string""#).await;
+    let mut copy = tiered.snapshot().await;
+    assert_eq!(register(&tiered.site, "lost", r#""int""#).await, 2);
+    tiered.site.fill_segments(1).await;
+    tiered.wait_until_restorable(1).await;
+    let id = tiered.site.cluster_id().await;
+    let topic = tiered.site.topic("t").await.unwrap().id;
+    tiered.site.cluster.kill(0);
+    // A real deletion would race with the sweep.
+    let mark = tiered.location.join(format!("{id}/{topic}/deleted"));
+    std::fs::write(&mark, "This topic was deleted.\n").unwrap();
+
+    let location = tiered.location.display();
+    let listed = target.run_ok(&format!("backup list {location}")).await.result;
+    assert_eq!(listed[1]["snapshot"], format!("{id}.deleted"));
+    for command in ["verify", "restore"] {
+        let output = target.run_ok(&format!("backup {command} {location}")).await;
+        assert!(output.stderr.contains("deleted are left out: t;"), "{output:?}");
+    }
+    let selection = format!("--snapshot {id}.deleted --topic t --as undeleted");
+    let restored = target.run_ok(&format!("backup restore {location} {selection}")).await;
+    assert_eq!(restored.result["records"], 1);
+
+    start(&mut copy).await;
+    copy.wait_for_health("reasons", "ottla recover tier").await;
+    copy.run_ok(&format!("recover tier --cluster {id}")).await;
+    copy.cluster.kill(0);
+    start(&mut copy).await;
+    assert_ids_skip(&copy, 1).await;
+    copy.fill_segments(2).await;
+    eventually("the topic can be restored", async || {
+        let status = copy.tier_status("t", 0).await?;
+        (status["restorable_end_offset"] == 2 && !mark.exists()).then_some(())
+    })
+    .await;
+    target.run_ok(&format!("backup restore {location}")).await;
+    assert_eq!(target.offsets_of_t().await, [0, 1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,7 @@
 //! Tiered storage in a directory: what readers see, what failures of the location do, and which
 //! objects are removed.
 
+mod buckets;
 mod clones;
 mod failures;
 mod lifecycle;

@@ -2,7 +2,9 @@
 
 use super::{ONE_OBJECT_EACH, Tiered, files_in, offsets_of, options_at, start_at, with_extension};
 use crate::copies::site::{Site, backup_dir};
+use crate::harness::cli::run_at;
 use crate::harness::{Cluster, eventually};
+use crate::schemas::{assert_ids_skip, register};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
@@ -83,7 +85,7 @@ async fn restore_after_the_loss_of_all_disks(location: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_alone_restores_the_tiered_topics() {
     let (parent, _) = backup_dir();
-    let location = parent.path().join("tier");
+    let location = parent.path().join("zürich~#50%");
     restore_after_the_loss_of_all_disks(&location).await;
     assert!(!with_extension(&location, "list").is_empty(), "no page was written");
 }
@@ -95,7 +97,7 @@ async fn a_bucket_alone_restores_the_tiered_topics() {
     assert!(
         endpoint.starts_with("http://127.0.0.1:") && std::env::var("AWS_ACCESS_KEY_ID").is_ok()
     );
-    let location = format!("{}/restore", std::env::var("TEST_BUCKET").unwrap());
+    let location = format!("{}/zürich~#50%/restore", std::env::var("TEST_BUCKET").unwrap());
     restore_after_the_loss_of_all_disks(Path::new(&location)).await;
 
     // A sweep continues the listing of a long list where the last one has ended.
@@ -271,7 +273,68 @@ async fn records_that_name_schemas_are_not_restored_without_them() {
     site.wait_until_saved().await;
     let restore = format!("backup restore {}", tiered.location.display());
     target.run_failing(&restore, 5, "records name schemas that the target lacks").await;
-    target.run_ok(&format!("{restore} --without-schemas")).await;
+    let restored = target.run_ok(&format!("{restore} --without-schemas")).await;
+    assert_eq!(restored.result["missing_schemas"], json!([1]));
+    assert_ids_skip(&target, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schema_that_is_newer_than_the_backup_is_named_and_keeps_its_id() {
+    let (tiered, (merged, stepwise)) = tokio::join!(Tiered::start(1, "segment"), Site::pair());
+    let site = &tiered.site;
+    register(site, "kept", r#""string""#).await;
+    site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    site.produce("t", 0, "k=\0\0\0\0\u{1}\u{2}a").await;
+    let (_backups, backups) = backup_dir();
+    site.run_ok(&format!("backup create {backups}/small --without-tiered-records")).await;
+    site.run_ok(&format!("backup create {backups}/full")).await;
+    assert_eq!(register(site, "lost", r#""int""#).await, 2);
+    site.produce("t", 0, "k=\0\0\0\0\u{2}\u{e}").await;
+    site.wait_until_saved().await;
+
+    stepwise.run_ok(&format!("backup restore {backups}/full")).await;
+    let location = tiered.location.display();
+    for (target, source) in [
+        (merged, format!("{backups}/small --tier-location {location}")),
+        (stepwise, location.to_string()),
+    ] {
+        let restored = target.run_ok(&format!("backup restore {source}")).await;
+        assert!(restored.plan_contains("cannot find: 2;"), "{restored:?}");
+        assert_eq!(restored.result["missing_schemas"], json!([2]));
+        assert_ids_skip(&target, 1).await;
+        target.call("PUT /mode/lost", json!({"mode": "IMPORT"})).await;
+        target.call("POST /subjects/lost/versions", json!({"schema": r#""int""#, "id": 2})).await;
+        let page = target.get("/v1/topics/t/partitions/0/records?offset=1&decode=schema").await;
+        assert_eq!(page["records"][0]["value_schema"]["decoded"], 7);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_and_topics_without_a_manifest_are_named() {
+    let (mut tiered, target) = tokio::join!(Tiered::start(1, "segment"), Site::start(1, &[]));
+    let (_backups, backups) = backup_dir();
+    tiered.site.run_ok(&format!("backup create {backups} --without-tiered-records")).await;
+    tiered.site.run_ok(&format!("topic create t -p 2 {ONE_OBJECT_EACH}")).await;
+    tiered.site.fill_objects(2).await;
+    tiered.site.wait_until_saved().await;
+    tiered.site.cluster.kill(0);
+    let remove_manifests = |partition: &str| {
+        let all = with_extension(&tiered.location, "manifest").into_iter();
+        all.filter(|it| it.parent().unwrap().ends_with(partition)).try_for_each(fs::remove_file)
+    };
+    remove_manifests("1").unwrap();
+    let location = tiered.location.to_str().unwrap();
+    let listed = run_at(target.address(), &["backup", "list", location]).await;
+    let listed = String::from_utf8(listed.stdout).unwrap();
+    assert!(listed.contains("ENDS") && listed.contains(" 2,?"), "{listed}");
+    let restore = format!("backup restore {location} --topic t --allow-incomplete");
+    let restored = target.run_ok(&restore).await;
+    assert!(restored.plan_contains("t-1: it has no manifest"), "{restored:?}");
+    assert_eq!(restored.result["tiered_partitions"][1]["is_complete"], false);
+
+    remove_manifests("0").unwrap();
+    let restore = format!("backup restore {backups} --tier-location {location}");
+    target.run_failing(&restore, 5, "no manifest").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
