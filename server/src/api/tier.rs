@@ -5,3 +5,6 @@ pub use server_core::tier::{
     MESSAGE_PREFIX, Manifest, ManifestListing, ObjectStore, StoreError, StoreResult,
     manifest_directory,
 };
+
+#[doc(hidden)]
+pub use server_core::tier::STALE_GENERATION;

@@ -5,7 +5,7 @@ use crate::cli::table::Table;
 use client::{Call, Client};
 use protocol::api::TopicView;
 use serde::Deserialize;
-use server::tier::{PartitionTierStatus, UnreadableOffsets};
+use server::tier::{PartitionTierStatus, STALE_GENERATION, UnreadableOffsets};
 
 /// The tiered partitions of a topic whose leaders have responded, and their problems.
 #[derive(Default)]
@@ -51,12 +51,13 @@ impl TopicTiering {
     }
 
     fn add(&mut self, status: NodeTiering) {
+        let is_unusable = status.error.as_ref().is_some_and(|it| !it.starts_with(STALE_GENERATION));
         if let Some(error) = &status.error {
-            self.warnings
-                .push(format!("node {} cannot use the tier location: {error}", status.node));
+            let effect = if is_unusable { "cannot use the tier location: " } else { "" };
+            self.warnings.push(format!("node {} {effect}{error}", status.node));
         }
         for PartitionTierStatus { topic, partition, error, unreadable, .. } in &status.partitions {
-            if let (Some(error), false) = (error, status.is_unusable()) {
+            if let (Some(error), false) = (error, is_unusable) {
                 self.warnings.push(format!("uploads of partition {partition} fail: {error}"));
             }
             for UnreadableOffsets { first_offset, last_offset, reason, .. } in unreadable {

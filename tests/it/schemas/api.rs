@@ -143,6 +143,7 @@ async fn the_topic_has_one_writer_and_can_change_hands() {
     // A new topic starts a new registry, whose ids must not find the compiled schemas of the old
     // one.
     site.call("DELETE /v1/topics/_schemas", Value::Null).await;
-    assert_eq!(register(&site, "t-value", r#""string""#).await, 1);
+    site.call("PUT /mode", json!({"mode": "IMPORT"})).await;
+    site.call("POST /subjects/t-value/versions", json!({"schema": r#""string""#, "id": 1})).await;
     assert_eq!(decoded_records(&site, "t").await[0]["value_schema"]["decoded"], "sencha");
 }

@@ -17,8 +17,8 @@ pub const OFFSETS_MAX: usize = 50_000;
 pub const STATE_BYTES_MAX: usize = 12 << 20;
 /// The maximum length in bytes of a group name, member id, instance id or client id.
 pub const NAME_BYTES_MAX: usize = 255;
-/// The number of a group's resets whose order is kept. They add less than 600 KB to a checkpoint,
-/// and the mark of each offset fits into `ROW_BYTES_MAX`.
+/// The number of a group's resets whose order is kept. Resets are not counted: the bounds below
+/// have room for all but 13 bytes per group, and those fit into the margin of a checkpoint.
 pub(super) const RECENT_RESETS_MAX: usize = 8;
 
 /// The limits under which an entry is applied. Each entry selects them by its encoding, so a replay
