@@ -7,10 +7,10 @@
 use super::{Fetch, Fetched, GetTail, Replicas};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::PartitionId;
-use protocol::api::RECOVERY_EPOCH_STEP;
+use protocol::api::{CopyKind, RECOVERY_EPOCH_STEP};
 use protocol::batch::{BatchError, RecordBatch};
 use protocol::levels::REGISTRY_LEVEL;
-use raft::Member;
+use raft::{GroupId, Member};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::memory::decompression;
@@ -20,6 +20,7 @@ use server_core::registry::limits::LOADED_BYTES_MAX;
 use server_core::registry::{Catalog, ROLLBACK_HEADER, TOPIC, topic_name};
 use server_core::tasks::blocking;
 use std::collections::BTreeSet;
+use std::convert::identity;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -34,6 +35,8 @@ const POLL_WAIT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The maximum number of skipped records that one replay logs.
 const LOGGED_SKIPS_MAX: u64 = 10;
+/// The length of the gap that restarts all replays. Concurrent changes may fill a part of it.
+const RELOAD_GAP: u64 = 1000;
 /// The maximum number of rollbacks that a replay keeps. The ids suffice for fewer skips.
 const ROLLBACKS_MAX: usize = 10_000;
 
@@ -173,6 +176,25 @@ impl Replicas {
         replay.enter_epoch(tail.leader_epoch);
         let Replay { catalog, end, records, rollbacks, .. } = replay;
         Ok((catalog, SchemaLogState { end, lost_offsets: end.saturating_sub(records), rollbacks }))
+    }
+
+    /// Makes every node replay the registry again, if `group` is its log. A catalog that kept
+    /// discarded schemas would hand out their ids, and acknowledge their import without a record.
+    #[doc(hidden)]
+    pub async fn reload_schemas(&self, group: GroupId, deadline: Instant) -> Result<(), Error> {
+        let image = self.router.image();
+        let Some((_, _, topic, placement)) = image.group(group) else { return Ok(()) };
+        // The offsets of a mirror belong to its source.
+        let origin = image.origins().get(topic.id);
+        let is_mirror = origin.is_some_and(|it| it.kind == CopyKind::Mirror && it.is_guarded());
+        if !topic.settings.is_registry() || is_mirror {
+            return Ok(());
+        }
+        let target = Target::from_placement(format!("{TOPIC}-0"), placement);
+        let call = GetTail { freshness: Freshness::Linearizable };
+        let end = self.router.route(self, &target, call, deadline).await?.high_watermark;
+        let gap = RecordBatch::hole(i64::try_from(end + RELOAD_GAP).unwrap_or(i64::MAX), 1);
+        self.copy_to(&target, vec![gap], identity, deadline).await.map(drop)
     }
 
     async fn await_replay(
