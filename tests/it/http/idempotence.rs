@@ -306,3 +306,16 @@ async fn producer_ids_are_unique_within_a_cluster() {
     assert_eq!(ids.len(), 30);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_replaces_another_does_not_repeat_its_producer_ids() {
+    let first_id = async || {
+        let cluster = Cluster::start(1).await;
+        let response = cluster.client(0).post("/v1/producers", JSON, "").send().await.unwrap();
+        let created: Value = response.json().await.unwrap();
+        cluster.stop().await;
+        created["producer_id"].as_i64().unwrap()
+    };
+    let (old, new) = (first_id().await, first_id().await);
+    assert!(old != new && old.max(new) < 1 << 53, "{old} {new}");
+}

@@ -3,6 +3,10 @@
 //!
 //! A block is numbered by the metadata revision of its reservation, which is unique. IDs that are
 //! unused when a broker stops are never allocated.
+//!
+//! Revisions repeat after a start from disk snapshots, and in the cluster that a restore or a
+//! failover puts in the place of another, while producers keep their IDs. A cluster cannot always
+//! detect that, so the high bits of a block's number are random.
 
 use super::{Change, Cluster};
 use parking_lot::MutexGuard;
@@ -13,6 +17,10 @@ use tokio::time::Instant;
 
 /// The number of IDs in a block. Each block costs one request to the controller.
 const BLOCK_SIZE: i64 = 1000;
+/// Blocks that are fewer revisions apart than this never overlap.
+const SALT_STEP: u64 = 1 << 20;
+/// Other blocks overlap at most once in this many cases. More would exceed JavaScript's integers.
+const SALTS: u64 = 1 << 22;
 
 impl Cluster {
     /// Allocates an ID that no other idempotent producer has ever had.
@@ -22,7 +30,8 @@ impl Cluster {
             reserved
         } else {
             let result = self.change(Change::ReserveProducerIds, deadline).await?;
-            let mut block = block(result.revision)?;
+            let salt = rand::random_range(0..SALTS) * SALT_STEP;
+            let mut block = block(result.revision.saturating_add(salt))?;
             let first = block.next();
             // A concurrent caller may have reserved a block too. The rest of one block is then
             // discarded.
