@@ -613,7 +613,8 @@ impl Node {
             return false;
         }
         drop(timeout(TRANSFER_TIMEOUT, transfer_leadership(&group)).await);
-        group.inner.stop(reason);
+        group.inner.replica.is_stopped_by_damage.store(true, Ordering::Relaxed);
+            group.inner.stop(reason);
         let name = group.name();
         tracing::error!(group = %id, node = %self.id(), "{name} stopped, its log is damaged: {reason}");
         close(&group).await;

@@ -121,10 +121,12 @@ impl PinnedLog {
     pub(crate) fn with<T>(&self, work: impl FnOnce(AnyLog<'_>) -> io::Result<T>) -> io::Result<T> {
         let Self { store: Store { inner }, group, slot } = self;
         inner.shared.check()?;
-        let open = slot.0.lock();
+        let mut open = slot.0.lock();
         if !inner.lock().get(group).is_some_and(|current| Arc::ptr_eq(current, slot)) {
             return Err(io::Error::other(format!("log of group {group} was removed")));
         }
+        // A log that damage has failed is repaired from its files, as after a restart.
+        open.take_if(|core| core.failure().is_some() && core.fault() == Some(Fault::Damaged));
         let Some(core) = open.clone() else {
             return work(AnyLog::Unopened(UnopenedLog { shared: &inner.shared, group: *group }));
         };

@@ -1,15 +1,14 @@
 //! Restores a backup: checks it and the target, reports a plan, and only then changes anything.
 
 use super::ends::{self, StoredEnd};
-use super::lost_schemas;
 use super::reader::{SavedLog, open_topic};
 use super::restore_guards as guards;
 use super::safe_offsets::{self, Fallback};
 use super::snapshot::{GroupOffsets, RECORDS_DIR, SavedFile, Snapshot};
-use super::tier_merge;
 use super::tier_source::TierSource;
 use super::trimmed::Trimmed;
 use super::verify::{check_missing_files, select_snapshot, topic_names};
+use super::{lost_schemas, tier_merge};
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::text::{Size, pluralize};
@@ -24,10 +23,9 @@ use crate::transfer::plan::{Planner, TopicPlan};
 use crate::transfer::queue_plan::{QueueCopyMode, QueuePlan, QueuePlanner};
 use crate::transfer::queue_progress::ProgressKey;
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
-use crate::transfer::schemas;
 use crate::transfer::session::{Session, SessionOptions};
 use crate::transfer::source::{SourceTopic, with_topic_name};
-use crate::transfer::tiering;
+use crate::transfer::{schemas, tiering};
 use bucket::Storage;
 use client::{Client, Commit, TopicName};
 use futures::{StreamExt, TryStreamExt, stream};

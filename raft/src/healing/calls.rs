@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::io;
 use std::ops::Range;
 use std::time::Duration;
-use storage::{GroupId, Header, Index, Store, StoredEntry, codec};
+use storage::{GroupId, Header, Index, Note, Store, StoredEntry, codec};
 use tokio::time::Instant;
 
 /// The payload limit of a reply. Its first entry is sent regardless of its size.
@@ -61,13 +61,21 @@ fn frame<T: Serialize>(result: io::Result<T>) -> Vec<Bytes> {
 async fn report(store: &Store, id: GroupId, group: Option<Group>) -> io::Result<Report> {
     let store = store.clone();
     let outline = blocking(move || store.outline(id)).await?;
-    let running = group.filter(|group| group.health() == GroupHealth::Running).map(|group| {
+    let group = group.filter(|group| group.health() == GroupHealth::Running);
+    let mut skipped_to = None;
+    if let Some(log) = group.as_ref().map(|group| group.log().clone()) {
+        // The last entry may become a floor, which no log could reach if a crash lost that entry.
+        let note = blocking(move || log.sync().and_then(|()| log.note(Note::SkippedTo))).await?;
+        skipped_to = note.map(|row| codec::decode(&row)).transpose()?;
+    }
+    let running = group.map(|group| {
         let (voters, _) = group.members();
         let last_term = outline.last().map(|last| last.term);
         Running {
             voters: voters.contains(&group.member().node).then_some(voters.len()),
             leads_in: last_term.filter(|term| group.role() == Role::Leading { term: *term }),
             floor: group.inner.replica.unreached_floor(),
+            has_accepted_loss: skipped_to.is_some() && skipped_to == outline.last(),
         }
     });
     Ok(Report { outline, running })

@@ -81,8 +81,9 @@ impl<'a> Healing<'a> {
 
         let voted = self.on_disk(stored_vote).await?.map_or(Term::ZERO, |vote| vote.term);
         let mut damage = self.on_disk(Store::damage).await?;
-        let first_hole = damage.holes.first().filter(|_| may_cut);
-        if let Some((from, floor)) = first_hole.and_then(|hole| self.cut_at(hole, voted)) {
+        if let Some(hole) = damage.holes.first().filter(|_| may_cut)
+            && let Some((from, floor)) = self.cut_at(hole, voted).await
+        {
             self.on_disk(move |store, group| store.cut_damaged(group, from, floor)).await?;
             damage = self.on_disk(Store::damage).await?;
         } else if let Some(tail) = damage.tail {
@@ -111,12 +112,21 @@ impl<'a> Healing<'a> {
     }
 
     /// Returns the start of `hole` and a floor, if the leader has purged or replaced its entries.
-    fn cut_at(&self, hole: &Hole, voted: Term) -> Option<(Index, Position)> {
-        let leader = rules::leader_since(voted, &self.reports)?;
+    async fn cut_at(&self, hole: &Hole, voted: Term) -> Option<(Index, Position)> {
+        let (node, leader) = rules::leader_since(voted, &self.reports)?;
         let from = hole.entries.start;
-        let is_superseded =
-            has_purged(leader, from) || rules::common_end(&self.own, leader) <= from;
-        Some((from, leader.last()?)).filter(|_| is_superseded)
+        let common_end = rules::common_end(&self.own, leader);
+        if !has_purged(leader, from) && from < common_end {
+            return None;
+        }
+        // The cut deletes intact entries, so the leader's copies of them are verified first.
+        let mut next = leader.purged.map_or(from, |purged| purged.index.next().max(from));
+        while next < common_end {
+            let entries = self.peer(node).read(next..common_end).await?;
+            entries.first().filter(|first| first.header.position.index == next)?;
+            next = entries.last()?.header.position.index.next();
+        }
+        Some((from, leader.last()?))
     }
 
     async fn resolve_tail(&mut self, from: Index, voted: Term) -> io::Result<()> {

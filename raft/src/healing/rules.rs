@@ -9,7 +9,7 @@
 //! | one leads in the term of this replica's vote, or later | the floor is that leader's last entry |
 //! | one does not respond, or is not running yet | wait |
 //! | every quorum has a voter with its whole tail | the floor is the most recent of their logs |
-//! | such a voter has all entries that any replica knows of | the floor is its last entry |
+//! | an operator has accepted the loss on the most complete one | the floor is its last entry |
 //! | one has more entries than this one | wait, because an operator continues from that one |
 //! | otherwise | the tail is lost |
 
@@ -33,6 +33,8 @@ pub(super) struct Running {
     pub(super) leads_in: Option<Term>,
     /// Its own floor, until it has caught up with it.
     pub(super) floor: Option<Position>,
+    /// Whether its log ends with a tail whose loss an operator has accepted.
+    pub(super) has_accepted_loss: bool,
 }
 
 /// The reports of the other replicas, with `None` for each that did not respond.
@@ -70,15 +72,18 @@ pub(super) fn is_same_entry(own: &Outline, other: &Outline, position: Position) 
 
 /// Returns the log of a leader that has every committed entry which a replica with a vote of term
 /// `voted` can have acknowledged.
-pub(super) fn leader_since(voted: Term, reports: &Reports) -> Option<&Outline> {
-    let term_of = |report: &&Report| report.running.and_then(|running| running.leads_in);
-    let leader = reports.iter().filter_map(|(_, report)| report.as_ref()).max_by_key(term_of)?;
-    (term_of(&leader) >= Some(voted)).then_some(&leader.outline)
+pub(super) fn leader_since(voted: Term, reports: &Reports) -> Option<(NodeId, &Outline)> {
+    let leaders = reports.iter().filter_map(|(node, report)| {
+        let Report { outline, running } = report.as_ref()?;
+        Some((running.as_ref()?.leads_in?, *node, outline))
+    });
+    let (term, node, outline) = leaders.max_by_key(|(term, ..)| *term)?;
+    (term >= voted).then_some((node, outline))
 }
 
 /// Implements the table in the module documentation.
 pub(super) fn plan_tail(own: &Outline, voted: Term, reports: &Reports) -> TailPlan {
-    if let Some(floor) = leader_since(voted, reports).and_then(Outline::last) {
+    if let Some(floor) = leader_since(voted, reports).and_then(|(_, log)| log.last()) {
         return TailPlan::Drop { floor };
     }
     let silent_or = |is_listed: &dyn Fn(&Report) -> bool| -> Vec<NodeId> {
@@ -96,14 +101,17 @@ pub(super) fn plan_tail(own: &Outline, voted: Term, reports: &Reports) -> TailPl
     for Report { outline, running } in reports.iter().filter_map(|(_, report)| report.as_ref()) {
         newest = newest.max(outline.last()).max(running.and_then(|running| running.floor));
         durable = durable.max(outline.tail.map_or(Index::ZERO, |tail| tail.durable));
-        if let Some(Running { voters: Some(voters), floor: None, .. }) = running {
-            whole.extend(outline.last().map(|last| (last, *voters)));
+        if let Some(Running { voters: Some(voters), floor: None, has_accepted_loss, .. }) = running
+        {
+            whole.extend(outline.last().map(|last| (last, *voters, *has_accepted_loss)));
         }
     }
-    if let Some((floor, voters)) = whole.iter().copied().max() {
+    if let Some((floor, voters, has_accepted_loss)) = whole.iter().copied().max() {
         let meets_every_quorum = 2 * whole.len() >= voters;
-        let has_all_known = Some(floor) >= newest && floor.index.next() >= durable;
-        if meets_every_quorum || has_all_known {
+        // Lost tails may have been longer than any replica knows, so only consent replaces a quorum.
+        let is_accepted =
+            has_accepted_loss && Some(floor) >= newest && floor.index.next() >= durable;
+        if meets_every_quorum || is_accepted {
             return TailPlan::Drop { floor };
         }
     }
@@ -150,7 +158,9 @@ mod tests {
             let tail = LostTail { from, offset: Offset::ZERO, durable: Index::new(durable) };
             Outline { tail: Some(tail), ..log(&[(2, last)]) }
         };
-        let voter = Running { voters: Some(3), leads_in: None, floor: None };
+        let voter =
+            Running { voters: Some(3), leads_in: None, floor: None, has_accepted_loss: false };
+        let accepted = Running { has_accepted_loss: true, ..voter };
         let runs =
             |last, running| Some(Report { outline: log(&[(2, last)]), running: Some(running) });
         let leads = |term| runs(12, Running { leads_in: Some(Term::new(term)), ..voter });
@@ -164,8 +174,9 @@ mod tests {
             (vec![leads(1), None], wait_for(3)),
             (vec![runs(12, voter), stopped(log(&[(2, 12)]))], wait_for(3)),
             (vec![runs(7, voter), runs(8, voter)], drop_to(8)),
-            (vec![runs(10, voter), stopped(cut(3, 11))], drop_to(10)),
-            (vec![runs(9, voter), stopped(cut(3, 11))], wait_for(2)),
+            (vec![runs(10, voter), stopped(cut(3, 11))], wait_for(2)),
+            (vec![runs(10, accepted), stopped(cut(3, 11))], drop_to(10)),
+            (vec![runs(9, accepted), stopped(cut(3, 11))], wait_for(2)),
             (
                 vec![runs(9, voter), runs(3, Running { floor: Some(at(2, 11)), ..voter })],
                 wait_for(2),

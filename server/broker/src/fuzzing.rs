@@ -21,12 +21,11 @@ use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
-use super::replicas::FindOldest;
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
-    CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, GetHeldBack,
-    GetHistory, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica,
-    ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
+    CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, FindOldest,
+    GetHeldBack, GetHistory, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches,
+    ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
 use super::routing::{Call, GetLeaders, GetPermit, reencode_reply, reencode_request};
 use super::transactions::{

@@ -3,11 +3,10 @@
 
 use super::BrokerComponents;
 use super::cluster::{
-    AwaitReconciliation, Change, GetBlockers, GetCondition, GetInSync, GetReplicaEnds, GetStatus,
-    Probe, Register,
+    AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetCondition,
+    GetDifferences, GetDisk, GetDistrusted, GetInSync, GetObstacles, GetReplicaEnds, GetStatus,
+    Probe, ReadProbe, Register,
 };
-use super::cluster::{CheckTlsFiles, GetCertificates, GetDifferences, GetDistrusted, ReadProbe};
-use super::cluster::{GetDisk, GetObstacles};
 use super::comparison::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
 };
@@ -26,11 +25,10 @@ use super::queues::{
 };
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
-    CopyTransactions, CountRecords, EndCopied, FetchBatches, FindKey, GetHeldBack, GetHistory,
-    GetRevision, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica,
-    ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
+    CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, FindOldest,
+    GetHeldBack, GetHistory, GetRevision, GetStableEnds, GetTail, GetTransactionHistory,
+    ReadBatches, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
-use super::replicas::{DiskTopics, FindOldest};
 use super::routing::{
     Call, GetLeaders, GetPermit, NotServed, Peers, Permit, RELAY_KIND, Router, Serve, Target,
     decode_request, encode_not_served, encode_reply, undecodable, with_stages,

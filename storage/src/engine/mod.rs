@@ -260,7 +260,7 @@ pub trait Engine: Send + Sync + 'static {
     #[doc(hidden)]
     fn reindex(&self, _segment: SegmentId) {}
 
-    /// Returns whether the last segment of a log ends in a way that no crash can cause.
+    /// Returns whether a segment is missing, or ends in a way that no crash can cause.
     #[doc(hidden)]
     fn has_lost_end(&self, segment: SegmentId) -> io::Result<bool> {
         Ok(!self.segments(segment.group)?.contains(&segment))

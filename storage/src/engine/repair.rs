@@ -4,8 +4,8 @@ use crate::{Fault, Header, Index, StoredEntry};
 use bytes::Bytes;
 use std::io;
 
-/// The state in which a search found a frame.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The state in which a search found a frame, from the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Condition {
     Intact,
     /// The entry is verified, but its frame header or the file's header had to be reconstructed.

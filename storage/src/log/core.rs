@@ -163,7 +163,11 @@ impl LogCore {
 
     /// Returns the category of the log's failure or, if it has not failed, of the last failed read.
     pub(crate) fn fault(&self) -> Option<Fault> {
-        let unreadable = || self.unreadable().as_ref().map(|unreadable| unreadable.fault);
+        let unreadable = || {
+            let last = self.unreadable().as_ref().map(|unreadable| unreadable.fault);
+            // A later error of another kind must not hide damage that is still to be healed.
+            last.map(|last| if self.lock().damage.is_empty() { last } else { Fault::Damaged })
+        };
         self.failure.get().map_or_else(unreadable, |failure| failure.fault)
     }
 

@@ -21,6 +21,8 @@ pub enum Note {
     ClosedAt,
     /// An upper bound on the committed entries that the replica has acknowledged and then lost.
     VoteFloor,
+    /// The end that the log was given when an operator accepted the loss of its tail.
+    SkippedTo,
 }
 
 impl Note {
@@ -31,15 +33,23 @@ impl Note {
             Self::Damage => b"damage/",
             Self::ClosedAt => b"closed-at/",
             Self::VoteFloor => b"vote-floor/",
+            Self::SkippedTo => b"skipped-to/",
         };
         [prefix, &group_key(group)].concat()
     }
 }
 
 pub(super) fn remove_notes(state: &State, group: GroupId) -> io::Result<()> {
-    [Note::PassTimes, Note::Differences, Note::Damage, Note::ClosedAt, Note::VoteFloor]
-        .into_iter()
-        .try_for_each(|note| state.delete(Table::Node, &note.key(group)))
+    [
+        Note::PassTimes,
+        Note::Differences,
+        Note::Damage,
+        Note::ClosedAt,
+        Note::VoteFloor,
+        Note::SkippedTo,
+    ]
+    .into_iter()
+    .try_for_each(|note| state.delete(Table::Node, &note.key(group)))
 }
 
 pub(super) fn load_note<T: DeserializeOwned>(
@@ -85,7 +95,9 @@ impl LogCore {
         state.put(Table::Node, &note.key(self.group()), value)?;
         match note {
             Note::PassTimes | Note::ClosedAt => Ok(()),
-            Note::Differences | Note::Damage | Note::VoteFloor => state.durable_flush(),
+            Note::Differences | Note::Damage | Note::VoteFloor | Note::SkippedTo => {
+                state.durable_flush()
+            }
         }
     }
 

@@ -69,11 +69,16 @@ impl LogCore {
         let Some(first) = inner.catalogue.segment_containing(from).filter(|_| from < end) else {
             return Ok(None);
         };
+        let is_examined = inner.damage.hole_from(first).is_some_and(|hole| hole.segment == first);
         if let Some(hole) = inner.damage.hole_at(from) {
             return Ok(Some(hole.entries.end));
         }
         drop(inner);
-        let read = match self.read_segment(first, from..end, LogReadMode::Payloads(bytes_max)) {
+        let present =
+            if from == first && !is_examined { self.check_present(first) } else { Ok(()) };
+        let read = present
+            .and_then(|()| self.read_segment(first, from..end, LogReadMode::Payloads(bytes_max)));
+        let read = match read {
             Ok(read) => read,
             Err(_removed) if self.lock().generation != generation => return Ok(Some(from)),
             Err(error) => return Err(self.record_read_failure(first, &error)),
@@ -81,6 +86,15 @@ impl LogCore {
         let bytes = read.iter().map(|entry| u64::from(entry.header.payload_len)).sum();
         self.shared.totals.record_scrub(bytes);
         Ok(read.last().map(|last| last.header.position.index.next()))
+    }
+
+    /// Fails if a segment was deleted or cut short. Reads of a deleted file succeed while it is open.
+    fn check_present(&self, first: Index) -> io::Result<()> {
+        if !self.shared.engine.has_lost_end(SegmentId { group: self.group(), first })? {
+            return Ok(());
+        }
+        let message = format!("the segment that begins at index {first} is gone or cut short");
+        Err(io::Error::new(io::ErrorKind::InvalidData, message))
     }
 
     pub(super) fn segment_ranges(&self) -> Vec<Range<Index>> {

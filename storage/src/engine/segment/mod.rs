@@ -171,6 +171,11 @@ impl SegmentEngine {
         path(&self.segments_dir, id)
     }
 
+    /// Returns the name under which an unusable file stays until its segment is removed.
+    fn set_aside_path(&self, id: SegmentId) -> PathBuf {
+        self.path(id).with_extension("log.damaged")
+    }
+
     fn slots(&self) -> RwLockReadGuard<'_, BTreeMap<SegmentId, SegmentSlot>> {
         self.slots.read()
     }
@@ -583,6 +588,7 @@ impl Engine for SegmentEngine {
             (_, None) => self.disk.open(&path).and_then(|file| self.spares.recycle(&path, file)),
         };
         none_if_missing(retired)?;
+        drop(self.disk.remove(&self.set_aside_path(segment)));
         // An earlier attempt may have moved the file and failed to sync the directory.
         none_if_missing(self.disk.sync_dir(&self.group_dir(segment.group))).map(drop)
     }
@@ -658,10 +664,17 @@ impl Engine for SegmentEngine {
     }
 
     fn search(self: Arc<Self>, segment: SegmentId, from: Index) -> io::Result<Search> {
-        let Some(file) = self.open_if_present(segment)? else {
-            return Ok(Box::new(std::iter::empty()));
+        let open = |file| FileSearch::open(file, Some(segment.group), segment.first);
+        let search = match self.open_if_present(segment)? {
+            Some(file) => open(file)?,
+            // A deleted file keeps its contents for as long as it is open.
+            None => match self.segment_file(segment) {
+                Ok(unlinked) => {
+                    open(Arc::clone(&unlinked.file))?.map(FileSearch::in_need_of_rewrite)
+                }
+                Err(_closed) => None,
+            },
         };
-        let search = FileSearch::open(file, Some(segment.group), segment.first)?;
         Ok(Box::new(search.map(|search| search.starting_at(from)).into_iter().flatten()))
     }
 

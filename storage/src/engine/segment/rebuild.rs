@@ -4,7 +4,7 @@
 use super::frame::{
     ChecksumSeed, FRAME_HEADER_BYTES, FrameHeader, FrameWriteBatch, to_u64, to_usize,
 };
-use super::header::{FileHeader, HEADER_BYTES};
+use super::header::{FileHeader, FileHeaderOutcome, HEADER_BYTES, is_blank};
 use super::sealed::SealedSegmentHandle;
 use super::spares::Spare;
 use super::{SegmentEngine, SegmentSlot};
@@ -26,6 +26,7 @@ pub(super) struct FileRebuild {
     position: u64,
     buffer: Vec<u8>,
     next: Index,
+    has_kept: bool,
 }
 
 impl FileRebuild {
@@ -43,6 +44,7 @@ impl FileRebuild {
             position: HEADER_BYTES,
             buffer: Vec::new(),
             next: segment.first,
+            has_kept: false,
         };
         header.write(&*rebuild.spare.file)?;
         Ok(rebuild)
@@ -65,6 +67,7 @@ impl Rebuild for FileRebuild {
             self.buffer.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
         }
         self.next = found.index().next();
+        self.has_kept = true;
         let Found { header, payload, condition, claim: durable } = found;
         if condition == Condition::Damaged {
             let mut payload = payload.to_vec();
@@ -98,6 +101,14 @@ impl Rebuild for FileRebuild {
         // The damage may have taken the directory too.
         engine.disk.create_dir(&engine.group_dir(segment.group))?;
         engine.disk.sync_dir(&engine.segments_dir)?;
+        // A file of which no frame could be attributed to the segment may still have records.
+        if !self.has_kept
+            && let Some(file) = engine.open_if_present(*segment)?
+            && !matches!(FileHeader::read(&*file)?, FileHeaderOutcome::Header(it) if it.id == *segment)
+            && !is_blank(&*file)?
+        {
+            engine.disk.rename(&engine.path(*segment), &engine.set_aside_path(*segment))?;
+        }
         let sealed = SealedSegmentHandle::new(*segment, engine.path(*segment));
         engine.slots_mut().entry(*segment).or_insert(SegmentSlot::Sealed(sealed));
         engine.install_replacement(*segment, &spare.path)

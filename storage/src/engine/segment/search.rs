@@ -82,6 +82,10 @@ impl FileSearch {
         self.seed
     }
 
+    pub(super) fn in_need_of_rewrite(self) -> Self {
+        Self { best: self.best.max(Condition::Reconstructed), ..self }
+    }
+
     pub(super) fn starting_at(self, from: Index) -> Self {
         Self { from, ..self }
     }
@@ -130,9 +134,7 @@ impl FileSearch {
             let (position, frame) = if let Some(frame) = self.header_at(self.position, self.next)? {
                 (self.position, frame)
             } else if let Some(frame) = self.reconstruct()? {
-                if condition == Condition::Intact {
-                    condition = Condition::Reconstructed;
-                }
+                condition = condition.max(Condition::Reconstructed);
                 (self.position, frame)
             } else if let Some(later) = self.next_valid_header()? {
                 later

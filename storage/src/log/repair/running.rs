@@ -42,15 +42,15 @@ impl LogCore {
                 self.lock().damage.set_holes(first, Vec::new());
                 continue;
             };
-            let id = survey.bounds.id;
-            let rewrite = survey.has_reconstructed.then(|| survey.clone());
-            self.shared.engine.reindex(id);
-            self.publish(survey);
-            if let Some(survey) = rewrite {
+            if survey.has_reconstructed {
                 // The segment stays a suspect if the disk has no room for its copy.
-                self.lock().damage.suspects.insert(first);
                 self.install(Filling::begin(&self.shared.engine, survey)?)?;
-                tracing::warn!("{}: reconstructed damaged headers in segment {first}", self.name());
+                tracing::warn!(
+                    "{}: rewrote the damaged segment {first} from its own contents",
+                    self.name()
+                );
+            } else {
+                self.publish(survey);
             }
         }
         self.save_damage()?;
@@ -127,6 +127,7 @@ impl LogCore {
     fn publish(&self, Survey { bounds, holes, .. }: Survey) {
         let _rows = self.lock_rows();
         if self.check_unchanged(&bounds).is_ok() {
+            self.shared.engine.reindex(bounds.id);
             self.record_holes(bounds.id.first, holes);
         }
     }
@@ -172,11 +173,12 @@ impl LogCore {
 }
 
 impl Survey {
-    /// Returns the row of a sealed segment with its present sizes, if it has no holes.
+    /// Returns the row of a sealed segment with its present sizes and terms, if it has no holes.
     pub(super) fn updated_row(&self) -> Option<SealedSegmentMeta> {
         let End::Sealed(sealed) = &self.bounds.end else { return None };
         self.holes.is_empty().then(|| SealedSegmentMeta {
             bytes: self.summary.bytes,
+            terms: self.summary.terms.clone(),
             batch_bytes: Some(self.summary.batch_bytes),
             max_timestamp: self.summary.max_timestamp.max(sealed.max_timestamp),
             ..sealed.clone()

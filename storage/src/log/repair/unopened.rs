@@ -179,6 +179,7 @@ impl UnopenedLog<'_> {
         // The commit position may be among the lost entries, whose indexes are used again.
         state.delete(Table::Committed, &group_key(self.group))?;
         self.expect_entries(tail.durable)?;
+        store_note(state, self.group, Note::SkippedTo, Some(&position))?;
         store_note(state, self.group, Note::ClosedAt, Some(&end))
     }
 
