@@ -2,7 +2,8 @@
 
 use super::{Call, Client, Error};
 use protocol::api::{
-    BrokerView, FailureReport, MoveView, PlannedMove, RecoveryView, StopView, TopicSummary,
+    BrokerView, FailureReport, MoveView, PlannedMove, RecoveryReport, RecoveryRequest,
+    RecoveryView, StopView, TopicSummary,
 };
 use protocol::{PartitionId, TopicName};
 use reqwest::Method;
@@ -133,6 +134,29 @@ impl Client {
         let body = serde_json::json!({ "lost": lost, "cluster_id": cluster_id });
         let call = Call::new(Method::POST, "/v1/cluster/recovery").json(&body).forward_timeout();
         self.call(&call).await?.json()
+    }
+
+    /// Recovers as [`Client::recover`] does, with all options. The report also lists the partitions
+    /// and coordinators that stay without a quorum.
+    pub async fn recover_with(
+        &self,
+        request: &RecoveryRequest,
+        cluster_id: Option<&str>,
+    ) -> Result<RecoveryReport, Error> {
+        self.call(&Self::recovery_call(request, cluster_id)).await?.json()
+    }
+
+    /// Returns the call that [`Client::recover_with`] makes.
+    #[doc(hidden)]
+    pub fn recovery_call(request: &RecoveryRequest, cluster_id: Option<&str>) -> Call {
+        #[derive(Serialize)]
+        struct Body<'a> {
+            #[serde(flatten)]
+            request: &'a RecoveryRequest,
+            cluster_id: Option<&'a str>,
+        }
+        let body = Body { request, cluster_id };
+        Call::new(Method::POST, "/v1/cluster/recovery").json(&body).forward_timeout()
     }
 
     /// Returns the date and certificate that `broker` presents to a connecting client.

@@ -88,6 +88,7 @@ bugs! {
     MemberIdReused      = "member-id-reused"      "a replica that returns to a node reuses the id of the replica deleted there";
     NewcomerVotes       = "newcomer-votes"        "an empty replica votes in place of the previous replica on its node";
     RemovedReturns      = "removed-returns"       "a permanently removed broker is allowed to rejoin";
+    RecoveryReusesIds   = "recovery-reuses-ids"   "recovered metadata assigns the group ids and revisions of the lost history again";
     DenyIgnored         = "deny-ignored"          "an ACL that allows an operation overrides one that denies it";
     PrefixTooWide       = "prefix-too-wide"       "a prefixed ACL also matches a truncated form of its prefix";
     RightOutlives       = "right-outlives"        "a stream continues after its reader has lost the permission";

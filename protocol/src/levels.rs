@@ -83,6 +83,8 @@ pub const LOST_SCHEMAS_LEVEL: u32 = 7;
 pub const CONDITIONS_LEVEL: u32 = 7;
 /// The call that reports the topics that fill a low disk.
 pub const DISK_TOPICS_LEVEL: u32 = 7;
+/// Recorded recoveries of the metadata, recreated coordinators, and the inspection of replicas.
+pub const RECOVERY_LEVEL: u32 = 7;
 /// Stream tickets, which every node must accept.
 pub const TICKETS_LEVEL: u32 = 7;
 /// The `cluster_id` parameter in the URL of a redirect.

@@ -57,6 +57,8 @@ pub use machine::{Machine, NoCommands};
 pub use member::Member;
 pub use node::{Node, NodeOptions};
 pub use offline::{LastVote, read_membership, read_vote, take_over};
+#[doc(hidden)]
+pub use offline::{checkpoint_position, start_from};
 pub use role::Role;
 pub use storage::{
     EntryKind, Fault, FlushPolicy, GroupId, Header, Index, Offset, Position, Roll, Term,

@@ -223,10 +223,7 @@ impl Handler for GroupRegistry {
             };
             let Request { from, group: id, body, .. } = request;
             match self.group(id) {
-                Some(group) => {
-                    let may_replicate = || self.may_replicate(id, from);
-                    serve(&group.inner, from, may_replicate, kind, body).await
-                }
+                Some(group) => serve(&group.inner, from, &*self.upper_layer, kind, body).await,
                 None => Ok(reject(format!("group {id} is not open on this node"))),
             }
         }
@@ -714,6 +711,12 @@ impl Node {
     #[doc(hidden)]
     pub fn rejection(&self, node: NodeId) -> Option<HandshakeRejection> {
         self.inner.transport.rejection(node)
+    }
+
+    /// Returns whether the first connection attempt to a peer has no outcome yet.
+    #[doc(hidden)]
+    pub fn is_first_dial_pending(&self, node: NodeId) -> bool {
+        self.inner.transport.is_first_dial_pending(node)
     }
 
     /// Returns whether the peer aborted the last handshake, as it does if it has another secret.

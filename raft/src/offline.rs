@@ -7,7 +7,7 @@ use crate::{Member, Membership};
 use protocol::api::RECOVERY_EPOCH_STEP;
 use std::io;
 use std::sync::mpsc;
-use storage::{Entry, EntryKind, Index, Log, Position, StoredEntry, Term};
+use storage::{Entry, EntryKind, Index, Log, Marker, Offset, Position, StoredEntry, Term};
 
 /// The number of entry headers read at a time.
 const HEADERS_PER_READ: u64 = 4096;
@@ -100,6 +100,10 @@ pub fn take_over(log: &Log, member: Member, commands: Vec<Vec<u8>>) -> io::Resul
     if read_membership(log)?.contains(&member) && commands.is_empty() {
         return Ok(());
     }
+    lead_alone(log, member, commands)
+}
+
+fn lead_alone(log: &Log, member: Member, commands: Vec<Vec<u8>>) -> io::Result<()> {
     let state = log.state();
     let voted_term = read_vote(log)?.map_or(Term::ZERO, |vote| vote.term);
     // The lost replicas may have written in terms that this one never saw. Reusing one would give
@@ -124,6 +128,24 @@ pub fn take_over(log: &Log, member: Member, commands: Vec<Vec<u8>>) -> io::Resul
     };
     append(log, entries.map(entry).collect())?;
     log.sync()
+}
+
+/// Returns the last entry that a stored checkpoint covers.
+pub fn checkpoint_position(checkpoint: &[u8]) -> io::Result<Option<Position>> {
+    Ok(Checkpoint::decode(checkpoint)?.at)
+}
+
+/// Starts an empty log of commands from the state `machine` as of `at`, with `member` as its only
+/// member.
+pub fn start_from(log: &Log, member: Member, at: Position, machine: Vec<u8>) -> io::Result<()> {
+    let sole_member = config::Membership::new_with_defaults(vec![[member.raft_id()].into()], []);
+    let membership = config::StoredMembership::new(Some(config::log_id(at)), sole_member);
+    let next_offset = Offset::ZERO;
+    let checkpoint =
+        Checkpoint { at: Some(at), membership, log_start: next_offset, next_offset, machine };
+    log.put_checkpoint(at, &checkpoint.encode())?;
+    log.purge(Marker { position: at, next_offset })?;
+    lead_alone(log, member, Vec::new())
 }
 
 /// Appends entries and returns once they count as flushed under the log's flush policy.

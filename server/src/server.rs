@@ -308,10 +308,13 @@ impl Server {
     /// documentation.
     pub async fn shutdown(self) -> io::Result<()> {
         let safe_stop_wait = self.live.current().safe_stop_wait;
-        if !safe_stop_wait.is_zero() {
+        let is_halted = self.broker.cluster().is_halted();
+        if !safe_stop_wait.is_zero() && !is_halted {
             Box::pin(self.broker.cluster().await_safe_stop(safe_stop_wait)).await;
         }
-        self.broker.drain(self.live.current().drain).await;
+        if !is_halted {
+            self.broker.drain(self.live.current().drain).await;
+        }
         let grace = Limits::DEFAULT.shutdown_grace + HTTP_CLOSE_TIMEOUT;
         self.tasks.close(grace).await;
         self.broker.shutdown().await;

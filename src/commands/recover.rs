@@ -8,8 +8,9 @@
 //! After that, or after a start from snapshots, `recover tier` resumes the use of the tier
 //! location.
 
+mod metadata;
+
 use super::moves::format_ids;
-use super::offline::{DataArgs, load_image};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -17,16 +18,12 @@ use crate::cli::table::Table;
 use crate::cli::wait::{Wait, no_controller};
 use clap::{Args, Subcommand};
 use client::{Call, Client};
-use protocol::api::RecoveryView;
-use raft::{Member, NodeId, read_membership, take_over};
+use metadata::MetadataArgs;
+use protocol::api::{RecoveryReport, RecoveryRequest};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use server::broker::record_recovery;
-use server::metadata::{Command, Identity, Image, METADATA_GROUP};
 use server::tier::StoredPartition;
-use std::collections::BTreeSet;
-use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
@@ -36,17 +33,23 @@ const ELECTION_WAIT: Duration = Duration::from_secs(5);
 /// The polling interval while waiting for a controller.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The consequences of recreating a coordinator.
+const COORDINATOR_LOSS: &str = "Their consumer groups lose their members and committed offsets, and continue \
+    from their auto.offset.reset. Their transactional ids are forgotten, and those producers must initialize again. \
+    Their open transactions are aborted. A transaction that was being committed is aborted in the partitions that \
+    lack its marker, so it may stay partly visible.";
+
 /// The subcommands of `ottla recover`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RecoverCommand {
-    /// Show which partitions have no quorum without the lost brokers, and which records would
-    /// survive
-    Plan(LostArgs),
+    /// Show which partitions have no quorum without the lost brokers and damaged replicas, and
+    /// which records would survive
+    Plan(ScopeArgs),
     /// Recover each such partition from its most up-to-date replica; records that only the lost
     /// brokers had are lost
     Apply(ApplyArgs),
-    /// Recover the cluster metadata from one surviving node after its quorum is lost; the node must
-    /// be stopped
+    /// Recover the cluster metadata from one surviving node after its quorum is lost or its log is
+    /// damaged; the node must be stopped
     Metadata(MetadataArgs),
     /// Resume uploads and deletions in a tier location that a lost copy of this cluster has used
     Tier(TierArgs),
@@ -65,7 +68,7 @@ pub(crate) struct TierArgs {
 #[derive(Debug, Serialize, Deserialize)]
 struct Report {
     #[serde(flatten)]
-    view: RecoveryView,
+    findings: RecoveryReport,
     #[serde(default)]
     stored: Vec<StoredPartition>,
 }
@@ -75,59 +78,52 @@ struct TakenOver {
     changed: bool,
 }
 
-/// The `--lost` flag.
+/// The flags that select what is recovered.
 #[derive(Debug, Args)]
-pub(crate) struct LostArgs {
+pub(crate) struct ScopeArgs {
     /// The brokers that are permanently lost; brokers that were already removed are included
     /// automatically
     #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
     lost: Vec<u64>,
+    /// Recover only this partition, such as orders-3
+    #[arg(long, value_name = "TOPIC-PARTITION", group = "only", requires = "from")]
+    partition: Option<String>,
+    /// Recover only this coordinator
+    #[arg(long, value_name = "NUMBER", group = "only", requires = "from")]
+    coordinator: Option<u32>,
+    /// The broker from whose replica that partition or coordinator continues; its other replicas
+    /// are deleted and copied again
+    #[arg(long, value_name = "BROKER", requires = "only")]
+    from: Option<u64>,
+}
+
+impl ScopeArgs {
+    fn into_request(self) -> RecoveryRequest {
+        let mut request = RecoveryRequest::default();
+        request.lost = self.lost;
+        request.partition =
+            self.partition.or(self.coordinator.map(|it| format!("coordinator {it}")));
+        request.from = self.from;
+        request
+    }
 }
 
 /// Flags of `ottla recover apply`.
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
-    lost: LostArgs,
+    scope: ScopeArgs,
     /// The cluster id, as shown by `ottla cluster info`; passing it confirms the data loss
     #[arg(long, value_name = "ID")]
     cluster: Uuid,
-    /// Let new records take offsets that the tier location has records for; those stay in the
-    /// location, and `ottla backup restore` can restore them under another name
+    /// Let new records take offsets that a deleted replica or the tier location has records for;
+    /// `ottla backup restore` can restore those of the location under another name
     #[arg(long)]
     reuse_offsets: bool,
-}
-
-/// Flags of `ottla recover metadata`.
-#[derive(Debug, Args)]
-pub(crate) struct MetadataArgs {
-    #[command(flatten)]
-    data: DataArgs,
-    /// The brokers that are permanently lost
-    #[arg(long, value_name = "BROKERS", value_delimiter = ',', required = true)]
-    lost: Vec<u64>,
-    /// The cluster id, which confirms the recovery; without it, the command only shows the node's
-    /// metadata state
-    #[arg(long, value_name = "ID")]
-    cluster: Option<Uuid>,
-}
-
-/// The state of the metadata log on one node.
-#[derive(Debug, Serialize)]
-struct MetadataView {
-    node: u64,
-    cluster: Uuid,
-    /// The voters of the metadata group before the recovery.
-    voters: Vec<u64>,
-    /// The term of the last entry. The node with the highest term, then the highest index, is the
-    /// most up to date.
-    last_term: u64,
-    last_index: u64,
-    topics: usize,
-    /// The partitions that have replicas only on the lost brokers.
-    nothing_left: Vec<String>,
-    /// Whether the node was made the only voter of the metadata group.
-    recovered: bool,
+    /// Recreate the coordinators that have no usable replica; their groups lose their offsets, and
+    /// their unfinished transactions are aborted
+    #[arg(long, conflicts_with = "from")]
+    recreate_coordinators: bool,
 }
 
 /// Runs an `ottla recover` subcommand.
@@ -137,20 +133,28 @@ pub(crate) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     match command {
-        RecoverCommand::Plan(LostArgs { lost }) => {
-            output.result(&plan(&lost, client, output).await?, |view| format_plan(view, false))?;
+        RecoverCommand::Plan(scope) => {
+            let report = plan(&scope.into_request(), client, output).await?;
+            output.result(&report, |report| format_plan(report, false))?;
+            if !report.findings.blocked.is_empty() {
+                return Ok(Exit::Unhealthy);
+            }
         }
-        RecoverCommand::Apply(ApplyArgs { lost: LostArgs { lost }, cluster, reuse_offsets }) => {
-            if let Some(failure) = await_controller(&lost, client).await? {
+        RecoverCommand::Apply(args) => {
+            let mut request = args.scope.into_request();
+            request.reuse_offsets = args.reuse_offsets;
+            request.recreate_coordinators = args.recreate_coordinators;
+            if let Some(failure) = await_controller(&request.lost, client).await? {
                 return Err(failure);
             }
-            let view = request(client, &lost, Some(cluster), reuse_offsets).await?;
-            output.result(&view, |view| format_plan(view, true))?;
+            let report = send(client, &request, Some(&args.cluster.to_string())).await?;
+            output.result(&report, |report| format_plan(report, true))?;
+            if !report.findings.blocked.is_empty() || !report.findings.lost_coordinators.is_empty()
+            {
+                return Ok(Exit::Unhealthy);
+            }
         }
-        RecoverCommand::Metadata(args) => {
-            let view = recover_metadata(&args)?;
-            output.result(&view, |view| format_metadata(view, &args))?;
-        }
+        RecoverCommand::Metadata(args) => metadata::run(&args, output)?,
         RecoverCommand::Tier(TierArgs { cluster }) => {
             let call = Call::new(Method::POST, "/v1/cluster/tier-takeover");
             let call = call.json(&json!({ "cluster_id": cluster })).repeatable();
@@ -166,27 +170,23 @@ pub(crate) async fn run(
 }
 
 /// Requests a recovery, or without `cluster` its plan.
-async fn request(
+async fn send(
     client: &Client,
-    lost: &[u64],
-    cluster: Option<Uuid>,
-    reuse_offsets: bool,
+    request: &RecoveryRequest,
+    cluster: Option<&str>,
 ) -> Result<Report, client::Error> {
-    // A broker of an earlier release rejects the unknown field.
-    let body = if reuse_offsets {
-        json!({ "lost": lost, "cluster_id": cluster, "reuse_offsets": true })
-    } else {
-        json!({ "lost": lost, "cluster_id": cluster })
-    };
-    let call = Call::new(Method::POST, "/v1/cluster/recovery").json(&body).forward_timeout();
-    client.call(&call).await?.json()
+    client.call(&Client::recovery_call(request, cluster)).await?.json()
 }
 
 /// Requests the plan. A broker that has lost its controller can still make one, unless it has
 /// restarted since.
-async fn plan(lost: &[u64], client: &Client, output: &Output) -> Result<Report, Failure> {
-    let Some(failure) = await_controller(lost, client).await? else {
-        return Ok(request(client, lost, None, false).await?);
+async fn plan(
+    request: &RecoveryRequest,
+    client: &Client,
+    output: &Output,
+) -> Result<Report, Failure> {
+    let Some(failure) = await_controller(&request.lost, client).await? else {
+        return Ok(send(client, request, None).await?);
     };
     // Listing the topics also fails until the broker has loaded the metadata, and `send` does not
     // retry.
@@ -194,7 +194,7 @@ async fn plan(lost: &[u64], client: &Client, output: &Output) -> Result<Report, 
     if has_metadata.is_err_and(|error| error.is_transient()) {
         return Err(failure);
     }
-    let view = request(client, lost, None, false).await?;
+    let view = send(client, request, None).await?;
     let hint = failure.hint.unwrap_or_default();
     output.warn(format!("this plan cannot be applied yet: {}; {hint}", failure.message));
     Ok(view)
@@ -221,11 +221,10 @@ async fn await_controller(lost: &[u64], client: &Client) -> Result<Option<Failur
     }
 }
 
-fn format_plan(Report { view, stored }: &Report, is_applied: bool) -> String {
+fn format_plan(Report { findings, stored }: &Report, is_applied: bool) -> String {
+    let RecoveryReport { view, blocked, warnings, dropped, lost_coordinators, recreated, .. } =
+        findings;
     let mut lines = Vec::new();
-    if view.survivors.is_empty() && view.nothing_left.is_empty() {
-        lines.push("every partition has a quorum".to_owned());
-    }
     if !view.survivors.is_empty() {
         let headers =
             ["PARTITION", "OLD REPLICAS", "SURVIVOR", "NEW REPLICAS", "START", "COMMITTED", "END"];
@@ -242,10 +241,33 @@ fn format_plan(Report { view, stored }: &Report, is_applied: bool) -> String {
             ]);
         }
         lines.push(table.render());
-        lines.push("Records after END are lost, if the lost brokers had any.".to_owned());
+        lines.push("Records after END are lost, if other replicas had any, and new records take their offsets. All \
+             replicas but the survivor are deleted.".to_owned());
     }
-    if !view.nothing_left.is_empty() {
-        let names = view.nothing_left.join(", ");
+    lines.extend(format_list("These survivors may be incomplete:", warnings));
+    let heading = if is_applied {
+        "The deleted replicas went further than the survivor:"
+    } else {
+        "Other replicas go further. Save their records with ottla log dump; apply needs --reuse-offsets:"
+    };
+    lines.extend(format_list(heading, dropped));
+    lines.extend(format_list(
+        "These have no quorum of intact replicas, and are not recovered:",
+        blocked,
+    ));
+    if !lost_coordinators.is_empty() {
+        lines.push(format!(
+            "No usable replica of {} survives. Apply with --recreate-coordinators to start them empty. {COORDINATOR_LOSS}",
+            lost_coordinators.join(", ")
+        ));
+    }
+    if !recreated.is_empty() {
+        lines.push(format!("Recreated empty: {}. {COORDINATOR_LOSS}", recreated.join(", ")));
+    }
+    let mut partitions = view.nothing_left.clone();
+    partitions.retain(|name| !lost_coordinators.contains(name));
+    if !partitions.is_empty() {
+        let names = partitions.join(", ");
         lines.push(format!(
             "No replica of {names} survives: delete the topic, and restore it from a backup. The disk of a lost broker \
              can be started only until `recover metadata` or `recover apply` has removed that broker."
@@ -256,11 +278,18 @@ fn format_plan(Report { view, stored }: &Report, is_applied: bool) -> String {
     }
     if !is_applied && !view.survivors.is_empty() {
         lines.push(
-            "To apply this plan, run ottla recover apply with --cluster and the same --lost."
+            "To apply this plan, run ottla recover apply with --cluster and the same flags."
                 .to_owned(),
         );
     }
+    if lines.is_empty() {
+        return "every partition has a quorum".to_owned();
+    }
     lines.join("\n\n")
+}
+
+fn format_list(heading: &str, items: &[String]) -> Option<String> {
+    (!items.is_empty()).then(|| format!("{heading}\n  - {}", items.join("\n  - ")))
 }
 
 fn format_stored(stored: &[StoredPartition], is_applied: bool) -> String {
@@ -284,99 +313,5 @@ fn format_stored(stored: &[StoredPartition], is_applied: bool) -> String {
          ottla backup list LOCATION, and restore them with ottla backup restore LOCATION --snapshot NAME --topic \
          TOPIC --as NEW. Do that before you delete a topic, because its objects are deleted with it.",
         table.render()
-    )
-}
-
-/// Reads the node's metadata log and, if `--cluster` confirms the recovery, makes the node the only
-/// voter.
-fn recover_metadata(args: &MetadataArgs) -> Result<MetadataView, Failure> {
-    let to_failure = |error: io::Error| Failure::file(&args.data.dir, &error);
-    let conflict = |message: String| Failure::new(Exit::Conflict, message);
-    let store = args.data.open()?;
-    let identity = Identity::read(store.state()).map_err(to_failure)?;
-    let identity =
-        identity.ok_or_else(|| conflict("no node has initialized this directory".to_owned()))?;
-    let image = load_image(&store).map_err(to_failure)?;
-    let log = store.log(METADATA_GROUP).map_err(to_failure)?;
-    let voters: BTreeSet<NodeId> = read_membership(&log)
-        .map_err(to_failure)?
-        .voters
-        .iter()
-        .map(|member| member.node)
-        .collect();
-    let lost: BTreeSet<NodeId> = args.lost.iter().copied().map(NodeId).collect();
-    if lost.contains(&identity.node) {
-        return Err(conflict(format!(
-            "this is the data directory of broker {}, so that broker cannot be listed in --lost",
-            identity.node
-        )));
-    }
-    let survivors: Vec<u64> = voters.difference(&lost).map(|node| node.0).collect();
-    if survivors.len() > voters.len() / 2 {
-        let message = format!(
-            "brokers {} still form a quorum: start them, and nothing is lost",
-            format_ids(&survivors)
-        );
-        return Err(conflict(message));
-    }
-    let newest = log.state().last.map_or((0, 0), |last| (last.term.get(), last.index.get()));
-    let mut view = MetadataView {
-        node: identity.node.0,
-        cluster: identity.cluster,
-        voters: voters.iter().map(|node| node.0).collect(),
-        last_term: newest.0,
-        last_index: newest.1,
-        topics: image.topic_count(),
-        nothing_left: partitions_only_on(&image, &lost),
-        recovered: false,
-    };
-    if let Some(confirmed) = args.cluster {
-        if confirmed != identity.cluster {
-            return Err(conflict(format!("this is cluster {}, not {confirmed}", identity.cluster)));
-        }
-        let lost = lost.into_iter().collect();
-        let recover = Command::Recover { lost, survivors: Vec::new() };
-        let command = storage::codec::encode(&recover);
-        record_recovery(&args.data.dir, &args.lost, &json!(view)).map_err(to_failure)?;
-        take_over(&log, Member::initial(identity.node), vec![command]).map_err(to_failure)?;
-        view.recovered = true;
-    }
-    drop(log);
-    store.close().map_err(to_failure)?;
-    Ok(view)
-}
-
-fn partitions_only_on(image: &Image, brokers: &BTreeSet<NodeId>) -> Vec<String> {
-    let mut names = Vec::new();
-    for (name, topic) in image.topics() {
-        for (number, placement) in topic.partitions.iter().enumerate() {
-            if placement.replicas.iter().all(|replica| brokers.contains(replica)) {
-                names.push(format!("{name}-{number}"));
-            }
-        }
-    }
-    names
-}
-
-fn format_metadata(view: &MetadataView, args: &MetadataArgs) -> String {
-    let MetadataView { node, cluster, last_term, last_index, topics, .. } = view;
-    let mut summary = format!(
-        "node {node} of cluster {cluster} has the metadata up to entry {last_index} of term {last_term}: {topics} topics"
-    );
-    if !view.nothing_left.is_empty() {
-        summary = format!("{summary}\nNo replica of {} survives.", view.nothing_left.join(", "));
-    }
-    if view.recovered {
-        return format!(
-            "{summary}\nThis node is now the only metadata voter. Start it, then run `ottla recover plan` for the partitions."
-        );
-    }
-    let lost = format_ids(&args.lost);
-    format!(
-        "{summary}\nAny later changes to topics and settings that only the lost brokers had will be lost, and those \
-         brokers can never start again, even with intact disks. If other nodes survive, use the one with the highest term, \
-         then the highest entry: a survivor with a later entry cannot rejoin.\n\
-         To recover from this node: ottla recover metadata --data {} --lost {lost} --cluster {cluster}",
-        args.data.dir.display()
     )
 }

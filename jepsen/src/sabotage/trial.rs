@@ -563,7 +563,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
     /// they are detected by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 40] = [
+    const DETECTED_ELSEWHERE: [Bug; 41] = [
         Bug::PacksLostUnseen,
         Bug::ExpiredUncompacted,
         Bug::PacksPurged,
@@ -581,6 +581,7 @@ mod tests {
         Bug::MemberIdReused,
         Bug::NewcomerVotes,
         Bug::OriginNotStored,
+        Bug::RecoveryReusesIds,
         Bug::CopyJoinsTopics,
         Bug::CopyIgnoresRecovery,
         Bug::CopyKeepsDeleted,

@@ -10,6 +10,7 @@ mod group;
 mod health;
 mod moves;
 mod queue;
+mod recovery;
 mod scheduled;
 mod spans;
 mod states;
@@ -46,6 +47,7 @@ pub use queue::{
     QueuePartitionView, QueueSummary, QueueTiming, QueueView, REJECT_REASON_BYTES_MAX,
     ReceiptStatus,
 };
+pub use recovery::{RecoveryReport, RecoveryRequest};
 pub use scheduled::{
     JOB_KEY_BYTES_MAX, JobResult, JobStatus, JobsAtRisk, ScheduledJob, ScheduledJobs,
 };

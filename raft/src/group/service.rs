@@ -16,7 +16,7 @@ use crate::adapter::messages::{
 };
 use crate::adapter::promotion::{DISK_LOW, fits_learner};
 use crate::role::RoleEvent;
-use crate::transport::{HandlerResult, ProtocolViolation};
+use crate::transport::{Handler, HandlerResult, ProtocolViolation};
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
@@ -44,16 +44,20 @@ const STALLED: &str = "the follower's disk is stalled";
 pub(crate) async fn serve(
     group: &Inner,
     from: NodeId,
-    may_replicate: impl Fn() -> bool,
+    upper_layer: &dyn Handler,
     kind: RpcKind,
     mut body: Bytes,
 ) -> HandlerResult {
+    if !upper_layer.takes_part_in(group.id) {
+        return Ok(reject("this node has left the group"));
+    }
     let raft = &group.raft;
     let mut incarnation = check_decoded(group, codec::take_incarnation(&mut body))?;
     if planted!(NewcomerVotes) {
         incarnation = group.member.incarnation;
     }
-    let validator = MessageValidator::new(group, from, may_replicate);
+    let validator =
+        MessageValidator::new(group, from, || upper_layer.may_replicate(group.id, from));
     if incarnation != group.member.incarnation {
         return Ok(reject(format!(
             "the request is for replica {incarnation}, but the local replica is {}",
@@ -122,6 +126,9 @@ pub(crate) async fn serve(
                 return reject_non_member();
             }
             with_group_name(group, validator.check_marker(&marker))?;
+            if !upper_layer.accepts_snapshot(group.id, &marker.checkpoint.machine) {
+                return Ok(reject("the snapshot does not continue the history of this replica"));
+            }
             let vote = marker.vote;
             let snapshot = marker.checkpoint.snapshot();
             let install =

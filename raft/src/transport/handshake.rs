@@ -76,15 +76,18 @@ pub enum RejectionCode {
     SelfConnection,
     /// Another process is running with the dialler's node id.
     DuplicateNode,
+    /// The acceptor has another disk than the dialler knows it with.
+    WrongDisk,
 }
 
 impl RejectionCode {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::NotAdmitted,
         Self::WrongNode,
         Self::WrongCluster,
         Self::SelfConnection,
         Self::DuplicateNode,
+        Self::WrongDisk,
     ];
 
     fn code(self) -> u8 {
@@ -94,6 +97,7 @@ impl RejectionCode {
             Self::WrongCluster => 3,
             Self::SelfConnection => 4,
             Self::DuplicateNode => 5,
+            Self::WrongDisk => 6,
         }
     }
 
@@ -101,12 +105,23 @@ impl RejectionCode {
     fn message(self, hello: &Hello) -> String {
         let Hello { from, to, .. } = hello;
         match self {
+            // An earlier release also sends this code when its own disk was wiped.
+            Self::NotAdmitted if !hello.cluster.is_nil() => format!(
+                "the peer does not accept node {from}; see its log for the reason, and keep the disk \
+                 of node {from}"
+            ),
+            Self::WrongDisk => format!(
+                "node {to} has lost the disk that it registered; keep the disk of node {from}, which \
+                 may be the last copy"
+            ),
             Self::NotAdmitted => format!(
                 "the peer does not accept node {from} with this disk; see its log for the reason. \
                  A wiped or new disk needs a node id that was never used"
             ),
             Self::WrongNode => format!("the node at this address is not node {to}"),
-            Self::WrongCluster => "the peer belongs to another cluster".to_owned(),
+            Self::WrongCluster => {
+                format!("the peer belongs to another cluster; keep the disk of node {from}")
+            }
             Self::SelfConnection => "the address belongs to this node".to_owned(),
             Self::DuplicateNode => format!(
                 "another process runs as node {from} with a copy of this data directory; only one of them may run"
@@ -158,7 +173,7 @@ impl Hello {
             let reason = format!(
                 "node {from} knows node {node} with disk {to_disk}, but its disk is now {disk}"
             );
-            return reject(RejectionCode::NotAdmitted, reason);
+            return reject(RejectionCode::WrongDisk, reason);
         }
         if *from == node && self.disk == disk {
             return reject(
@@ -174,7 +189,7 @@ impl Hello {
     }
 
     /// Returns whether the dialler expects a disk id other than `disk`.
-    pub(super) fn expects_other_disk(&self, disk: Uuid) -> bool {
+    fn expects_other_disk(&self, disk: Uuid) -> bool {
         !self.to_disk.is_nil() && self.to_disk != disk
     }
 }

@@ -29,7 +29,7 @@ fn secret() -> ClusterSecret {
 
 #[test]
 fn handshake_validates_cluster_node_and_disk_ids() {
-    use RejectionCode::{NotAdmitted, SelfConnection, WrongCluster, WrongNode};
+    use RejectionCode::{NotAdmitted, SelfConnection, WrongCluster, WrongDisk, WrongNode};
     // Columns: the dialler's `Hello`, the cluster of the acceptor (node 2), and the expected
     // rejection with its logged reason.
     let rows = [
@@ -39,7 +39,7 @@ fn handshake_validates_cluster_node_and_disk_ids() {
         (hello(1, 2, NIL), NIL, None),
         (hello(1, 0, A), A, None),
         (Hello { to_disk: ACCEPTOR_DISK, ..hello(1, 2, A) }, A, None),
-        (Hello { to_disk: A, ..hello(1, 2, A) }, A, Some((NotAdmitted, "knows node 2 with disk"))),
+        (Hello { to_disk: A, ..hello(1, 2, A) }, A, Some((WrongDisk, "knows node 2 with disk"))),
         (hello(1, 3, A), A, Some((WrongNode, "expected node 3, but this is node 2"))),
         (hello(2, 2, A), A, Some((NotAdmitted, "claims to be node 2, which is this node's id"))),
         (
@@ -100,6 +100,7 @@ async fn handshake_and_its_result_round_trip() {
     assert_eq!(handshake.class, ConnectionClass::Data);
     assert_eq!(handshake.hello, Hello { proved: true, ..hello(1, 2, A) });
     for (rejection, fragment) in [
+        (RejectionCode::WrongDisk, "keep the disk"),
         (RejectionCode::NotAdmitted, "see its log for the reason"),
         (RejectionCode::WrongNode, "is not node 2"),
         (RejectionCode::WrongCluster, "another cluster"),

@@ -138,8 +138,7 @@ impl Listener {
         if let Err(rejection) =
             hello.check_target(self.local.node, self.local.disk, self.local.cluster())
         {
-            let is_for_this_node = rejection.code == RejectionCode::NotAdmitted;
-            if is_for_this_node && hello.expects_other_disk(self.local.disk) {
+            if rejection.code == RejectionCode::WrongDisk {
                 self.local.disk_mismatch.get_or_init(|| (hello.from, rejection.reason.clone()));
             }
             return Err(rejection);

@@ -240,6 +240,10 @@ impl Transport {
         self.peers.get(node)?.rejection()
     }
 
+    pub(crate) fn is_first_dial_pending(&self, node: NodeId) -> bool {
+        self.peers.get(node).is_some_and(|peer| peer.is_first_dial_pending())
+    }
+
     pub(crate) fn refuses_secret(&self, node: NodeId) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.refuses_secret())
     }

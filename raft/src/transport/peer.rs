@@ -273,6 +273,10 @@ impl Peer {
         self.liveness().rejection().cloned()
     }
 
+    pub(super) fn is_first_dial_pending(&self) -> bool {
+        self.liveness().is_first_dial_pending()
+    }
+
     pub(super) fn refuses_secret(&self) -> bool {
         self.liveness().refuses_secret
     }

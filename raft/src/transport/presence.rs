@@ -113,6 +113,10 @@ impl PeerLiveness {
         self.last_rejection.as_ref()
     }
 
+    pub(super) fn is_first_dial_pending(&self) -> bool {
+        self.links.control == LinkState::Dialling
+    }
+
     fn any_connected(&self) -> bool {
         ConnectionClass::ALL.into_iter().any(|class| self.is_connected(class))
     }

@@ -67,6 +67,7 @@ pub use cluster::{
     Cluster, ClusterBootstrap, Created, LedPartition, MetadataQuorum, MoveRequest, NewTopic,
     PartitionMove, ReplicaAssignment,
 };
+pub use cluster::{MetadataRecovery, MetadataReport, check_rejoin, rejoin_metadata, unknown_logs};
 pub use cluster::{QUEUE_TOPICS_MAX, REPLICATION_FACTORS, record_recovery};
 pub use cluster::{connections_max, descriptor_limit};
 pub use comparison::Comparisons;

@@ -4,8 +4,8 @@
 use super::BrokerComponents;
 use super::cluster::{
     AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetCondition,
-    GetDifferences, GetDisk, GetDistrusted, GetInSync, GetObstacles, GetReplicaEnds, GetStatus,
-    Probe, ReadProbe, Register,
+    GetDifferences, GetDisk, GetDistrusted, GetForks, GetInSync, GetObstacles, GetReplicaEnds,
+    GetStatus, InspectReplicas, Probe, ReadProbe, RecreateCoordinators, Register,
 };
 use super::comparison::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
@@ -177,6 +177,9 @@ impl PeerService {
             GetCondition::KIND => raw.serve::<GetCondition>(cluster).await,
             GetInSync::KIND => raw.serve::<GetInSync>(cluster).await,
             GetReplicaEnds::KIND => raw.serve::<GetReplicaEnds>(cluster).await,
+            InspectReplicas::KIND => raw.serve::<InspectReplicas>(cluster).await,
+            RecreateCoordinators::KIND => raw.serve::<RecreateCoordinators>(cluster).await,
+            GetForks::KIND => raw.serve::<GetForks>(cluster).await,
             Probe::KIND => raw.serve::<Probe>(cluster).await,
             GetActivity::KIND => raw.serve::<GetActivity>(&*components.monitor).await,
             GetLagHistory::KIND => raw.serve::<GetLagHistory>(&*components.monitor).await,
@@ -326,7 +329,20 @@ fn check_self_registration(call: &Register, from: NodeId, disk: Uuid) -> Result<
 
 impl Handler for PeerService {
     fn admit(&self, hello: &Hello) -> Result<(), String> {
+        // Empty nodes with the ids of removed initial members could bootstrap a second cluster.
+        if let Some(components) = self.components().filter(|_| hello.cluster.is_nil()) {
+            components.router.image().check_not_removed(hello.from).map_err(|it| it.message)?;
+        }
         self.peers.admit(hello)
+    }
+
+    fn takes_part_in(&self, group: GroupId) -> bool {
+        group != METADATA_GROUP || self.components().is_none_or(|it| it.cluster.check_standing())
+    }
+
+    fn accepts_snapshot(&self, group: GroupId, state: &[u8]) -> bool {
+        group != METADATA_GROUP
+            || self.components().is_some_and(|it| it.cluster.check_snapshot(state))
     }
 
     fn may_replicate(&self, group: GroupId, node: NodeId) -> bool {

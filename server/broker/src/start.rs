@@ -3,6 +3,7 @@
 use super::access::{Access, AccessOptions};
 use super::cluster::{
     Cluster, ClusterBootstrap, ControllerPlanning, NodeStartupOptions, VOTERS_MAX,
+    check_not_halted, finish_replacement,
 };
 use super::comparison::Comparisons;
 use super::copies::Copies;
@@ -106,6 +107,7 @@ impl Broker {
         let (initial_members, join) = resolve_bootstrap(id, bootstrap);
         let member_ids = initial_members.iter().map(|member| NodeId(member.id)).collect();
         let identity = identity::Identity::open(store.state(), id, member_ids)?;
+        finish_replacement(&store)?;
         let known_peers = identity::peers(store.state())?;
         if identity.founders.is_empty() && join.is_empty() && known_peers.is_empty() {
             return Err(missing_join_address());
@@ -130,6 +132,7 @@ impl Broker {
         };
         let handler: Arc<PeerService> = Arc::clone(&service);
         let node = Node::start_within(node_options, budgets.transport, listener.into(), handler)?;
+        check_not_halted(&node, &store, &initial_members).await?;
         set_peer_addresses(&node, &known_peers, &initial_members);
         let software = Software::current(options.feature_level);
         let others: Vec<NodeId> =
@@ -317,6 +320,7 @@ impl BrokerComponents {
         };
         tasks.spawn("reconcile", reconciler.run());
         tasks.spawn("register", cluster().keep_registered());
+        tasks.spawn("standing", cluster().watch_standing());
         tasks.spawn("settings", cluster().follow_settings());
         tasks.spawn("check join", cluster().check_join());
         tasks.spawn("metadata members", cluster().maintain_metadata_group());

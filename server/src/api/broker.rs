@@ -19,3 +19,7 @@ pub use server_broker::{
     TransactionFilter, TransactionStats, TransactionalWrite, Transactions, hash_password,
     record_recovery,
 };
+#[doc(hidden)]
+pub use server_broker::{
+    MetadataRecovery, MetadataReport, check_rejoin, rejoin_metadata, unknown_logs,
+};

@@ -9,6 +9,7 @@ pub mod operations;
 mod planner;
 pub mod quorum;
 mod racks;
+mod recovery;
 pub mod slow_nodes;
 mod stalls;
 pub mod start_stop;

@@ -130,7 +130,12 @@ impl Cluster {
 
     /// Waits until every reachable broker has applied `revision`, or until the deadline. A timeout
     /// is not an error, because the change is already committed.
-    async fn await_propagation(&self, revision: u64, groups: Vec<GroupId>, deadline: Instant) {
+    pub(super) async fn await_propagation(
+        &self,
+        revision: u64,
+        groups: Vec<GroupId>,
+        deadline: Instant,
+    ) {
         let deadline = deadline.min(Instant::now() + PROPAGATION_TIMEOUT);
         let image = self.image();
         let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());

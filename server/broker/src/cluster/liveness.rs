@@ -246,8 +246,15 @@ impl Cluster {
     /// Explains that the metadata group has no quorum, and lists the brokers that do not respond.
     pub(super) fn describe_quorum_loss(&self, image: &Image) -> String {
         let summary = "the metadata group has no leader with a quorum";
-        self.describe_unresponsive(image)
-            .map_or_else(|| summary.to_owned(), |brokers| format!("{summary}: {brokers}"))
+        let Some(brokers) = self.describe_unresponsive(image) else { return summary.to_owned() };
+        let Some(wiped) = self.router.peers().first_wiped() else {
+            return format!("{summary}: {brokers}");
+        };
+        format!(
+            "{summary}: {brokers}. Node {wiped} has lost its disk, so keep the disk of node {}, which \
+             may be the last copy; if most disks are lost, run `ottla recover metadata` on it",
+            self.router.id()
+        )
     }
 
     /// Lists the brokers that do not respond, if there are any.

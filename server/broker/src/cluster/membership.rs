@@ -87,7 +87,10 @@ impl Cluster {
 
     /// Makes this node shut down because the cluster rejects it.
     pub(super) fn shut_down_rejected(&self, reason: String) {
-        self.membership.rejection.send_replace(Some(reason));
+        // A halt has the better explanation, and must be stored before the process exits.
+        if self.check_standing() {
+            self.membership.rejection.send_replace(Some(reason));
+        }
     }
 
     /// Returns the reason why a peer rejects this node, if one does.
@@ -97,6 +100,7 @@ impl Cluster {
         // replacements, but they dial it.
         if let Some((peer, reason)) = self.router.node().disk_mismatch()
             && !others.contains(peer)
+            && self.router.peers().cluster().is_nil()
         {
             return Some(format!(
                 "{reason}. A wiped or new disk needs a node id that was never used"
@@ -108,7 +112,8 @@ impl Cluster {
             // about this node. Before this node has joined, the same response means that
             // `--initial` is wrong.
             let has_joined = !self.router.peers().cluster().is_nil();
-            if has_joined && code == RejectionCode::WrongNode {
+            if (has_joined && code == RejectionCode::WrongNode) || code == RejectionCode::WrongDisk
+            {
                 return None;
             }
             Some(match peer {
@@ -176,6 +181,9 @@ impl Cluster {
     async fn reconcile_metadata_group(&self, image: &Image) {
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         if image.cluster().is_nil() {
+            if !self.may_bootstrap() {
+                return;
+            }
             // A new cluster has no earlier release to roll back to. The level comes before the
             // cluster id, so that a leader change between the two commands cannot leave a
             // bootstrapped cluster at level 1.
@@ -326,7 +334,7 @@ impl Cluster {
 
     fn unready_reasons(&self) -> Vec<String> {
         let image = self.image();
-        let mut reasons = Vec::new();
+        let mut reasons = Vec::from_iter(self.membership.halt.get().cloned());
         // A broker of a new cluster can register before the cluster has its id.
         if image.broker(self.router.id()).is_none() || image.cluster().is_nil() {
             reasons.push("this node has not joined a cluster yet".to_owned());

@@ -18,6 +18,8 @@
 //!     ├── restart ── whether this node has caught up after a start, and when it may stop
 //!     ├── probe ── fresh evidence of which brokers are up
 //!     ├── recovery ── groups that lost their quorum permanently
+//!     ├── halt ── stops a node that would begin or continue a second history
+//!     ├── log_ends ── the positions of replicas, with or without a leader
 //!     ├── liveness ── which brokers respond, and whether the controller has a quorum
 //!     ├── condition ── which brokers are stopping, stalled or starved
 //!     ├── in_sync ── the in-sync replicas of partitions, from their leaders
@@ -44,10 +46,12 @@ mod claims;
 mod clocks;
 mod condition;
 mod differences;
+mod halt;
 mod health;
 mod in_sync;
 mod inventory;
 mod liveness;
+mod log_ends;
 mod membership;
 mod moves;
 mod plan;
@@ -80,10 +84,14 @@ pub(super) use condition::GetCondition;
 pub(super) use differences::{
     GetDifferences, GetDistrusted, METADATA_LOG, difference_view, move_obstacle,
 };
+pub(super) use halt::{GetForks, check_not_halted};
 pub(super) use in_sync::GetInSync;
 pub use queue_plans::QUEUE_TOPICS_MAX;
 pub(super) use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, QueueChange, QueueOffsets};
-pub use recovery::record_recovery;
+pub(super) use recovery::{InspectReplicas, RecreateCoordinators, finish_replacement};
+pub use recovery::{
+    MetadataRecovery, MetadataReport, check_rejoin, record_recovery, rejoin_metadata, unknown_logs,
+};
 pub(super) use redundancy::GetObstacles;
 pub use request::{Created, NewTopic};
 pub(super) use snapshots::GetDisk;
@@ -199,6 +207,8 @@ struct NodeMembershipState {
     replica_catch_up: restart::CatchUp,
     /// The reason why the cluster rejects this node, if it does.
     rejection: watch::Sender<Option<String>>,
+    /// The reason why this node must stop at once and stay stopped, if it must.
+    halt: OnceLock<String>,
     /// Cancelled when this node begins to shut down. It keeps serving, but reports that it is not
     /// ready.
     stopping: CancellationToken,
@@ -232,6 +242,7 @@ impl Cluster {
             caught_up: watch::Sender::new(false),
             replica_catch_up: restart::CatchUp::new(),
             rejection: watch::Sender::new(None),
+            halt: OnceLock::new(),
             stopping: CancellationToken::new(),
         };
         let healer = Healer::new(Arc::clone(&router), Arc::clone(&replicas), planning.live.clone());

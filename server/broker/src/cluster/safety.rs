@@ -14,8 +14,8 @@
 //! A broker is also unsafe to stop while its TLS files would not let it return as it is.
 
 use super::Cluster;
+use super::log_ends::ReplicaLogEnds;
 use super::probe::Survey;
-use super::recovery::ReplicaLogEnds;
 use super::status::{ClusterStatusReports, pluralize};
 use futures::future::join3;
 use protocol::api::StopView;

@@ -23,7 +23,7 @@ use raft::NodeId;
 use raft::transport::Hello;
 use server_core::metadata::image::wiped_disk_message;
 use server_core::metadata::{Identity, Registration};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use storage::planted;
 use uuid::Uuid;
 
@@ -35,12 +35,14 @@ pub(crate) struct Peers(Mutex<PeerRegistrations>);
 struct PeerRegistrations {
     identity: Identity,
     peers: BTreeMap<NodeId, Registration>,
+    /// The peers that last connected with another disk than they registered.
+    wiped: BTreeSet<NodeId>,
 }
 
 impl Peers {
     pub(crate) fn new(identity: Identity, peers: impl IntoIterator<Item = Registration>) -> Self {
         let peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
-        Self(Mutex::new(PeerRegistrations { identity, peers }))
+        Self(Mutex::new(PeerRegistrations { identity, peers, wiped: BTreeSet::new() }))
     }
 
     /// Records a peer's registration, and returns whether it changed.
@@ -55,7 +57,9 @@ impl Peers {
 
     /// Removes a peer that left the cluster. It is then treated as if it had never registered.
     pub(crate) fn remove(&self, peer: NodeId) {
-        self.state().peers.remove(&peer);
+        let mut state = self.state();
+        state.peers.remove(&peer);
+        state.wiped.remove(&peer);
     }
 
     /// Records the cluster ID, and returns the identity to persist if the ID changed.
@@ -83,14 +87,23 @@ impl Peers {
         self.state().peers.keys().copied().collect()
     }
 
+    /// Returns a peer that has lost its disk, if one is known.
+    pub(crate) fn first_wiped(&self) -> Option<NodeId> {
+        self.state().wiped.first().copied()
+    }
+
     /// Checks whether a peer may connect to this node.
     pub(crate) fn admit(&self, hello: &Hello) -> Result<(), String> {
-        match self.state().peers.get(&hello.from) {
+        let state = &mut *self.state();
+        state.wiped.remove(&hello.from);
+        match state.peers.get(&hello.from) {
             Some(peer) if peer.disk != hello.disk => {
                 if planted!(ReuseWipedId) {
                     return Ok(());
                 }
-                Err(wiped_disk_message(hello.from, peer.disk, hello.disk))
+                state.wiped.insert(hello.from);
+                let finding = wiped_disk_message(hello.from, peer.disk, hello.disk);
+                Err(format!("{finding}; keep the disk of node {}", state.identity.node))
             }
             None if !hello.proved => Err(format!(
                 "node {} has not registered, and did not authenticate with the cluster secret",

@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //!
-//! - `revision` increases by one with each command that changes the image.
+//! - `revision` increases by one with each command that changes the image. A
+//!   [fork](super::fork) skips revisions and group ids, whose logs are kept.
 //! - Every Raft group id in use is below `next_group`, which only increases. A group id that is
 //!   below it and not in the image has therefore been deleted. A node that was down during the
 //!   deletion can detect this when it returns, without a list of deleted groups.
@@ -33,14 +34,17 @@ mod invariants;
 mod moves;
 mod queues;
 mod racks;
+mod recovery;
 mod totals;
 
 pub use moves::Move;
+pub use recovery::Recreation;
 pub(super) use totals::{empty_topic_bytes, replica_list_bytes, string_bytes};
 
 use super::access::AccessTable;
 use super::apply_limits::COORDINATORS_MAX;
 use super::command::{Command, CommandResult, Refusal};
+use super::fork::Fork;
 use super::level::Software;
 use super::origin::Origins;
 use super::queue::Queue;
@@ -154,6 +158,9 @@ pub struct Image {
     /// [`Image::encode`] writes it separately.
     #[serde(skip)]
     has_deleted_registry: bool,
+    /// The recoveries of the metadata. [`Image::encode`] writes them separately.
+    #[serde(skip)]
+    forks: Vec<Fork>,
     /// The owner of each Raft group, derived from `topics` and `coordinators`.
     #[serde(skip)]
     pub(super) groups: PersistentMap<GroupId, RaftGroupOwner>,
@@ -194,6 +201,7 @@ impl Default for Image {
             tier_location: Arc::default(),
             key_homes: PersistentMap::default(),
             has_deleted_registry: false,
+            forks: Vec::new(),
             groups: PersistentMap::default(),
             names: PersistentMap::default(),
             totals: Totals::default(),
@@ -401,7 +409,7 @@ impl Image {
         self.coordinators.get(index).map(|placement| (coordinator_name(index), placement))
     }
 
-    /// Returns whether the Raft group existed and has been deleted.
+    /// Returns whether the Raft group has been deleted, or was abandoned by a recovery.
     pub fn is_deleted(&self, group: GroupId) -> bool {
         group != super::METADATA_GROUP
             && group < self.next_group
@@ -446,6 +454,9 @@ impl Image {
     ) -> io::Result<CommandResult> {
         if storage::codec::version_of(entry) == CHANGE_VERSION {
             return Ok(self.change_location(storage::codec::decode(entry)?));
+        }
+        if storage::codec::version_of(entry) == recovery::RECREATION_VERSION {
+            return Ok(self.recreate(storage::codec::decode(entry)?));
         }
         let command = storage::codec::decode(entry)?;
         check(&command)?;

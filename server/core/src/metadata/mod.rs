@@ -10,6 +10,7 @@
 //!   access ── users, tokens, ACLs and quotas
 //!   queue ── the definitions of queues
 //!   tier_location ── who owns the tier location, and which topics were deleted
+//!   fork, salvage ── recoveries, the counters that they skip, and damaged logs
 //!   apply_limits ── the constants that all replicas must share
 //!   level ── the feature level of the cluster
 //!   identity ── the node and cluster that a data directory belongs to
@@ -20,6 +21,7 @@
 pub mod access;
 mod apply_limits;
 pub mod command;
+pub mod fork;
 pub mod identity;
 pub mod image;
 pub mod level;
@@ -29,6 +31,7 @@ pub mod placement;
 pub mod queue;
 pub mod reconcile;
 pub mod registration;
+pub mod salvage;
 pub mod settings;
 mod size;
 pub mod tier_location;

@@ -10,6 +10,7 @@
 //! | open or on disk | hosted elsewhere | remove |
 //! | open or on disk | deleted | remove |
 //! | on disk | unknown, or placed as before a move, because the image is stale | none |
+//! | on disk | not hosted here, because a recovery abandoned its creation or its move | none |
 
 use super::identity::Arrival;
 use super::image::{Image, Placement, Topic};
@@ -74,10 +75,12 @@ impl Plan {
         command_tuning: Tuning,
     ) -> Self {
         let partitions = changed_topics(previous, image).into_iter().flat_map(|it| &it.partitions);
+        // A coordinator that was recreated has another group.
+        let placements = partitions.chain(&previous.coordinators);
         let not_open =
             local.held.iter().filter(|(_, it)| !matches!(it, LocalReplicaState::Open(_)));
         let groups =
-            partitions.map(|it| it.group).chain(not_open.map(|(group, _)| *group)).collect();
+            placements.map(|it| it.group).chain(not_open.map(|(group, _)| *group)).collect();
         Self::for_groups(groups, image, node, local, command_tuning)
     }
 
@@ -100,6 +103,7 @@ impl Plan {
         }
         groups.extend(image.coordinators.iter().map(|placement| placement.group));
         groups.retain(|group| local.held.contains_key(group));
+        groups.retain(|group| !image.is_abandoned(*group, local.arrival(*group).revision));
         let has_moved_away = |group: GroupId| {
             let is_image_current = local.arrival(group).revision <= image.revision();
             let is_elsewhere = |placement: &Placement| {

@@ -55,6 +55,7 @@ impl Image {
             + self.totals.placed_bytes
             + moved
             + removed
+            + self.forks().len() * 8 * NUMBER_BYTES_MAX
             + self.totals.access_bytes
             + settings
             + self.origins().bytes_max()

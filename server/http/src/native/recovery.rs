@@ -7,8 +7,7 @@ use crate::response::as_body_error;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
-use protocol::api::RecoveryView;
-use raft::NodeId;
+use protocol::api::{RecoveryReport, RecoveryRequest, RecoveryView};
 use serde::{Deserialize, Serialize};
 use server_broker::StoredPartition;
 use server_core::error::{Error, ErrorKind};
@@ -26,17 +25,28 @@ pub(super) struct Losses {
     /// plan.
     #[serde(default)]
     cluster_id: Option<Uuid>,
-    /// Whether new records may get offsets that the tier location has records for.
+    /// Whether new records may get offsets that the tier location or a deleted replica has used.
     #[serde(default)]
     reuse_offsets: bool,
+    /// The only partition or coordinator to recover, such as `orders-3` or `coordinator 2`.
+    #[serde(default)]
+    partition: Option<String>,
+    /// The broker from whose replica `partition` continues. Its other replicas are deleted.
+    #[serde(default)]
+    from: Option<u64>,
+    /// Whether coordinators without a usable replica start again empty. Their groups lose their
+    /// offsets, and their unfinished transactions are aborted, even those that are partly
+    /// committed.
+    #[serde(default)]
+    recreate_coordinators: bool,
 }
 
 /// A recovery, with the records that only the tier location has. The OpenAPI document calls it a
 /// [`RecoveryView`], because generated clients depend on that name.
 #[derive(Debug, Serialize)]
-pub(super) struct RecoveryReport {
+pub(super) struct RecoveryResponse {
     #[serde(flatten)]
-    view: RecoveryView,
+    report: RecoveryReport,
     /// The tiered partitions whose records in the location end after those of the survivor, or
     /// cannot be counted.
     stored: Vec<StoredPartition>,
@@ -48,7 +58,8 @@ pub(super) struct RecoveryReport {
 /// then join it. Records that existed only on the lost brokers are lost. The lost brokers are
 /// removed from the cluster, so that they cannot return and elect a leader among themselves. Fails
 /// with 409 if any of them responds, or if the tier location has records whose offsets would be
-/// reused.
+/// reused. Damaged and stopped replicas count towards no quorum. A group that cannot be recovered
+/// safely is left as it is, and listed in `blocked`.
 #[utoipa::path(
     post, path = "/v1/cluster/recovery", tag = "cluster", params(TimeParams), request_body = Losses,
     responses((status = 200, description = "The partitions that were recovered, or would be in a dry run. `stored` also lists the tiered partitions whose location has later records", body = RecoveryView))
@@ -56,23 +67,30 @@ pub(super) struct RecoveryReport {
 pub(super) async fn recover(
     State(state): State<HttpState>,
     QueryParams(query): QueryParams<TimeParams>,
-    JsonBody(Losses { lost, cluster_id, reuse_offsets }): JsonBody<Losses>,
-) -> Result<Json<RecoveryReport>, Error> {
+    JsonBody(losses): JsonBody<Losses>,
+) -> Result<Json<RecoveryResponse>, Error> {
     let cluster = state.broker.cluster();
-    let lost = lost.into_iter().map(NodeId).collect::<Vec<_>>();
-    if let Some(confirmed) = cluster_id {
+    if let Some(confirmed) = losses.cluster_id {
         check_cluster_id(&state, confirmed)?;
     }
-    let mut view = cluster.plan_recovery(&lost).await.map_err(as_body_error)?.view;
-    let stored = Box::pin(state.broker.tiering().stored_beyond(&view)).await;
-    if cluster_id.is_some() {
-        if !reuse_offsets {
-            check_no_reuse(&stored)?;
-        }
-        let deadline = state.deadline(query.timeout_ms)?;
-        view = cluster.recover(&lost, deadline).await.map_err(as_body_error)?;
+    let mut request = RecoveryRequest::default();
+    request.lost = losses.lost;
+    request.partition = losses.partition;
+    request.from = losses.from;
+    request.reuse_offsets = losses.reuse_offsets;
+    request.recreate_coordinators = losses.recreate_coordinators;
+    let planning = cluster.plan_requested_recovery(&request, state.deadline(query.timeout_ms)?);
+    let plan = Box::pin(planning).await.map_err(as_body_error)?;
+    let stored = Box::pin(state.broker.tiering().stored_beyond(&plan.view)).await;
+    if losses.cluster_id.is_none() {
+        return Ok(Json(RecoveryResponse { report: plan.report().clone(), stored }));
     }
-    Ok(Json(RecoveryReport { view, stored }))
+    if !request.reuse_offsets {
+        check_no_reuse(&stored)?;
+    }
+    let applying = cluster.apply_recovery(plan, state.deadline(query.timeout_ms)?);
+    let report = Box::pin(applying).await.map_err(as_body_error)?;
+    Ok(Json(RecoveryResponse { report, stored }))
 }
 
 pub(super) fn check_cluster_id(state: &HttpState, confirmed: Uuid) -> Result<(), Error> {

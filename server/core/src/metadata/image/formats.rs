@@ -8,6 +8,7 @@ use super::{Image, PersistentMap, Placement, Relocation, Topic};
 use crate::config::ClusterSettings;
 use crate::metadata::access::AccessTable;
 use crate::metadata::apply_limits::REPAIRED_BOUND_MAX;
+use crate::metadata::fork::Fork;
 use crate::metadata::level::Software;
 use crate::metadata::origin::Origins;
 use crate::metadata::queue::Queue;
@@ -180,6 +181,7 @@ struct ImageFormatV12<'a> {
 enum Section {
     KeyHomes(PersistentMap<Uuid, u32>),
     DeletedRegistry,
+    Forks(Vec<Fork>),
 }
 
 impl From<ImageFormatV12<'_>> for Image {
@@ -189,6 +191,7 @@ impl From<ImageFormatV12<'_>> for Image {
             match section {
                 Section::KeyHomes(key_homes) => image.key_homes = key_homes,
                 Section::DeletedRegistry => image.has_deleted_registry = true,
+                Section::Forks(forks) => image.forks = forks,
             }
         }
         image
@@ -214,6 +217,9 @@ pub(super) fn encode_image(image: &Image) -> Vec<u8> {
     }
     if image.has_deleted_registry {
         sections.push(Section::DeletedRegistry);
+    }
+    if !image.forks.is_empty() {
+        sections.push(Section::Forks(image.forks.clone()));
     }
     if !sections.is_empty() {
         let eleventh = ImageFormatV11 { tenth, tier_location };

@@ -18,6 +18,7 @@ impl Image {
         }
         self.check_coordinators()?;
         self.check_references()?;
+        self.check_forks()?;
         let mut deleted = self.tier_location.deleted_topics().iter();
         ensure!(!deleted.any(|id| self.names.contains_key(id)), "a topic exists and is deleted");
         for (id, homes) in &self.key_homes {

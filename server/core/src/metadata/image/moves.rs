@@ -165,11 +165,10 @@ impl Image {
         let is_new = |node: &&NodeId| !current.contains(node) && !previous_joining.contains(node);
         for node in new_move.target.iter().filter(is_new) {
             let incarnation = relocation.incarnations.entry(*node).or_default();
-            let previous = Member { node: *node, incarnation: *incarnation };
             if planted!(MemberIdReused) {
                 continue;
             }
-            *incarnation = previous.successor().incarnation;
+            *incarnation = self.next_incarnation(*incarnation);
         }
         let is_abandoned = |node: &NodeId| !new_move.target.contains(node);
         let mut abandoned: Vec<NodeId> =
@@ -228,7 +227,7 @@ impl Image {
                 relocation.incarnations.entry(replica).or_default();
             }
             let incarnation = relocation.incarnations.entry(node).or_default();
-            *incarnation += 1;
+            *incarnation = self.next_incarnation(*incarnation);
             relocation.survivor = Some(Member { node, incarnation: *incarnation });
             relocation.pending = None;
             self.set_relocation(group, relocation);

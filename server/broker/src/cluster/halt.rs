@@ -1,0 +1,192 @@
+//! Stops a node that would otherwise create or continue a second history of its cluster.
+//!
+//! | finding | evidence | ends with |
+//! |---|---|---|
+//! | an initial member has lost its disk | a member rejects it before it has joined | a handshake that this member accepts |
+//! | a recovery abandoned entries that this node has | the forks in a snapshot, or of a peer | `ottla recover metadata` |
+//!
+//! The finding is stored, because the peer may be down when a supervisor restarts this node.
+
+use super::Cluster;
+use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use futures::future::join_all;
+use raft::transport::RejectionCode;
+use raft::{Node, NodeId};
+use serde::{Deserialize, Serialize};
+use server_core::config::InitialMember;
+use server_core::metadata::fork::{Fork, Lineage, lineage};
+use server_core::metadata::{Image, METADATA_GROUP};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::{State, Store, Table, codec};
+use tokio::time::{Instant, sleep};
+
+const HALT_KEY: &[u8] = b"halt";
+/// The interval at which a node that has not joined checks for rejections.
+const REJECTION_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval and the timeout of the queries for the peers' forks.
+const FORKS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The reason why a node must not run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Halt {
+    /// This member knows the node's id with another disk.
+    RejectedBy(NodeId),
+    /// The cluster continues from this fork, without entries that the node has.
+    Diverged(Fork),
+}
+
+impl Halt {
+    pub(super) fn read(state: &State) -> io::Result<Option<Self>> {
+        state.get(Table::Node, HALT_KEY)?.map(|row| codec::decode(&row)).transpose()
+    }
+
+    pub(super) fn clear(state: &State) -> io::Result<()> {
+        state.delete(Table::Node, HALT_KEY)?;
+        state.durable_flush()
+    }
+
+    fn write(self, state: &State) -> io::Result<()> {
+        state.put(Table::Node, HALT_KEY, &codec::encode(&self))?;
+        state.durable_flush()
+    }
+
+    fn describe(self, node: NodeId, store: &Store) -> String {
+        match self {
+            Self::RejectedBy(peer) => format!(
+                "node {peer} does not accept node {node} with this disk, so this node bootstraps no \
+                 cluster; see the log of node {peer} for the reason. A wiped or new disk needs a node \
+                 id that was never used. Keep the disk of node {peer}, which may be the last copy of \
+                 the cluster: if most disks are lost, run `ottla recover metadata` on it"
+            ),
+            Self::Diverged(Fork { number, survivor, .. }) => format!(
+                "the metadata of node {node} has diverged: the cluster was recovered from node \
+                 {survivor}, without changes that this node has. Keep this disk. To drop those \
+                 changes and rejoin with all logs, run `ottla recover metadata --data {} --rejoin \
+                 {number}`. To continue the cluster from this node instead, run it with --lost in \
+                 place of --rejoin",
+                store.dir().display()
+            ),
+        }
+    }
+}
+
+/// Fails the start of a node that has halted, and shuts `node` down. It must run before the
+/// metadata group is opened.
+pub(crate) async fn check_not_halted(
+    node: &Node,
+    store: &Store,
+    initial_members: &[InitialMember],
+) -> io::Result<()> {
+    let Some(halt) = Halt::read(store.state())? else { return Ok(()) };
+    // The rejection may have had a cause that was since corrected, such as a wrong address.
+    if let Some(member) = initial_members.iter().find(|it| halt == Halt::RejectedBy(NodeId(it.id)))
+        && matches!(Box::pin(node.probe(&member.peer)).await, Ok(Ok(())))
+    {
+        return Halt::clear(store.state());
+    }
+    node.shutdown().await;
+    Err(io::Error::new(io::ErrorKind::InvalidInput, halt.describe(node.id(), store)))
+}
+
+/// Requests the recoveries that a broker's metadata descends from. Needs feature level 7.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetForks;
+
+impl Call for GetForks {
+    type Reply = Vec<Fork>;
+    const KIND: u8 = 239;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+plain_messages!(GetForks, Vec<Fork>);
+
+impl Serve<GetForks> for Cluster {
+    async fn serve(&self, _: &Target, _: GetForks, _: Instant) -> Result<Vec<Fork>, NotServed> {
+        Ok(self.image().forks().to_vec())
+    }
+}
+
+impl Cluster {
+    /// Returns whether this node must stop at once, without serving or draining.
+    #[doc(hidden)]
+    pub fn is_halted(&self) -> bool {
+        self.membership.halt.get().is_some()
+    }
+
+    /// Halts this node if a member has rejected it. Returns whether it may take part in the
+    /// metadata group.
+    pub(crate) fn check_standing(&self) -> bool {
+        if !self.startup.initial_members.is_empty() && self.router.peers().cluster().is_nil() {
+            let node = self.router.node();
+            let rejects = |peer: &NodeId| {
+                node.rejection(*peer).is_some_and(|it| it.code == RejectionCode::NotAdmitted)
+            };
+            let dialled = self.startup.initial_members.iter().copied().find(rejects);
+            if let Some(peer) = dialled.or(node.disk_mismatch().map(|(peer, _)| *peer)) {
+                self.halt(Halt::RejectedBy(peer));
+            }
+        }
+        !self.is_halted()
+    }
+
+    /// Returns whether every initial member has either accepted this node or is unreachable.
+    pub(super) fn may_bootstrap(&self) -> bool {
+        let is_pending = |peer: &NodeId| self.router.node().is_first_dial_pending(*peer);
+        !self.startup.initial_members.iter().any(is_pending) && self.check_standing()
+    }
+
+    /// Returns whether a snapshot continues the local metadata, and halts this node if it has
+    /// diverged. A recovery purges the log, so every other node receives it as a snapshot.
+    pub(crate) fn check_snapshot(&self, state: &[u8]) -> bool {
+        // The state machine reports a format that this version cannot read.
+        Image::decode(state).map_or(true, |image| self.check_lineage(image.forks()))
+    }
+
+    fn check_lineage(&self, peer: &[Fork]) -> bool {
+        let last = self.metadata.log().state().last;
+        let lineage = lineage(self.image().forks(), last, peer);
+        if let Lineage::Diverged(fork) = lineage {
+            self.halt(Halt::Diverged(fork));
+        }
+        lineage == Lineage::Shared
+    }
+
+    /// Looks for reasons to halt, for the lifetime of the broker.
+    pub(crate) async fn watch_standing(self: Arc<Self>) {
+        while self.router.peers().cluster().is_nil() && self.check_standing() {
+            sleep(REJECTION_INTERVAL).await;
+        }
+        // Two nodes that were both recovered each lead, and may never exchange a snapshot.
+        let mut images = self.router.images();
+        while images.wait_for(|image| !image.forks().is_empty()).await.is_ok() {
+            let image = self.image();
+            let others =
+                image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
+            let deadline = Instant::now() + FORKS_INTERVAL;
+            let queries =
+                others.map(|id| self.router.call_broker(id, METADATA_GROUP, GetForks, deadline));
+            for forks in join_all(queries).await.into_iter().flatten().flatten() {
+                self.check_lineage(&forks);
+            }
+            sleep(FORKS_INTERVAL).await;
+        }
+    }
+
+    fn halt(&self, halt: Halt) {
+        self.membership.halt.get_or_init(|| {
+            let store = self.replicas.store();
+            if let Err(error) = halt.write(store.state()) {
+                tracing::error!(%error, "cannot record that this node must not start again");
+            }
+            halt.describe(self.router.id(), store)
+        });
+        self.membership.caught_up.send_replace(false);
+        self.begin_shutdown();
+        self.membership.rejection.send_replace(self.membership.halt.get().cloned());
+    }
+}

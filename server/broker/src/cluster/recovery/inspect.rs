@@ -1,0 +1,236 @@
+//! Inspects replicas for a recovery, including those that are stopped or cannot be opened.
+
+use super::choice::Inspection;
+use crate::cluster::Cluster;
+use crate::cluster::calls::ReplicaEnd;
+use crate::cluster::status::ClusterStatusReports;
+use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use protocol::levels::RECOVERY_LEVEL;
+use raft::{Fault, GroupHealth, GroupId, Index, NodeId, Offset};
+use serde::{Deserialize, Serialize};
+use server_core::error::{Error, ErrorKind};
+use server_core::metadata::{Image, METADATA_GROUP};
+use server_core::tasks::blocking;
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+use storage::{Log, Note, Remains, Store, codec};
+use tokio::time::{Instant, sleep};
+
+/// The maximum number of replicas in one call.
+const INSPECTED_MAX: usize = 256;
+/// The maximum number of holes that are reported. A log with more counts as not verified.
+const HOLES_MAX: usize = 256;
+/// The maximum number of payload bytes per read.
+const READ_BYTES: usize = 16 << 20;
+/// The polling interval while a broker opens its replicas.
+const OPENING_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Requests the condition of a broker's replicas. Needs feature level 7 of that broker.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct InspectReplicas {
+    groups: Vec<GroupId>,
+    /// The revision of the metadata that places them there.
+    revision: u64,
+    /// The time that the broker may spend on reading the logs.
+    verify_for: Duration,
+}
+
+impl Call for InspectReplicas {
+    type Reply = Vec<Inspection>;
+    const KIND: u8 = 240;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+}
+
+plain_messages!(InspectReplicas, Vec<Inspection>);
+
+impl Serve<InspectReplicas> for Cluster {
+    async fn serve(
+        &self,
+        _: &Target,
+        call: InspectReplicas,
+        deadline: Instant,
+    ) -> Result<Vec<Inspection>, NotServed> {
+        Ok(self.inspect_local(call, deadline).await?)
+    }
+}
+
+/// The context of the inspections for one plan.
+pub(super) struct Inspector<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) image: &'a Image,
+    pub(super) status: &'a ClusterStatusReports,
+    pub(super) deadline: Instant,
+}
+
+impl Inspector<'_> {
+    /// Inspects a broker's replicas, and verifies as many as it can until `verify_until`. Returns
+    /// `None` if the broker does not respond.
+    pub(super) async fn inspect(
+        &self,
+        broker: NodeId,
+        groups: &[GroupId],
+        verify_until: Instant,
+    ) -> Option<Vec<Inspection>> {
+        let Self { cluster, image, deadline, .. } = *self;
+        if self.status.unresponsive.contains(&broker) {
+            return None;
+        }
+        if image.version_of(broker).is_none_or(|it| it.level < RECOVERY_LEVEL) {
+            return self.inspect_older(broker, groups).await;
+        }
+        let mut found = Vec::new();
+        for groups in groups.chunks(INSPECTED_MAX) {
+            let verify_for = verify_until.saturating_duration_since(Instant::now());
+            let call =
+                InspectReplicas { groups: groups.to_vec(), revision: image.revision(), verify_for };
+            found.extend(if broker == cluster.router.id() {
+                cluster.inspect_local(call, deadline).await.ok()?
+            } else {
+                cluster
+                    .router
+                    .call_broker(broker, METADATA_GROUP, call, deadline)
+                    .await
+                    .ok()?
+                    .ok()?
+            });
+        }
+        Some(found)
+    }
+
+    /// Derives the inspections from the calls that an earlier release has.
+    async fn inspect_older(&self, broker: NodeId, groups: &[GroupId]) -> Option<Vec<Inspection>> {
+        let (ends, _) = self.cluster.query_log_ends(&[broker], groups).await;
+        let inspect = |group: &GroupId| {
+            let end = ends.get(group).and_then(|ends| Some(ends.first()?.1));
+            let fault = self.status.broken.iter().find(|it| (it.0, it.1) == (broker, *group));
+            let fault = fault.map(|(_, _, reason)| reason.clone());
+            (end.is_some() || fault.is_some()).then(|| unverified(*group, end, fault))
+        };
+        groups.iter().map(inspect).collect()
+    }
+}
+
+impl Cluster {
+    async fn inspect_local(
+        &self,
+        call: InspectReplicas,
+        deadline: Instant,
+    ) -> Result<Vec<Inspection>, Error> {
+        let now = Instant::now();
+        let verify_until = now + call.verify_for.min(deadline.saturating_duration_since(now));
+        self.replicas.await_reconciled(call.revision, &[], deadline).await?;
+        let image = self.image();
+        // A replica that is not open yet must not be taken for a lost one.
+        while let Some(backlog) = self.replicas.reconciliation_backlog(&image) {
+            if Instant::now() >= deadline {
+                return Err(Error::new(ErrorKind::NotReady, backlog));
+            }
+            sleep(OPENING_INTERVAL).await;
+        }
+        let node = self.router.node();
+        let faults: BTreeMap<_, _> = node.damaged().into_iter().chain(node.broken()).collect();
+        let transient =
+            [Fault::NoSpace, Fault::NoDescriptors].map(|it| node.stopped_by(it)).concat();
+        let mut all = Vec::new();
+        for id in call.groups.into_iter().take(INSPECTED_MAX) {
+            let group = node.group(id);
+            let end = group.as_ref().map(|group| self.log_end(group));
+            let is_cut = group.as_ref().is_some_and(|group| is_below_floor(group.log()));
+            let mut found = Inspection {
+                is_running: group.is_some_and(|group| group.health() == GroupHealth::Running),
+                is_transient: transient.contains(&id),
+                ..unverified(id, end, faults.get(&id).cloned())
+            };
+            if Instant::now() < verify_until {
+                let store = self.replicas.store().clone();
+                let known = found.clone();
+                match blocking(move || verify(&store, known, verify_until)).await {
+                    Ok(Ok(verified)) => found = verified,
+                    Ok(Err(error)) => {
+                        let fault = storage::fault::of_storage(&error);
+                        found.is_transient |= fault.is_some_and(Fault::is_transient);
+                        found.fault.get_or_insert_with(|| error.to_string());
+                    }
+                    Err(_) => {}
+                }
+            }
+            found.has_known_end &= !is_cut;
+            all.push(found);
+        }
+        Ok(all)
+    }
+}
+
+/// Returns whether a log has dropped a damaged end, and may not have received it again.
+fn is_below_floor(log: &Log) -> bool {
+    let floor =
+        log.note(Note::VoteFloor).and_then(|row| row.as_deref().map(codec::decode).transpose());
+    floor.map_or(true, |floor| log.state().last < floor)
+}
+
+fn unverified(group: GroupId, end: Option<ReplicaEnd>, fault: Option<String>) -> Inspection {
+    let unknown = ReplicaEnd { group, last: (0, 0), log_start: 0, high_watermark: 0, end: 0 };
+    Inspection {
+        end: end.unwrap_or(unknown),
+        has_known_end: end.is_some(),
+        is_running: end.is_some(),
+        fault,
+        is_transient: false,
+        is_verified: false,
+        holes: Vec::new(),
+        first_index: 0,
+    }
+}
+
+/// Finds the ends of a log, and reads it for damage until `deadline`.
+fn verify(store: &Store, mut found: Inspection, deadline: Instant) -> io::Result<Inspection> {
+    let group = found.end.group;
+    let mut damage = store.damage(group)?;
+    let outline = store.outline(group)?;
+    let first = outline.purged.map_or(Index::ZERO, |purged| purged.index.next());
+    let end = outline.last().map_or(first, |last| last.index.next());
+    let end = damage.holes.iter().map(|hole| hole.entries.end).fold(end, Index::max);
+    found.first_index = first.get();
+    if !found.has_known_end {
+        let last = end.previous().unwrap_or_default();
+        let start =
+            Remains::of(store.state(), group).purged()?.map_or(Offset::ZERO, |it| it.next_offset);
+        let intact =
+            store.read_intact(group, last..end, 1)?.pop().map(|it| it.header.next_offset());
+        let ends = damage.holes.iter().map(|hole| hole.offsets.end).chain(intact);
+        found.end.last = (outline.last().map_or(0, |last| last.term.get()), last.get());
+        found.end.log_start = start.get();
+        found.end.end = ends.fold(start, Offset::max).get();
+        found.has_known_end = damage.tail.is_none();
+    }
+    let mut next = first;
+    while next < end && found.holes.len() <= HOLES_MAX && Instant::now() < deadline {
+        let entries = store.read_intact(group, next..end, READ_BYTES)?;
+        let indexes = entries.iter().map(|entry| entry.header.position.index);
+        for index in indexes.chain(entries.is_empty().then_some(end)) {
+            found.holes.extend((next < index).then(|| next.get()..index.get()));
+            next = index.next();
+        }
+    }
+    // A running replica may have purged entries during the scan.
+    let purged = store.outline(group)?.purged.map_or(0, |purged| purged.index.next().get());
+    found.holes.retain(|hole| hole.end > purged);
+    found.is_verified = next >= end && found.holes.len() <= HOLES_MAX;
+    found.holes.truncate(HOLES_MAX);
+    damage = store.damage(group)?;
+    found.holes.extend(damage.tail.map(|tail| tail.from.get()..u64::MAX));
+    if !damage.holes.is_empty() || damage.tail.is_some() {
+        found.fault = Some(damage.to_string());
+    } else if let Some(hole) = found.holes.first() {
+        found.fault = Some(format!("entries {} to {} are damaged", hole.start, hole.end - 1));
+    }
+    Ok(found)
+}

@@ -1,0 +1,156 @@
+//! Recovery of groups that lost their quorum permanently. One replica of each group continues
+//! alone, and new replicas join it.
+//!
+//! Acknowledged records that only the other replicas had are lost. Recovery is therefore never
+//! automatic: an operator reviews what would be kept, and confirms.
+//!
+//! ```text
+//!   survey, inspect ── the facts ──► choice ── per group ──► plan ──► Recover, coordinators
+//!   metadata, metadata_log ── the metadata itself, on a stopped node
+//! ```
+
+mod audit;
+mod choice;
+mod coordinators;
+mod inspect;
+mod metadata;
+mod metadata_log;
+mod plan;
+mod survey;
+
+pub use audit::record_recovery;
+pub(crate) use coordinators::RecreateCoordinators;
+pub(crate) use inspect::InspectReplicas;
+pub use metadata::{MetadataRecovery, MetadataReport, check_rejoin, rejoin_metadata, unknown_logs};
+pub(crate) use metadata_log::finish_replacement;
+
+use super::Cluster;
+use super::calls::Change;
+use super::snapshots::MEASURE_TIMEOUT;
+use crate::planner::placements;
+use audit::RECOVERIES_FILE;
+use plan::Recovery;
+use protocol::api::{RecoveryReport, RecoveryRequest, RecoveryView};
+use protocol::levels::RECOVERY_LEVEL;
+use raft::{GroupId, NodeId};
+use serde_json::json;
+use server_core::error::{Error, ErrorKind};
+use server_core::metadata::Image;
+use server_core::tasks::blocking;
+use std::time::Duration;
+use survey::Scope;
+use tokio::time::Instant;
+
+/// The timeout of a plan whose caller sets none.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Cluster {
+    /// Plans the recovery of the groups that have no quorum without the `lost` brokers. Queries the
+    /// remaining brokers and changes nothing. Fails if such a group cannot be recovered yet.
+    pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Recovery, Error> {
+        let mut request = RecoveryRequest::default();
+        request.lost = lost.iter().map(|node| node.0).collect();
+        let plan = self.plan_requested_recovery(&request, Instant::now() + PLAN_TIMEOUT).await?;
+        match plan.report.blocked.first() {
+            Some(reason) => Err(refusal(reason.clone())),
+            None => Ok(plan),
+        }
+    }
+
+    /// Removes the `lost` brokers and restarts the affected groups from their surviving replicas,
+    /// using a fresh plan.
+    pub async fn recover(&self, lost: &[NodeId], deadline: Instant) -> Result<RecoveryView, Error> {
+        Ok(self.apply_recovery(self.plan_recovery(lost).await?, deadline).await?.view)
+    }
+
+    /// Plans a recovery, and changes nothing. It reads the affected logs for up to half of the time
+    /// until `deadline`.
+    #[doc(hidden)]
+    pub async fn plan_requested_recovery(
+        &self,
+        request: &RecoveryRequest,
+        deadline: Instant,
+    ) -> Result<Recovery, Error> {
+        self.check_caught_up()?;
+        let image = self.image();
+        let lost: Vec<NodeId> = request.lost.iter().copied().map(NodeId).collect();
+        let is_known = |broker: &&NodeId| {
+            image.broker(**broker).is_some() || image.removed().any(|removed| removed == **broker)
+        };
+        if let Some(broker) = lost.iter().find(|broker| !is_known(broker)) {
+            return Err(refusal(format!("there is no broker {broker}")));
+        }
+        if let Some(broker) = self.first_running(&lost).await {
+            return Err(refusal(format!("broker {broker} is running, so it is not lost")));
+        }
+        if request.recreate_coordinators {
+            image.require_level(RECOVERY_LEVEL, "recreating a coordinator").map_err(refusal)?;
+        }
+        let scope = Scope { image: &image, lost: &lost, named: named_source(&image, request)? };
+        let findings = Box::pin(self.survey_groups(&scope, deadline)).await?;
+        let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
+        plan::plan(&scope, &snapshot, request, &findings).map_err(refusal)
+    }
+
+    /// Carries out a plan that was just made.
+    #[doc(hidden)]
+    pub async fn apply_recovery(
+        &self,
+        plan: Recovery,
+        deadline: Instant,
+    ) -> Result<RecoveryReport, Error> {
+        let Recovery { survivors, recreated, report, reuses_offsets, .. } = plan;
+        if let Some(loss) = report.dropped.first().filter(|_| !reuses_offsets) {
+            return Err(refusal(format!(
+                "{loss}; save its records with `ottla log dump`, and confirm with --reuse-offsets"
+            )));
+        }
+        tracing::warn!(plan = ?report, "recovering replicas without their quorum, as requested");
+        let dir = self.planning.live.current().data.clone();
+        let plan = json!(report);
+        let ids = report.view.lost.clone();
+        let lost = ids.iter().copied().map(NodeId).collect();
+        // A full disk must not block a recovery. The plan was also logged above.
+        if let Ok(Err(error)) = blocking(move || record_recovery(&dir, &ids, &plan)).await {
+            tracing::error!("{RECOVERIES_FILE} cannot be written: {error}");
+        }
+        let mut result =
+            Box::pin(self.change(Change::Recover { lost, survivors }, deadline)).await?;
+        if !recreated.is_empty() {
+            let created = Box::pin(self.change(RecreateCoordinators(recreated), deadline)).await?;
+            result.revision = created.revision;
+            result.groups.extend(created.groups);
+        }
+        self.await_propagation(result.revision, result.groups, deadline).await;
+        Ok(report)
+    }
+}
+
+/// Returns the group and the source that a request names, if it names any.
+fn named_source(
+    image: &Image,
+    request: &RecoveryRequest,
+) -> Result<Option<(GroupId, NodeId)>, Error> {
+    let (name, source) = match (&request.partition, request.from) {
+        (Some(name), Some(source)) => (name, NodeId(source)),
+        (None, None) => return Ok(None),
+        (Some(_), None) | (None, Some(_)) => {
+            let message = "`partition` and `from` must be given together";
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+    };
+    let Some(placement) = placements(image).find(|it| image.name_of(it.group) == *name) else {
+        return Err(refusal(format!("there is no partition or coordinator {name:?}")));
+    };
+    if !placement.replicas.contains(&source) {
+        return Err(refusal(format!("broker {source} has no replica of {name}")));
+    }
+    if request.lost.contains(&source.0) || image.broker(source).is_none() {
+        return Err(refusal(format!("broker {source} is lost, so {name} cannot continue from it")));
+    }
+    Ok(Some((placement.group, source)))
+}
+
+fn refusal(message: String) -> Error {
+    Error::new(ErrorKind::PolicyViolation, message)
+}
