@@ -140,6 +140,7 @@ bugs! {
     RecordsBeforeSchemas = "records-before-schemas" "a mirror copies records before the schemas that they name";
     EvictWithoutAdd     = "evict-without-add"     "local records are evicted although no listed object has them";
     TierNotCheckpointed = "tier-not-checkpointed" "a checkpoint leaves out the list of objects";
+    QueuesPassLoss      = "queues-pass-loss"      "a queue applies the updates that follow a lost one";
     UploadPastLso       = "upload-past-lso"       "the records of open transactions are uploaded";
     SweepStateFirst     = "sweep-state-first"     "a sweep deletes the objects that a state from before its listing lacks";
     MissingAsOutOfRange = "missing-as-out-of-range" "a read of a missing object is told to continue after it";

@@ -79,6 +79,8 @@ pub const TOPIC_IDS_LEVEL: u32 = 7;
 pub const CONDITIONS_LEVEL: u32 = 7;
 /// The call that reports the topics that fill a low disk.
 pub const DISK_TOPICS_LEVEL: u32 = 7;
+/// The discard of damaged log entries, and reads from a follower for a damaged leader.
+pub const LOSSES_LEVEL: u32 = 7;
 /// Stream tickets, which every node must accept.
 pub const TICKETS_LEVEL: u32 = 7;
 /// The `cluster_id` parameter in the URL of a redirect.

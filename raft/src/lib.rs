@@ -43,6 +43,8 @@ pub use counters::{GroupCounters, PipelineCounters};
 #[doc(hidden)]
 pub use fitness::Unfit;
 pub use followers::{FollowerObserver, StoredBy};
+#[doc(hidden)]
+pub use group::capture::Captured;
 pub use group::handle::{Group, GroupSpec, ReplicaProgress};
 pub use group::incomplete::MissingRecords;
 pub use group::membership::{Membership, Step};

@@ -480,6 +480,7 @@ impl Node {
             pacer: Arc::clone(&self.inner.pacer),
             forced_pacing: Arc::clone(&self.inner.forced_pacing),
             append_lock: Arc::default(),
+            command_lock: tokio::sync::RwLock::default(),
             liveness,
             loss,
             pending_appends: PendingAppends::default(),

@@ -55,6 +55,8 @@ pub use entry::{Entry, EntryKind, Header, Marker, StoredEntry};
 pub use fault::Fault;
 pub use flush::FlushPolicy;
 pub use ids::{GroupId, Index, Offset, Position, Term};
+#[doc(hidden)]
+pub use log::Remains;
 pub use log::{CompletionCallback, Log, LogState, SealedEnd};
 #[doc(hidden)]
 pub use log::{Note, surplus_checkpoints};

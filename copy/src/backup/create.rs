@@ -22,6 +22,7 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use protocol::api::Inventory;
 use serde::Serialize;
+use server_core::loss::LostPart;
 use server_core::registry;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -448,6 +449,7 @@ impl<'a> Backup<'a> {
                     .note(&format!("topic {topic} was deleted during the backup and was skipped"));
             }
         }
+        self.omit_lost_offsets();
         for (topic, name, error) in failed {
             match error {
                 _ if !self.topics.contains_key(&topic) => {}
@@ -459,6 +461,20 @@ impl<'a> Backup<'a> {
             }
         }
         Ok(())
+    }
+
+    fn omit_lost_offsets(&mut self) {
+        let mut omissions = Vec::new();
+        for job in self.topics.values().flat_map(|(_, jobs)| jobs) {
+            let (topic, partition) = job.log.topic_partition();
+            for offsets in job.lost.lock().drain(..) {
+                let loss = LostPart { offsets }.describe(topic.as_str(), partition.0);
+                omissions.push(format!("{}: {loss}", job.log.name()));
+            }
+        }
+        for omission in omissions {
+            self.omit(ErrorKind::Other, omission);
+        }
     }
 
     /// Writes a checkpoint of the snapshot periodically. Returns only if a write fails.
@@ -493,6 +509,7 @@ fn partition_jobs<'a>(
         created_at: tokio::time::Instant::now(),
         is_compacted_only: topic.settings().is_compacted_only(),
         may_lack_schemas,
+        lost: Mutex::default(),
         saved: Mutex::new(SavedPartition {
             is_complete: false,
             ..saved.next().unwrap_or_default()

@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use planted::planted;
 use protocol::api::{PartitionHistory, TransactionSpans};
 use protocol::batch::RecordBatch;
+use server_core::loss;
 use server_core::tasks::blocking;
 use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
@@ -72,6 +73,8 @@ pub(super) struct PartitionSaveJob<'a> {
     /// The state saved so far, initially that of the earlier backup. It is always consistent, so a
     /// checkpoint can be taken at any time.
     pub(super) saved: Mutex<SavedPartition>,
+    /// The damaged offsets that the files skip.
+    pub(super) lost: Mutex<Vec<Range<u64>>>,
 }
 
 /// The reason why a partition was not saved.
@@ -170,6 +173,7 @@ impl<'a> BackupWriter<'a> {
         let history = await_stable(&job.log, target_end, job.created_at)
             .await
             .map_err(PartitionSaveError::Source)?;
+        job.lost.lock().clear();
         let previous = job.saved.lock().clone();
         let mut state = self
             .reusable_state(job, previous, &history)
@@ -204,7 +208,7 @@ impl<'a> BackupWriter<'a> {
             files.retain(|file| file.next > state.log_start);
             *saved = SavedPartition { files, ..state };
         }
-        job.saved.lock().is_complete = true;
+        job.saved.lock().is_complete = job.lost.lock().is_empty();
         let is_unbounded = job.saved.lock().transactions.is_none();
         let warning = describe_old_source();
         let mut warnings = self.warnings.lock();
@@ -438,8 +442,7 @@ impl Reader<'_> {
 
     async fn fetch(&mut self) -> Result<(), PartitionSaveError> {
         let from = self.fetch_offset;
-        let (mut page, history) =
-            read_with_history(&self.job.log, from).await.map_err(PartitionSaveError::Source)?;
+        let (mut page, history) = self.read(from).await.map_err(PartitionSaveError::Source)?;
         let lineage = lineage::compare(&self.state.epochs, &history, from);
         let has_records = from > self.state.log_start;
         if (has_records
@@ -463,6 +466,21 @@ impl Reader<'_> {
         self.batches = page.batches.into();
         self.batches.retain(|batch| batch.record_count() > 0);
         Ok(())
+    }
+
+    /// Reads a page. Offsets of which the cluster has no copy left become a page without records.
+    async fn read(&mut self, from: u64) -> Result<(Page, History), Error> {
+        let lost = match read_with_history(&self.job.log, from).await {
+            Ok(read) => return Ok(read),
+            Err(error) => {
+                loss::offsets_in(&error.message).filter(|it| it.contains(&from)).ok_or(error)?
+            }
+        };
+        // A later backup must not reuse these files, and pass for complete.
+        self.state.compaction = None;
+        self.job.lost.lock().push(from..lost.end);
+        let page = Page { next: lost.end, unmarked_below: lost.end, ..Page::default() };
+        Ok((page, self.job.log.history().await?))
     }
 
     /// Records how far the transactions of a page that was read at `from` lack their markers.
@@ -499,7 +517,10 @@ async fn has_last_batch(
     saved: &SavedPartition,
 ) -> Result<Option<bool>, Error> {
     let Some(expected) = saved.last_batch else { return Ok(None) };
-    let page = log.read(expected.base_offset, 1).await?;
+    let page = match log.read(expected.base_offset, 1).await {
+        Err(error) if loss::offsets_in(&error.message).is_some() => return Ok(None),
+        page => page?,
+    };
     let actual =
         page.batches.first().filter(|it| is_dense(it) && span(it).contains(&expected.base_offset));
     Ok(actual.map(|batch| fingerprint(batch) == expected))

@@ -563,7 +563,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
     /// they are detected by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 40] = [
+    const DETECTED_ELSEWHERE: [Bug; 41] = [
         Bug::PacksLostUnseen,
         Bug::ExpiredUncompacted,
         Bug::PacksPurged,
@@ -574,6 +574,7 @@ mod tests {
         Bug::ReplacedUnfenced,
         Bug::MemberUnchecked,
         Bug::NeverRepacked,
+        Bug::QueuesPassLoss,
         Bug::EpochSkipsEmptied,
         Bug::OffsetsAsRecords,
         Bug::JournalReusedEarly,

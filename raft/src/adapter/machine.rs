@@ -167,6 +167,10 @@ impl StateMachine {
         Ok(result)
     }
 
+    pub(crate) fn capture(&self) -> Checkpoint {
+        self.state.checkpoint()
+    }
+
     /// Sends the digest of the state after the entry `at`. Drops `reply` if a later entry is
     /// applied already, or if too many requests wait.
     pub(crate) fn request_digest(&mut self, at: Index, reply: oneshot::Sender<u64>) {

@@ -28,6 +28,7 @@
 
 pub(crate) mod announcer;
 pub(crate) mod budget;
+pub(crate) mod capture;
 mod comparison;
 mod guard;
 pub(crate) mod handle;

@@ -132,7 +132,13 @@ pub(super) async fn enqueue(
             Some(AppendLockGuard::Exclusive(Box::pin(lock_exclusive(group, deadline)).await?))
         }
         (Content::Batch(..), None) => Some(lock_shared(group, deadline).await?),
-        (Content::Other(..), None) => None,
+        (Content::Other(..), None) => {
+            if group.command_lock.try_read().is_err() {
+                let released = Box::pin(timeout_at(deadline, group.command_lock.read())).await;
+                drop(released.map_err(|_elapsed| NotAppended::Busy)?);
+            }
+            None
+        }
     };
     // Read the term before checking the log end offset. If another leader appends after the check,
     // the term changes and the core rejects the proposal.
@@ -214,6 +220,31 @@ pub(super) async fn propose_sequence(
         }
     }
     result.expect("a sequence has a batch")
+}
+
+/// Holds back new proposals while `command` is computed, and adds it to the inbox before them.
+pub(super) async fn propose_when_idle(
+    group: &Arc<Inner>,
+    command: impl Future<Output = Result<Vec<u8>, NotAppended>>,
+    deadline: Instant,
+) -> Result<Queued, NotAppended> {
+    let term = leading_term(group, deadline).await?;
+    let busy = |_elapsed| NotAppended::Busy;
+    let lock = lock_exclusive(group, deadline).await?;
+    let _commands = timeout_at(deadline, group.command_lock.write()).await.map_err(busy)?;
+    let command = timeout_at(deadline, command).await.map_err(busy)??;
+    let budget = group.proposal_budget.take(command.len(), deadline).await?;
+    require_lease(group, term, deadline).await?;
+    let admitted = Admitted {
+        content: Content::Other(EntryKind::Command, command.into()),
+        may_be_held: false,
+        ticket: Arc::new(Ticket::new(Acks::Quorum)),
+        observer: None,
+        follower_observer: None,
+        _budget: budget,
+        _lock: Some(AppendLockGuard::Exclusive(lock)),
+    };
+    Ok(round::enqueue(group, term, admitted))
 }
 
 /// Returns the term in which this replica is leader. Waits while it is elected but not ready to

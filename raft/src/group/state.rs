@@ -73,6 +73,8 @@ pub(crate) struct Inner {
     /// The append lock: shared for ordinary appends, exclusive for appends that expect a specific
     /// log end offset.
     pub(crate) append_lock: Arc<RwLock<()>>,
+    /// Held exclusively to hold back the entries that take no offsets.
+    pub(crate) command_lock: RwLock<()>,
     pub(crate) liveness: Arc<ReplicaLiveness>,
     pub(crate) loss: LostEntries,
     pub(crate) pending_appends: PendingAppends,

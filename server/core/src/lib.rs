@@ -14,7 +14,7 @@
 //!   client_limits          client connections and their memory limits
 //!   memory                 the node's memory limit, and the budgets that follow from it
 //!   stages                 the latency breakdown of a request
-//!   config error process records tasks
+//!   config error loss process records tasks
 //! ```
 //!
 //! This crate is private to the workspace; the `server` crate describes which of its items are
@@ -29,6 +29,7 @@ pub mod config;
 pub mod coordinator;
 pub mod error;
 mod invariants;
+pub mod loss;
 pub mod memory;
 pub mod metadata;
 pub mod partition;

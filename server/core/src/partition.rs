@@ -6,6 +6,8 @@
 //!   counts               ── counts the records in a range of offsets
 //!   copied               ── the transactions that a mirror or a restore has copied only in part
 //!   copied_append        ── ends them
+//!   damaged              ── reads for a damaged leader, and settles a discard
+//!   stand_ins, losses    ── the entries that replace lost ones, and the state that follows
 //!   digest               ── summarizes the committed records, to compare replicas
 //!   follower             ── reads from a follower, under a lease from its leader
 //!   isolation            ── hides markers and aborted batches from readers
@@ -29,15 +31,18 @@ mod append;
 mod copied;
 mod copied_append;
 mod counts;
+mod damaged;
 mod digest;
 mod follower;
 mod isolation;
 mod lookup;
+mod losses;
 mod machine;
 mod plan;
 mod read;
 mod record_time;
 mod remote_reads;
+pub mod stand_ins;
 mod state;
 mod tiering;
 mod transactional_append;

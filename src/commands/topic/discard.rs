@@ -13,13 +13,13 @@ use serde_json::json;
 /// Flags of `ottla topic discard`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-`ottla topic describe` lists the unreadable offsets. The whole block or object with the offset is discarded, and
-this cannot be undone, so first try to restore the object. An offset whose block is intact is refused.
+A failed read and `ottla cluster health` name the unreadable offsets. The damaged log entries, or the whole block or
+object of the tier, are discarded. This cannot be undone, so first try to restore the file. An intact offset is refused.
 
 Examples:
   ottla topic discard orders -p 0 --offset 1000")]
 pub(crate) struct DiscardArgs {
-    /// The tiered topic
+    /// The topic
     #[arg(value_parser = super::parse_name)]
     name: TopicName,
     /// The partition with the unreadable records
@@ -29,7 +29,8 @@ pub(crate) struct DiscardArgs {
     /// An offset that cannot be read
     #[arg(long, short, value_name = "N", allow_negative_numbers = true)]
     offset: u64,
-    /// Also discard offsets that may still exist, such as those of an archived object
+    /// Also discard offsets that may still exist, such as those of an archived object or a stopped
+    /// broker, and abort transactions whose outcome is lost
     #[arg(long)]
     force: bool,
     /// Skip the confirmation prompt, which appears only on a terminal
@@ -39,6 +40,17 @@ pub(crate) struct DiscardArgs {
 
 #[derive(Serialize, Deserialize)]
 struct Discarded {
+    #[serde(flatten)]
+    all: Offsets,
+    /// A broker of an earlier release reports neither of these.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offsets: Option<Vec<Offsets>>,
+    #[serde(default)]
+    notes: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Offsets {
     first_offset: u64,
     last_offset: u64,
 }
@@ -65,8 +77,19 @@ pub(super) async fn run(
     let call = Call::new(Method::POST, path).json(&body).repeatable();
     let discarded: Discarded =
         output.with_spinner("discarding", client.call(&call)).await?.json()?;
-    output.done(&discarded, |Discarded { first_offset, last_offset }| {
-        format!("{name} partition {partition}: discarded offsets {first_offset} to {last_offset}")
+    output.done(&discarded, |Discarded { all, offsets, .. }| {
+        let ranges = offsets.as_deref().unwrap_or(std::slice::from_ref(all)).iter();
+        let ranges: Vec<_> =
+            ranges.map(|it| format!("{} to {}", it.first_offset, it.last_offset)).collect();
+        if ranges.is_empty() {
+            format!("{name} partition {partition}: discarded damaged entries that had no records")
+        } else {
+            format!("{name} partition {partition}: discarded offsets {}", ranges.join(", "))
+        }
     })?;
+    output.flush()?;
+    for note in &discarded.notes {
+        output.warn(note);
+    }
     Ok(Exit::Done)
 }

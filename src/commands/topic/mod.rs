@@ -47,7 +47,7 @@ pub(crate) enum TopicCommand {
     /// Remove the records of a partition before an offset
     #[command(alias = "trim-prefix")]
     Trim(trim::TrimArgs),
-    /// Give up tiered records that are missing or damaged, so that readers skip them
+    /// Give up records of which no intact copy is left, so that readers skip them
     Discard(discard::DiscardArgs),
 }
 

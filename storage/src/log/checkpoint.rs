@@ -59,8 +59,7 @@ impl LogCore {
     }
 
     pub(super) fn checkpoint(&self, index: Index) -> io::Result<Option<(Position, Vec<u8>)>> {
-        let prefix = checkpoint_prefix(self.group(), index);
-        Ok(assemble(index, self.shared.state.scan(Table::Checkpoints, &prefix)?))
+        read_checkpoint(&self.shared.state, self.group(), index)
     }
 
     /// Removes checkpoints that are ahead of the log. They occur when a power loss discards entries
@@ -114,6 +113,14 @@ pub(super) fn drop_checkpoints(
 /// Returns the keys of the rows of a group's checkpoints in a range.
 pub(crate) fn checkpoint_keys(group: GroupId, indexes: Range<Index>) -> Range<Vec<u8>> {
     checkpoint_prefix(group, indexes.start)..checkpoint_prefix(group, indexes.end)
+}
+
+pub(super) fn read_checkpoint(
+    state: &State,
+    group: GroupId,
+    index: Index,
+) -> io::Result<Option<(Position, Vec<u8>)>> {
+    Ok(assemble(index, state.scan(Table::Checkpoints, &checkpoint_prefix(group, index))?))
 }
 
 fn assemble(index: Index, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Option<(Position, Vec<u8>)> {

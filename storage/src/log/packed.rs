@@ -47,6 +47,8 @@ impl LogCore {
     pub(super) fn pack_index_at(&self, position: Position) -> io::Result<Option<PackIndex>> {
         let entry = self.entries(position.index..position.index.next(), 1)?.pop();
         let entry = entry.filter(|entry| entry.header.position == position);
+        // A discard leaves a blank entry for an index without packs.
+        let entry = entry.filter(|entry| entry.header.kind != EntryKind::Blank);
         entry.map(|entry| PackIndex::decode(&entry.payload)).transpose()
     }
 

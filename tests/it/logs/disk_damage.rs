@@ -63,10 +63,12 @@ async fn corruption_in_a_sole_replica_fails_reads_permanently_and_is_reported() 
     cluster.start_node(0);
     cluster.wait_until_healthy().await;
 
-    let (status, body) = fetch_batch_at(&cluster, 1).await;
+    // The error is retriable until the node has looked for another copy.
+    let is_final = async || Some(fetch_batch_at(&cluster, 1).await).filter(|it| it.0 != 503);
+    let (status, body) = eventually("the loss is confirmed", is_final).await;
     assert_eq!((status, &body["retriable"]), (500, &json!(false)), "{body}");
     let message = body["message"].as_str().unwrap();
-    assert!(message.starts_with("t-0: ") && message.contains("crc"), "{message}");
+    assert!(message.starts_with("t-0: offsets 1 to 1 are damaged"), "{message}");
 
     let health = cluster.get(0, "/v1/cluster/health").await.unwrap();
     let reason = health["broken"][0].as_str().unwrap();
@@ -112,7 +114,7 @@ async fn a_sole_replica_that_cannot_be_opened_is_explained_and_can_be_dumped() {
         let output = run_on_node(&cluster, 0, &["consume", "t", "--no-follow"]).await;
         assert!(!output.status.success(), "{output:?}");
         let stderr = String::from_utf8(output.stderr).unwrap();
-        stderr.contains("its only replica cannot be opened").then_some(())
+        stderr.contains(&format!("ottla topic discard t -p 0 --offset {damaged}")).then_some(())
     })
     .await;
 

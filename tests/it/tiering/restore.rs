@@ -125,7 +125,7 @@ async fn pages_are_read_swept_and_trimmed_like_their_objects() {
     fs::remove_file(object.unwrap()).unwrap();
     tiered.wait_for(|status| status["unreadable"][0]["first_offset"] == lost).await;
     let discarded = site.run_ok(&format!("topic discard t -p 0 --offset {lost}")).await;
-    assert_eq!(discarded.result, json!({"first_offset": lost, "last_offset": lost}));
+    assert_eq!(discarded.result["offsets"], json!([{"first_offset": lost, "last_offset": lost}]));
 
     site.call("POST /v1/topics/t/partitions/0/trim", json!({"offset": lost - 1})).await;
     let remaining: Vec<u64> = (lost - 1..70).filter(|offset| *offset != lost).collect();

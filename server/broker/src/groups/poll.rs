@@ -148,9 +148,21 @@ impl ConsumerGroups {
                 {
                     continue;
                 }
-                if let (true, Some(error)) = (read.reads.is_empty(), read.error.take()) {
+                if read.reads.is_empty()
+                    && let Some(error) = read.error.take()
+                {
                     return Err(error);
                 }
+            }
+            // A loss does not pass, so a member with nothing else to read must learn of it.
+            if let Some(error) = read.error.take()
+                && is_loss(&error)
+                && read
+                    .reads
+                    .iter()
+                    .all(|it| it.found.batches.is_empty() && it.position == Some(it.found.from))
+            {
+                return Err(error);
             }
             read.reads.retain(|read| !read.found.batches.is_empty());
             let to_polled = |read: &PartitionPollResult| PolledPartition {
@@ -394,6 +406,10 @@ impl ConsumerGroups {
         };
         self.call_coordinator(&poll.group, heartbeat, deadline + READ_TIMEOUT).await.map(drop)
     }
+}
+
+fn is_loss(error: &Error) -> bool {
+    server_core::loss::offsets_in(&error.message).is_some()
 }
 
 fn fetch_request(tp: &TopicPartition, from: FetchFrom, bytes_max: usize) -> Fetch {

@@ -15,6 +15,7 @@ use raft::GroupId;
 use serde::{Deserialize, Serialize};
 use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
+use server_core::loss;
 use server_core::memory::{attach, memory_of};
 use server_core::queue::{DeliveryReceipt, Dispatcher, Holder, Next};
 use std::ops::Range;
@@ -227,6 +228,13 @@ impl Queues {
         acquisition
     }
 
+    /// Returns the offsets at which a gap means that records were given up. A reader can meet a
+    /// stand-in before the partition has recorded the discard.
+    fn discarded(&self, leader: &QueueLeader) -> Vec<Range<u64>> {
+        let lost = self.router.lost(leader.group()).into_iter().map(|part| part.offsets);
+        loss::merged(lost.filter(|it| it.end < u64::MAX).chain(leader.log.discarded()))
+    }
+
     /// Locks the available records of one partition, and reads the log wherever the dispatcher
     /// needs a record.
     async fn lock_records(
@@ -250,9 +258,10 @@ impl Queues {
         };
         let mut chunk = None::<Arc<Chunk>>;
         let mut unreadable = Vec::new();
+        let mut discarded = self.discarded(leader);
         while let Some(offset) = leader.update(|dispatcher, end| {
             dispatcher.release_unreadable(&unreadable);
-            locks.fill(dispatcher, end, chunk.as_deref(), &unreadable, limits)
+            locks.fill(dispatcher, end, chunk.as_deref(), &unreadable, &discarded, limits)
         }) {
             chunk = reader.cached(offset);
             if chunk.is_some() {
@@ -269,6 +278,7 @@ impl Queues {
             }
             match Box::pin(self.read_to_deliver(leader, &mut reader, offset, deadline)).await {
                 Ok(read) => {
+                    discarded = self.discarded(leader);
                     locks.scanned_bytes += read.bytes;
                     locks.memory.settle(locks.memory.bytes() + read.bytes);
                     reader.keep(chunk.insert(Arc::new(read)), &self.read_ahead);
@@ -288,6 +298,13 @@ impl Queues {
                     } else {
                         0..leader.log.local_start()
                     });
+                }
+                // Nor does a lost one.
+                Err(NotServed::Failed(error)) if unreadable.len() < UNREADABLE_MAX => {
+                    let lost = loss::offsets_in(&error.message).filter(|it| it.contains(&offset));
+                    let Some(lost) = lost else { return Err(error.into()) };
+                    unreadable.push(lost);
+                    result = Err(error.into());
                 }
                 Err(error) => return Err(error),
             }
@@ -363,6 +380,7 @@ impl Locks<'_> {
         end: u64,
         chunk: Option<&Chunk>,
         unreadable: &[Range<u64>],
+        discarded: &[Range<u64>],
         limits: &mut AcquireLimits,
     ) -> Option<u64> {
         // A very short lock may end during a slow read. Its record must not be added a second time.
@@ -378,7 +396,7 @@ impl Locks<'_> {
             };
             match (chunk.get(offset), next) {
                 (Err(gap), _) => {
-                    dispatcher.skip_gap(gap, &self.leader.log.tier().snapshot().discarded);
+                    dispatcher.skip_gap(gap, discarded);
                 }
                 (Ok(found), Next::Read(_)) => dispatcher.admit(offset, found.arrival()),
                 (Ok(found), Next::Deliver { alone, .. }) => {

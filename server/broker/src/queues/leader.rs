@@ -113,7 +113,8 @@ impl PendingCommit {
 }
 
 impl QueueLeader {
-    /// Takes over the applied progress. Returns `None` if `image` is older than that progress.
+    /// Takes over the applied progress. Returns `None` if `image` is older than that progress, or
+    /// if a discard is not settled yet.
     pub(super) fn new(
         image: &Image,
         queue: &Queue,
@@ -125,6 +126,9 @@ impl QueueLeader {
     ) -> Option<Self> {
         let (name, partition, topic, placement) = image.group(replica.id())?;
         let cursor = queue.cursor(topic.id, partition.0)?;
+        if replicated.awaits_adoption() {
+            return None;
+        }
         let progress = replicated.queues.load(cursor.id, cursor.start, image.revision())?;
         let mut dispatcher = Dispatcher::new(progress, Arc::clone(&queue.settings), now_ms);
         if !replicated.queues.cursors().contains(&cursor.id) {

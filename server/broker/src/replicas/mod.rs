@@ -15,6 +15,7 @@
 //!     ├── leader_local ── requests that are not forwarded, for clients that locate leaders
 //!     │                   themselves
 //!     ├── local_fetch ── their fetches from many partitions, within one reservation
+//!     ├── damaged_reads ── reads that the leader cannot serve from its damaged log
 //!     ├── forwarded ── the memory of reads that another broker serves
 //!     ├── nearest, follower_leases ── reads from the replica in the reader's rack
 //!     ├── transactions ── markers, and the open transactions of the local replicas
@@ -34,6 +35,7 @@ mod copied_batches;
 mod copied_transactions;
 mod copy;
 mod counts;
+mod damaged_reads;
 mod decoding;
 mod disk_topics;
 mod disks;
@@ -71,6 +73,7 @@ pub use copied_transactions::EndCopied;
 pub(super) use copied_transactions::{CopyTransactions, ReadWithMarkers};
 pub(super) use copy::CopyBatches;
 pub(super) use counts::{CountRecords, Counted, SkipRecords};
+pub(super) use damaged_reads::ReadForLeader;
 pub(super) use disk_topics::DiskTopics;
 pub(super) use disks::describe_disk;
 pub(super) use follower_leases::ConfirmFollower;

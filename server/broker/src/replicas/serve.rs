@@ -10,7 +10,7 @@ use raft::{Group, GroupId, Offset};
 use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
 use server_core::memory::attach;
-use server_core::metadata::{METADATA_GROUP, Topic};
+use server_core::metadata::Topic;
 use server_core::partition::{
     FetchFrom, Freshness, LoadedRead, LogEnds, Partition, PartitionFetchParams, PartitionRead,
     PartitionReadError, ReadView, StableEnds,
@@ -98,7 +98,7 @@ impl Replicas {
         match partition.read_reserved(fetch_params(call, &topic, deadline), view, loaded).await {
             Ok(found) => Ok(found),
             Err(PartitionReadError::Damaged(reason)) => {
-                Err(self.handle_damaged_read(target, &reason).await)
+                Box::pin(self.read_damaged(target, call, view, &reason, deadline)).await
             }
             Err(error) => Err(self.router.read_error(target, error)),
         }
@@ -203,8 +203,10 @@ impl Replicas {
             Some(group) => {
                 Ok((self.partition_of(group).ok_or_else(NotServed::no_leader)?, Arc::clone(topic)))
             }
-            None if placement.replicas == [id] && self.is_broken(target.group) => {
-                Err(stopped_error(target, "its only replica cannot be opened").into())
+            None if placement.replicas == [id] => {
+                let reason = self.open_failure(target.group).ok_or_else(NotServed::no_leader)?;
+                Err(stopped_error(target, &format!("its only replica cannot be opened: {reason}"))
+                    .into())
             }
             None => Err(NotServed::no_leader()),
         }
@@ -222,30 +224,10 @@ impl Replicas {
         self.partition_of(self.router.node().group(group)?)
     }
 
-    /// Handles a read that failed because the local log is damaged. Another replica takes over if
-    /// the group can do without this one. Otherwise this replica keeps serving the rest of its log.
-    async fn handle_damaged_read(&self, target: &Target, reason: &str) -> NotServed {
-        if self.router.node().retire(target.group, reason).await {
-            return NotServed::no_leader();
-        }
-        let image = self.router.image();
-        let has_other_replicas =
-            image.placement(target.group).is_some_and(|placement| placement.replicas.len() > 1);
-        let (kind, detail) = if has_other_replicas {
-            (
-                ErrorKind::NotEnoughReplicas,
-                " on this broker, and too few other replicas are in sync to take over",
-            )
-        } else {
-            (ErrorKind::PartitionBroken, "")
-        };
-        let message =
-            format!("{}: the requested records cannot be read{detail}: {reason}", target.name);
-        Error::new(kind, message).into()
-    }
-
-    fn is_broken(&self, group: GroupId) -> bool {
-        let broken = self.router.node().broken();
-        group != METADATA_GROUP && broken.iter().any(|(broken, _)| *broken == group)
+    /// Returns why a local replica cannot be opened.
+    fn open_failure(&self, group: GroupId) -> Option<String> {
+        let mut broken = self.router.node().broken().into_iter();
+        let (_, reason) = broken.find(|(broken, _)| *broken == group)?;
+        Some(self.router.describe_loss(group, None).unwrap_or(reason))
     }
 }

@@ -29,6 +29,7 @@ mod call;
 mod hints;
 mod leader_search;
 mod leaders;
+mod losses;
 mod outcomes;
 mod peers;
 mod permits;
@@ -54,14 +55,17 @@ use call::CallContext;
 use hints::LeaderHints;
 use leader_search::{AttemptFailure, LeaderSearch};
 use leaders::FailedLeaderLookups;
+use parking_lot::Mutex;
 use permits::Permits;
 use protocol::levels::{PERMITS_LEVEL, RELAY_LEVEL};
 use protocol::{PartitionId, TopicName};
 use raft::{CallError, Group, GroupId, Node, NodeId, Role};
 use relay::Envelope;
 use server_core::error::{Error, ErrorKind};
+use server_core::loss::LostPart;
 use server_core::metadata::{Image, METADATA_GROUP, Placement};
 use server_core::stages::{self, Stage};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,6 +135,7 @@ pub(crate) struct Router {
     failed_lookups: FailedLeaderLookups,
     long_polls: Semaphore,
     permits: Permits,
+    lost: Mutex<BTreeMap<GroupId, Vec<LostPart>>>,
 }
 
 impl Target {
@@ -150,7 +155,16 @@ impl Router {
         let long_polls = Semaphore::new(LONG_POLLS_MAX);
         let hints = LeaderHints::default();
         let failed_lookups = FailedLeaderLookups::default();
-        Self { node, images, peers, hints, failed_lookups, long_polls, permits: Permits::new() }
+        Self {
+            node,
+            images,
+            peers,
+            hints,
+            failed_lookups,
+            long_polls,
+            permits: Permits::new(),
+            lost: Mutex::default(),
+        }
     }
 
     /// Returns this node's Raft groups and connections.
@@ -264,12 +278,12 @@ impl Router {
             } else {
                 let retry_at = Instant::now() + search.end_round();
                 if retry_at >= deadline {
-                    return Err(search.into_error(target));
+                    return Err(self.with_loss(target.group, search.into_error(target)));
                 }
                 self.back_off(target.group, retry_at).await;
             }
             if Instant::now() >= deadline {
-                return Err(search.into_error(target));
+                return Err(self.with_loss(target.group, search.into_error(target)));
             }
         }
     }

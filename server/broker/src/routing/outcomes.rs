@@ -66,8 +66,13 @@ impl Router {
                 let message = format!("{}: leadership could not be confirmed in time", target.name);
                 Error::new(ErrorKind::ReadTimedOut, message).into()
             }
-            PartitionReadError::Broken(reason) | PartitionReadError::Damaged(reason) => {
-                self.broken_replica_error(target, &reason)
+            PartitionReadError::Broken(reason) => self.broken_replica_error(target, &reason),
+            PartitionReadError::Damaged(reason) => {
+                let (kind, reason) = match self.describe_loss(target.group, None) {
+                    Some(loss) => (ErrorKind::PartitionBroken, loss),
+                    None => (ErrorKind::NotReady, reason),
+                };
+                Error::new(kind, format!("{}: {reason}", target.name)).into()
             }
         }
     }
@@ -84,7 +89,10 @@ impl Router {
         let image = self.image();
         match image.placement(target.group) {
             Some(placement) if placement.replicas.len() > 1 => NotServed::no_leader(),
-            Some(_) | None => stopped_error(target, reason).into(),
+            Some(_) | None => {
+                let loss = self.describe_loss(target.group, None);
+                stopped_error(target, loss.as_deref().unwrap_or(reason)).into()
+            }
         }
     }
 }

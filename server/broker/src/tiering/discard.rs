@@ -4,11 +4,16 @@
 use super::Tiering;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::TopicPartition;
+use raft::GroupId;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::{Freshness, Loss};
-use server_core::tier::{DISCARDS_MAX, MESSAGE_PREFIX, ObjectError, TierChange};
+use server_core::tier::{
+    DISCARDS_MAX, MESSAGE_PREFIX, ObjectError, Tier, TierChange, manifest_directory,
+};
+use std::fmt::Display;
 use std::ops::Range;
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// Discards the unreadable offsets around this one.
@@ -66,6 +71,21 @@ impl Tiering {
             Box::pin(self.router.route(self, &target, DiscardOffsets(offset), deadline)).await?
         };
         Ok(offsets)
+    }
+
+    /// Returns the list of objects in the newest manifest of a partition, if it is tiered.
+    pub(crate) async fn stored_list(&self, group: GroupId) -> Result<Option<Arc<Tier>>, String> {
+        let image = self.router.image();
+        let tiered = image.group(group).filter(|(_, _, topic, _)| topic.settings.is_tiered());
+        let Some((_, number, topic, _)) = tiered else { return Ok(None) };
+        let directory = manifest_directory(image.cluster(), topic.id, number.0);
+        let failure = |error: &dyn Display| format!("{MESSAGE_PREFIX}{error}");
+        self.check_location().await.map_err(|error| failure(&error))?;
+        let listing = self.list_manifests(&directory).await.map_err(|error| failure(&error))?;
+        let Some(&name) = listing.names.last() else { return Ok(None) };
+        let manifest =
+            self.read_manifest(&directory, name).await.map_err(|error| failure(&error))?;
+        Ok(manifest.map(|manifest| manifest.tier))
     }
 
     async fn discard_here(

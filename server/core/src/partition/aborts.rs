@@ -101,6 +101,17 @@ impl AbortIndex {
         Ok(found)
     }
 
+    /// Returns the offset after the last stored marker from `from` on, or 0 if there is none.
+    pub(super) fn stored_end(&self, from: u64) -> io::Result<u64> {
+        let (first, last) = (self.key(from), self.key(self.end));
+        let mut end = 0;
+        self.state.visit(Table::Aborts, first.as_slice()..last.as_slice(), |_, row| {
+            end = codec::decode::<Row>(row)?.aborted.marker_offset + 1;
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(end)
+    }
+
     fn key(&self, marker_offset: u64) -> Vec<u8> {
         [self.group.get().to_be_bytes(), marker_offset.to_be_bytes()].concat()
     }

@@ -83,6 +83,14 @@ impl RecordCounts {
         self.0.lock().reached = reached;
     }
 
+    /// Drops all counts, because records were discarded.
+    pub fn forget_all(&self) {
+        let cache = &mut *self.0.lock();
+        cache.passes += 1;
+        cache.totals.clear();
+        cache.ranks.clear();
+    }
+
     /// Drops the counts that a compaction pass may have changed.
     pub fn forget_compacted(&self) {
         let cache = &mut *self.0.lock();

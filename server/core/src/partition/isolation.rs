@@ -156,7 +156,12 @@ pub(super) fn list_aborts(
 fn skips_marker(batches: &[RecordBatch], transaction: &AbortedTransaction) -> bool {
     let offset = transaction.marker_offset;
     let index = batches.partition_point(|batch| end_offset(batch).get() <= offset);
-    batches.get(index).is_some_and(|batch| !batch.is_control() || base_offset(batch) != offset)
+    batches.get(index).is_some_and(|batch| {
+        // After a discard, the marker of another transaction may have this offset.
+        base_offset(batch) != offset
+            || batch.producer_id() != transaction.producer_id
+            || !matches!(batch.decision(), Ok(Some(Decision::Abort)))
+    })
 }
 
 impl Partition {

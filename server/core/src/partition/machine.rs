@@ -1,7 +1,7 @@
 //! The state machine of a partition, which holds the replicated state other than the records.
 //!
-//! Invariants, besides those of the [producer table](crate::producers), the [queues](crate::queue)
-//! and the [tier](crate::tier):
+//! Invariants, besides those of the [producer table](crate::producers), the [queues](crate::queue),
+//! the [tier](crate::tier) and the [losses](super::losses):
 //!
 //! - A producer has at most one open transaction, and is exempt from eviction exactly while it has
 //!   one.
@@ -26,6 +26,7 @@ mod checkpoint;
 mod invariants;
 
 use super::copied::COPIED_SEQUENCE;
+use super::losses::{Adoption, Bridge};
 use super::state::PartitionState;
 use super::transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};
 use crate::compaction::Compact;
@@ -34,6 +35,7 @@ use crate::producers::{KeyClaim, Table};
 use crate::queue::QueueCommand;
 use crate::tier::TierCommand;
 use checkpoint::Checkpoint;
+use protocol::api::TransactionSpans;
 use protocol::batch::{self, RecordBatch, Sequenced};
 use raft::{Machine, Offset, Position};
 use serde::{Deserialize, Serialize};
@@ -66,11 +68,22 @@ pub(super) enum Entry {
     Tier(TierCommand),
     /// Reserves an idempotency key. Requires feature level 7.
     ClaimKey(KeyClaim),
+    /// Stands in for lost commands. Requires feature level 7.
+    Bridge(Bridge),
+    /// Replaces the state after a discard. Requires feature level 7.
+    Adopt(Adoption),
 }
 
 /// Encodes a command of the partition's queues as a log entry.
 pub fn encode_queue_command(command: QueueCommand) -> Vec<u8> {
     storage::codec::encode(&Entry::Queue(command))
+}
+
+/// Returns the open transactions and the unfinished copied ones in a checkpoint.
+pub(super) fn transactions_in(
+    state: &[u8],
+) -> io::Result<(Vec<OpenTransaction>, TransactionSpans)> {
+    Checkpoint::decode(state).map(|it| (it.transactions.open, it.copied.spans))
 }
 
 /// The state machine of a partition, which tracks producer state, compaction decisions,
@@ -98,7 +111,41 @@ impl PartitionMachine {
             queues: self.state.queues.checkpoint(),
             copied: self.state.transactions.with_copied(Clone::clone),
             tier,
+            losses: self.state.losses.lock().clone(),
         }
+    }
+
+    fn bridge(&self, position: Position, Bridge { opened, tier }: Bridge) {
+        self.state.losses.lock().awaits_adoption = true;
+        if planted!(QueuesPassLoss) {
+            self.state.losses.lock().awaits_adoption = false;
+        }
+        for open in opened {
+            self.state.producers.set_in_transaction(open.producer.id, true);
+            self.state.transactions.apply_open(position.term, open);
+        }
+        if let Some((mut tier, extension)) = tier
+            && tier.revision > self.state.tier.snapshot().revision
+        {
+            tier.set_extension(extension);
+            self.state.tier.restore(tier);
+        }
+    }
+
+    /// Returns whether the command took effect.
+    fn adopt(&mut self, position: Position, adoption: Adoption) -> io::Result<bool> {
+        if position.index != adoption.index {
+            return Ok(false);
+        }
+        let mut leader = Checkpoint::decode(&adoption.state)?;
+        let is_current = self.checkpoint() == adoption.state;
+        self.state.transactions.align_aborts(&mut leader.transactions, adoption.next_offset)?;
+        // A restore would make the leader forget the appends that it has in flight.
+        if !is_current {
+            self.restore(&leader.encode())?;
+        }
+        self.state.losses.lock().adopt(adoption.discarded);
+        Ok(true)
     }
 }
 
@@ -111,6 +158,9 @@ impl Machine for PartitionMachine {
                 compactions.apply(compact);
                 self.state.counts.set_compaction_goal(compactions.goal());
             }
+            Entry::Bridge(bridge) => self.bridge(position, bridge),
+            Entry::Adopt(adoption) => return Ok(vec![self.adopt(position, adoption)?.into()]),
+            Entry::Queue(_) if self.state.awaits_adoption() => {}
             Entry::Queue(command) => self.state.queues.apply(command),
             Entry::CommitCopied { below } => self.state.transactions.commit_copied(below),
             Entry::Tier(command) => {
@@ -186,7 +236,7 @@ impl Machine for PartitionMachine {
     }
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
-        let Checkpoint { producers, compactions, transactions, queues, copied, tier } =
+        let Checkpoint { producers, compactions, transactions, queues, copied, tier, losses } =
             Checkpoint::decode(state)?;
         self.state.producers.restore(Table::from_checkpoint(producers)?);
         for open in &transactions.open {
@@ -198,6 +248,7 @@ impl Machine for PartitionMachine {
         self.state.transactions.restore_copied(copied, self.state.producers.may_have_transacted());
         self.state.tier.restore(Arc::unwrap_or_clone(tier));
         self.state.queues.restore(queues);
+        *self.state.losses.lock() = losses;
         enforce(|| self.check_invariants());
         Ok(())
     }

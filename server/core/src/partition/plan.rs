@@ -39,7 +39,16 @@ impl Partition {
         isolation: Isolation,
     ) -> Result<PlannedRead, PartitionReadError> {
         let ends = self.ends_from(self.read_term()?, &self.group.watermark());
-        let below = Offset::new(ends.end(isolation));
+        self.plan_below(from, Offset::new(ends.end(isolation)), bytes_max, isolation).await
+    }
+
+    pub(super) async fn plan_below(
+        &self,
+        from: Offset,
+        below: Offset,
+        bytes_max: usize,
+        isolation: Isolation,
+    ) -> Result<PlannedRead, PartitionReadError> {
         self.check_present(&(from.get()..below.get()))?;
         let mut size = ReadPlan::new(from, below, bytes_max);
         if from.get() < self.local_start().min(below.get()) {

@@ -175,7 +175,14 @@ impl Partition {
             }
             loaded => loaded?,
         };
-        let stored = self.read_stored(loaded, view.isolation).await?;
+        let stored = match self.read_stored(loaded, view.isolation).await {
+            // The next read starts at the damage, and reports it.
+            Err(PartitionReadError::Damaged(_)) if !read.batches.is_empty() => {
+                read.is_cut_short = true;
+                return Ok(());
+            }
+            stored => stored?,
+        };
         let is_shortened = reservation.bytes() < wanted;
         reservation.settle(memory_of(&stored.batches));
         read.add(stored, view).await;
@@ -216,17 +223,23 @@ impl Partition {
         let is_local = || from.get() >= self.local_start();
         if is_local() {
             let stored = match (stored, isolation) {
-                (Some(stored), _) => stored?,
-                (None, Isolation::Committed) => {
-                    self.read_with_aborts(from, below, bytes_max).await?
-                }
+                (Some(stored), _) => stored.map_err(Into::into),
+                (None, Isolation::Committed) => self.read_with_aborts(from, below, bytes_max).await,
                 (None, Isolation::Uncommitted) => {
-                    let batches = self.group.read_below(from, below, bytes_max).await?;
-                    StoredBatches { batches, aborted: Vec::new() }
+                    let batches = self.group.read_below(from, below, bytes_max).await;
+                    batches
+                        .map(|batches| StoredBatches { batches, aborted: Vec::new() })
+                        .map_err(Into::into)
                 }
             };
+            if matches!(stored, Err(PartitionReadError::Damaged(_)))
+                && from.get() < self.tier().snapshot().end
+            {
+                let uploaded = self.read_remote(from.get()..below.get(), bytes_max);
+                return Box::pin(uploaded).await.or(stored);
+            }
             if is_local() {
-                return Ok(stored);
+                return stored;
             }
         }
         Box::pin(self.read_remote(from.get()..below.get(), bytes_max)).await

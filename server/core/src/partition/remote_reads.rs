@@ -128,7 +128,7 @@ impl Partition {
             let Some(Ok(following)) = self.load(&tier, next).now_or_never() else { break };
             block = following;
         }
-        if bytes_max >= SEQUENTIAL_BYTES_MIN {
+        if bytes_max >= SEQUENTIAL_BYTES_MIN && next < end {
             self.remote()?.read_ahead(&tier, next..end);
         }
         Ok(stored)

@@ -1,6 +1,7 @@
 //! The state that a replica's state machine shares with the request paths.
 
 use super::counts::RecordCounts;
+use super::losses::AcceptedLosses;
 use super::transactions::PartitionTransactions;
 use crate::compaction::{Compactions, Goal, Progress};
 use crate::memory::ReadMemory;
@@ -10,6 +11,7 @@ use crate::tier::ReplicaTier;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::TransactionHistory;
 use raft::Offset;
+use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{RwLock, watch};
 
@@ -23,6 +25,7 @@ pub struct PartitionState {
     pub queues: Arc<PartitionQueues>,
     /// The records that are kept in a bucket.
     pub tier: ReplicaTier,
+    pub losses: Mutex<AcceptedLosses>,
     /// The numbers of records that committed reads return. They are a local cache.
     pub counts: RecordCounts,
     /// Held exclusively while a compaction goal is proposed, and shared by comparisons, which need
@@ -46,12 +49,22 @@ impl PartitionState {
         self.compactions.progress.send_replace(progress);
     }
 
+    /// Returns whether the replica has missed commands, and waits for the leader's state.
+    pub fn awaits_adoption(&self) -> bool {
+        self.losses.lock().awaits_adoption
+    }
+
+    pub(super) fn discarded(&self) -> Vec<Range<u64>> {
+        let in_log = self.losses.lock().discarded.clone();
+        crate::loss::merged(in_log.into_iter().chain(self.tier.snapshot().discarded.clone()))
+    }
+
     /// Returns what a copy needs to know about the transactions. `high_watermark` must be that of
     /// the leader.
     pub fn transaction_history(&self, high_watermark: u64) -> TransactionHistory {
         let mut history = self.transactions.history(high_watermark);
         // Discarded offsets may have had the commit marker of any earlier batch.
-        let discarded_below = self.tier.snapshot().discarded.last().map_or(0, |last| last.end);
+        let discarded_below = self.discarded().last().map_or(0, |last| last.end);
         history.unmarked_below = history.unmarked_below.max(discarded_below);
         history
     }

@@ -269,6 +269,21 @@ impl PartitionTransactions {
         };
     }
 
+    /// Moves the end of the index of aborts to `end`, here and in the leader's checkpoint. A stand-in
+    /// need not have the offset of the marker that it replaces, so the two ends may differ.
+    pub(super) fn align_aborts(
+        &self,
+        leader: &mut TransactionsCheckpoint,
+        end: u64,
+    ) -> io::Result<()> {
+        if let Some(index) = self.abort_index() {
+            index.remove(index.end..end)?;
+        }
+        self.applied.lock().aborts_end = end;
+        leader.aborts_end = end;
+        Ok(())
+    }
+
     /// Completes [`Self::restore`]. `may_have_commits` tells whether producers may have run
     /// transactions in this log.
     pub(super) fn restore_copied(&self, copied: CopiedTransactions, may_have_commits: bool) {

@@ -10,7 +10,7 @@ use axum::Json;
 use axum::extract::State;
 use protocol::{TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
-use server_broker::PartitionTierStatus;
+use server_broker::{DiscardedOffsets, PartitionTierStatus};
 use server_core::error::Error;
 use server_core::security::{Operation, ResourceKind};
 use utoipa::{IntoParams, ToSchema};
@@ -66,7 +66,8 @@ struct NodeTiering {
 pub(super) struct Discard {
     /// An offset that cannot be read.
     offset: u64,
-    /// Whether to discard offsets that may still exist, such as those of an archived object.
+    /// Whether to discard offsets that may still exist, such as those of an archived object or a
+    /// stopped broker, and to abort transactions whose outcome is lost.
     #[serde(default)]
     force: bool,
 }
@@ -91,8 +92,12 @@ pub(super) struct TierTakenOver {
 pub(super) struct Discarded {
     /// The first discarded offset.
     first_offset: u64,
-    /// The last discarded offset.
+    /// The last discarded offset. It is below the first if the lost entries had no records.
     last_offset: u64,
+    /// The discarded ranges. There are several if the entries included repacked records.
+    offsets: Vec<DiscardedOffsets>,
+    /// The other consequences, such as aborted transactions.
+    notes: Vec<String>,
 }
 
 /// Returns the state of tiered storage.
@@ -141,10 +146,10 @@ pub(super) async fn status(
     Ok(Json(view))
 }
 
-/// Gives up tiered records that are missing or damaged, so that readers skip them.
+/// Gives up records of which no intact copy is left, so that readers skip them.
 ///
-/// Discards the whole block, object or gap that has the offset. This cannot be undone. Fails with
-/// 409 if the offset is readable.
+/// Discards the damaged log entries, or the whole block, object or gap of the tier, at the offset.
+/// This cannot be undone. Fails with 409 if the offset is readable.
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/partitions/{partition}/discard", tag = "records",
     params(
@@ -163,8 +168,14 @@ pub(super) async fn discard(
 ) -> Result<Json<Discarded>, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
     let at = TopicPartition::new(topic, partition);
-    let offsets = state.broker.tiering().discard(&at, offset, force, deadline).await?;
-    Ok(Json(Discarded { first_offset: offsets.start, last_offset: offsets.end.saturating_sub(1) }))
+    let loss = Box::pin(state.broker.losses().discard(&at, offset, force, deadline)).await?;
+    let offsets = loss.offsets.iter();
+    let offsets: Vec<_> = offsets
+        .map(|it| DiscardedOffsets { first_offset: it.start, last_offset: it.end - 1 })
+        .collect();
+    let first_offset = offsets.first().map_or(offset.max(1), |it| it.first_offset);
+    let last_offset = offsets.last().map_or_else(|| first_offset - 1, |it| it.last_offset);
+    Ok(Json(Discarded { first_offset, last_offset, offsets, notes: loss.notes }))
 }
 
 /// Makes this cluster the owner of a tier location that a copy of it has used.

@@ -295,7 +295,7 @@ fn partition_data(read: Result<PartitionRead, NotServed>, isolation: Isolation) 
             // Return no records and no error. The client will fetch again.
             return PartitionData { high_watermark: -1, ..PartitionData::default() };
         }
-        Err(error) => return error_data(errors::of_not_served(&error)),
+        Err(error) => return error_data(errors::of_fetch(&error)),
     };
     let aborted = aborted.iter().map(|transaction| AbortedTransaction {
         producer_id: transaction.producer_id,

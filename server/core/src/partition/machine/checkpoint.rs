@@ -6,6 +6,7 @@
 
 use crate::compaction::Compactions;
 use crate::partition::copied::CopiedTransactions;
+use crate::partition::losses::AcceptedLosses;
 use crate::partition::transactions::TransactionsCheckpoint;
 use crate::producers::{ProducerCheckpoint, Stamp};
 use crate::queue::{Extensions, JobsByCursor, QueuesCheckpoint};
@@ -25,6 +26,7 @@ pub(super) struct Checkpoint {
     pub(super) queues: QueuesCheckpoint,
     pub(super) copied: CopiedTransactions,
     pub(super) tier: Arc<Tier>,
+    pub(super) losses: AcceptedLosses,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -69,14 +71,19 @@ struct CheckpointV6 {
 #[derive(Serialize, Deserialize)]
 enum Section {
     KeyStamps(Vec<Option<Stamp>>),
+    Losses(AcceptedLosses),
 }
 
 impl Checkpoint {
     pub(super) fn encode(self) -> Vec<u8> {
-        let Self { mut producers, compactions, transactions, mut queues, copied, tier } = self;
+        let Self { mut producers, compactions, transactions, mut queues, copied, tier, losses } =
+            self;
         let mut sections = Vec::new();
         if !producers.stamps.is_empty() {
             sections.push(Section::KeyStamps(std::mem::take(&mut producers.stamps)));
+        }
+        if losses != AcceptedLosses::default() {
+            sections.push(Section::Losses(losses));
         }
         let queue_extensions = queues.take_extensions();
         let queue_jobs = queues.take_jobs();
@@ -140,11 +147,15 @@ impl Checkpoint {
         let CheckpointV3 { v2, mut queues } = v3;
         let CheckpointV2 { v1, transactions } = v2;
         let CheckpointV1 { mut producers, compactions } = v1;
-        for Section::KeyStamps(stamps) in sections {
-            producers.stamps = stamps;
+        let mut losses = AcceptedLosses::default();
+        for section in sections {
+            match section {
+                Section::KeyStamps(stamps) => producers.stamps = stamps,
+                Section::Losses(stored) => losses = stored,
+            }
         }
         queues.set_extensions(queue_extensions);
         queues.set_jobs(queue_jobs);
-        Ok(Self { producers, compactions, transactions, queues, copied, tier })
+        Ok(Self { producers, compactions, transactions, queues, copied, tier, losses })
     }
 }

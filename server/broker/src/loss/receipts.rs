@@ -1,0 +1,74 @@
+//! The discards that this node has performed. A receipt is durable before the log changes, so a
+//! repeated request gets the first result, and a discard is settled even after a crash.
+
+use super::calls::AcceptedLoss;
+use raft::GroupId;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::ops::Range;
+use storage::{State, Table, codec};
+
+const PREFIX: &[u8] = b"discards/";
+/// The number of settled receipts that a node keeps. The oldest are removed.
+const RECEIPTS_MAX: usize = 256;
+/// The maximum size of a receipt. The rest of a row is left for its key.
+const RECEIPT_BYTES_MAX: usize = State::ROW_BYTES_MAX - 64;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Receipt {
+    number: u64,
+    pub(super) group: GroupId,
+    /// The offset of the request.
+    offset: u64,
+    pub(super) loss: AcceptedLoss,
+    /// The offsets that the leader has yet to record, or `None` once it has.
+    pub(super) unsettled: Option<Vec<Range<u64>>>,
+}
+
+impl Receipt {
+    /// Returns all receipts, oldest first.
+    pub(super) fn all(state: &State) -> io::Result<Vec<Self>> {
+        state.scan(Table::Node, PREFIX)?.iter().map(|(_, row)| codec::decode(row)).collect()
+    }
+
+    pub(super) fn find(state: &State, group: GroupId, offset: u64) -> io::Result<Option<Self>> {
+        Ok(Self::all(state)?.into_iter().rfind(|it| {
+            let has_offset = it.loss.offsets.iter().any(|offsets| offsets.contains(&offset));
+            it.group == group && (it.offset == offset || has_offset)
+        }))
+    }
+
+    pub(super) fn create(
+        state: &State,
+        group: GroupId,
+        offset: u64,
+        loss: AcceptedLoss,
+        unsettled: Vec<Range<u64>>,
+    ) -> io::Result<Self> {
+        let all = Self::all(state)?;
+        for old in all.iter().rev().filter(|it| it.unsettled.is_none()).skip(RECEIPTS_MAX - 1) {
+            old.remove(state)?;
+        }
+        let number = all.last().map_or(0, |last| last.number + 1);
+        let receipt = Self { number, group, offset, loss, unsettled: Some(unsettled) };
+        receipt.clone().store(state)?;
+        Ok(receipt)
+    }
+
+    pub(super) fn store(mut self, state: &State) -> io::Result<()> {
+        while codec::encode(&self).len() > RECEIPT_BYTES_MAX && self.loss.notes.len() > 1 {
+            self.loss.notes.truncate(self.loss.notes.len() - 2);
+            self.loss.notes.push("the broker's log has further consequences".to_owned());
+        }
+        state.put(Table::Node, &self.key(), &codec::encode(&self))?;
+        state.durable_flush()
+    }
+
+    fn remove(&self, state: &State) -> io::Result<()> {
+        state.delete(Table::Node, &self.key())
+    }
+
+    fn key(&self) -> Vec<u8> {
+        [PREFIX, &self.number.to_be_bytes()].concat()
+    }
+}

@@ -1,0 +1,262 @@
+//! Replaces the lost entries of a local replica with stand-ins.
+
+use super::Losses;
+use super::calls::{AcceptedLoss, Discard, DiscardEntries, HealAt};
+use super::receipts::Receipt;
+use crate::healing::Verdict;
+use crate::routing::{NotServed, Serve, Target, outcome_unknown};
+use futures::future::join_all;
+use raft::{EntryKind, GroupId, Offset};
+use server_core::loss::{SKIPPED_OFFSETS, merged};
+use server_core::partition::stand_ins::{DamagedReplica, LostRun, Planned};
+use server_core::tasks::blocking;
+use server_core::tier::Tier;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+/// The number of stand-ins that are written at a time.
+const WRITE_ENTRIES: usize = 4096;
+/// How long a discard waits for the partition to continue. It is then settled in the background.
+const SETTLE_WAIT: Duration = Duration::from_secs(15);
+const FORCE: &str = "to go on anyway, force the discard";
+
+impl Serve<DiscardEntries> for Arc<Losses> {
+    async fn serve(
+        &self,
+        target: &Target,
+        call: DiscardEntries,
+        deadline: Instant,
+    ) -> Result<Discard, NotServed> {
+        let (losses, group) = (Arc::clone(self), target.group);
+        let (reply, result) = oneshot::channel();
+        // Reading a large log can outlast the request, so only the wait for the lock ends with it.
+        self.tasks.spawn("discard", async move {
+            let Ok(mut reviewed) = timeout_at(deadline, losses.reviewed.lock()).await else {
+                return;
+            };
+            let mut result = Box::pin(losses.discard_here(group, call)).await;
+            if let Ok(Discard::Done(loss)) = &mut result {
+                losses.router.set_lost(group, Vec::new());
+                reviewed.remove(&group);
+                Box::pin(losses.review(&mut reviewed)).await;
+                let next = losses.router.describe_loss(group, None);
+                loss.notes.extend(next.map(|next| format!("further damage remains: {next}")));
+            }
+            drop(reply.send(result));
+        });
+        let reason = match timeout_at(deadline, result).await {
+            Ok(Ok(Ok(discard))) => return Ok(discard),
+            Ok(Ok(Err(error))) => error.to_string(),
+            Ok(Err(_)) | Err(_) => "the discard has not finished in time".to_owned(),
+        };
+        Err(outcome_unknown(target, &format!("{reason}; repeat the discard")).into())
+    }
+}
+
+impl Serve<HealAt> for Losses {
+    async fn serve(&self, target: &Target, call: HealAt, _: Instant) -> Result<(), NotServed> {
+let healed = Box::pin(self.heal_at(target.group, call.0)).await;
+self.forget_counts(target.group);
+healed.map(drop).map_err(|error| outcome_unknown(target, &error.to_string()).into())
+    }
+}
+
+impl Losses {
+    async fn heal_at(&self, group: GroupId, offset: u64) -> io::Result<Verdict> {
+        let id = self.router.id();
+        if !self.router.image().group(group).is_some_and(|(.., placement)| placement.is_on(id)) {
+            return Ok(Verdict::Intact);
+        }
+        // Damage in a sealed segment is unknown until something reads it.
+        if let Some(replica) = self.router.node().group(group) {
+            drop(replica.read(Offset::new(offset), 1).await);
+        }
+        self.healer.heal(group).await
+    }
+
+    async fn discard_here(&self, group: GroupId, call: DiscardEntries) -> io::Result<Discard> {
+        let offset = call.offset;
+        let (damage, is_lost) = match self.heal_at(group, offset).await? {
+            Verdict::Intact => return self.earlier_discard(group, offset).await,
+            Verdict::Waiting { damage, .. } => (damage, false),
+            Verdict::Lost(damage) => (damage, true),
+        };
+        let patching = self.healer.lock().await;
+        let replica = self.damaged_replica(group, damage).await;
+        let (planned, replica) = blocking(move || (plan_at(&replica, offset), replica)).await?;
+        let planned = planned?;
+        if planned.is_empty() {
+            return self.earlier_discard(group, offset).await;
+        }
+        if let Err(reason) = self.check_level().and_then(|()| check(&planned, is_lost, call)) {
+            return Ok(Discard::Refused(reason));
+        }
+        let tier = match self.lost_tier(&replica, &planned).await {
+            Ok(tier) => tier,
+            Err(_) if call.ignores_silence => None,
+            Err(reason) => return Ok(Discard::Refused(format!("{reason}; {FORCE}"))),
+        };
+        let write = move || io::Result::Ok((replica.runs()?, write(replica, planned, offset, tier.as_deref())?));
+        let (runs, receipt) = blocking(write).await??;
+        drop(patching);
+        self.router.set_lost(group, runs.into_iter().flat_map(|run| run.parts).collect());
+        self.announce(&receipt, offset);
+        Box::pin(self.resume(receipt, offset)).await.map(Discard::Done)
+    }
+
+    async fn earlier_discard(&self, group: GroupId, offset: u64) -> io::Result<Discard> {
+        let state = self.replicas.store().state().clone();
+        let receipt = blocking(move || Receipt::find(&state, group, offset)).await??;
+        Ok(receipt.map_or(Discard::Intact, |receipt| Discard::Done(receipt.loss)))
+    }
+
+    /// Returns the location's list of objects, if the replica may have lost a change to its own.
+    async fn lost_tier(
+        &self,
+        replica: &DamagedReplica,
+        planned: &[Planned],
+    ) -> Result<Option<Arc<Tier>>, String> {
+        let Some(first) = planned.iter().find(|it| loses_commands(it)) else { return Ok(None) };
+        let tier = Box::pin(self.tiering.stored_list(replica.group)).await?;
+        // A list that ends inside the hole would not end at a batch.
+        let lost = &first.filling.offsets;
+        Ok(tier.filter(|tier| !(lost.start + 1..lost.end).contains(&tier.end)))
+    }
+
+    fn announce(&self, receipt: &Receipt, offset: u64) {
+        let name = self.router.name_of(receipt.group);
+        let AcceptedLoss { offsets, notes } = &receipt.loss;
+        let ranges: Vec<_> = offsets.iter().map(|it| format!("{} to {}", it.start, it.end - 1)).collect();
+        let text = if ranges.is_empty() {
+            format!("damaged entries before offset {offset} of {name} were discarded")
+        } else {
+            format!("offsets {} of {name} were discarded", ranges.join(", "))
+        };
+        tracing::warn!(?notes, "{text}");
+        self.replicas.remote_tier().add_event("offsets-discarded", text);
+    }
+
+    /// Lets all replicas continue with the stand-ins.
+    async fn resume(&self, receipt: Receipt, offset: u64) -> io::Result<AcceptedLoss> {
+        let group = receipt.group;
+        let mut loss = receipt.loss.clone();
+        self.forget_counts(group);
+        let is_intact = matches!(self.healer.heal(group).await?, Verdict::Intact);
+        self.healer.reopen(group).await;
+        let deadline = Instant::now() + SETTLE_WAIT;
+        let mut peers = self.target(group).map(|it| it.candidates).unwrap_or_default();
+        peers.retain(|peer| *peer != self.router.id());
+        let heal = |peer| self.router.call_broker(peer, group, HealAt(offset), deadline);
+        join_all(peers.into_iter().map(heal)).await;
+        if (is_intact || self.is_running(group))
+            && let Err(error) = self.settle(receipt, deadline).await
+        {
+            loss.notes.push(format!("the partition has not continued yet: {error}"));
+        }
+        Ok(loss)
+    }
+}
+
+fn plan_at(replica: &DamagedReplica, offset: u64) -> io::Result<Vec<Planned>> {
+    let is_named = |run: &LostRun| run.parts.iter().any(|part| part.is_at(offset));
+    let mut runs = replica.runs()?;
+    // Lost packs have other offsets than the one at which they lie.
+    let has_named = runs.iter().any(is_named);
+    runs.retain(|run| if has_named { is_named(run) } else { run.offset == offset });
+    replica.plan(|first| runs.iter().any(|run| run.entries.contains(&first)))
+}
+
+/// Returns the reason to refuse a discard, if there is one.
+fn check(planned: &[Planned], is_lost: bool, call: DiscardEntries) -> Result<(), String> {
+    if !is_lost && !call.ignores_silence {
+        return Err(format!(
+            "the damaged entries may be intact on a replica or in a tier that could not be read; {FORCE}"
+        ));
+    }
+    if planned.iter().any(|it| it.filling.is_overfull) {
+        return Err("more transactions may have ended in the damaged entries than these have room \
+                    for, so a discard could expose aborted records; salvage the records with \
+                    `ottla log dump`"
+            .to_owned());
+    }
+    let doubts = doubts(planned);
+    if doubts.is_empty() || call.accepts_doubts {
+        return Ok(());
+    }
+    Err(format!("{}; {FORCE}", doubts.join("; ")))
+}
+
+fn doubts(planned: &[Planned]) -> Vec<String> {
+    let mut doubts: Vec<_> = planned.iter().flat_map(|it| it.filling.doubts.clone()).collect();
+    doubts.sort();
+    doubts.dedup();
+    doubts
+}
+
+fn loses_commands(planned: &Planned) -> bool {
+    planned.filling.is_tail() || (!planned.was_applied && planned.filling.may_have(EntryKind::Command))
+}
+
+/// Returns the consequences of a discard, and the offsets that are known to have been in use.
+fn consequences(planned: &[Planned]) -> (AcceptedLoss, Vec<Range<u64>>) {
+    let holes = || planned.iter().map(|it| &it.filling);
+    let own = holes().filter(|it| !it.is_tail()).map(|it| it.offsets.clone());
+    let used = merged(holes().flat_map(|it| it.packed.clone()).chain(own));
+    let tail = holes().find(|it| it.is_tail()).map(|it| it.offsets.clone());
+    let mut notes = Vec::from_iter(tail.as_ref().map(|Range { start, end }| {
+        format!(
+            "the log's end after offset {start} is unknown; so that no offset is reused, the next \
+             record gets offset {end}"
+        )
+    }));
+    if planned.iter().any(loses_commands) {
+        notes.push(
+            "commands may be lost: queues return to their progress before the damage, and deliver \
+             later jobs again"
+                .to_owned(),
+        );
+    }
+    let loses_trim = |it: &Planned| !it.was_applied && it.filling.may_have(EntryKind::Trim);
+    if tail.is_some() || planned.iter().any(loses_trim) {
+        notes.push("a trim may be lost: if you have trimmed the partition, repeat that".to_owned());
+    }
+    notes.extend(doubts(planned));
+    (AcceptedLoss { offsets: merged(used.iter().cloned().chain(tail)), notes }, used)
+}
+
+fn write(
+    mut replica: DamagedReplica,
+    mut planned: Vec<Planned>,
+    offset: u64,
+    tier: Option<&Tier>,
+) -> io::Result<Receipt> {
+    let (store, group) = (replica.store.clone(), replica.group);
+    if store.damage(group)? != replica.damage {
+        return Err(io::Error::other("the damage has changed"));
+    }
+    if replica.damage.tail.is_some() && planned.iter().any(|it| it.filling.is_tail()) {
+        let firsts: Vec<_> = planned.iter().map(|it| it.filling.entries.start).collect();
+        store.skip_lost_tail(group, SKIPPED_OFFSETS)?;
+        replica.damage = store.damage(group)?;
+        planned = replica.plan(|first| firsts.contains(&first))?;
+    }
+    let (loss, used) = consequences(&planned);
+    let receipt = Receipt::create(store.state(), group, offset, loss, used)?;
+    for hole in &replica.damage.holes {
+        let mut fillings = planned.iter().map(|it| &it.filling);
+        let Some(filling) = fillings.find(|it| it.entries.start == hole.entries.start.get()) else {
+            continue;
+        };
+        let mut patch = store.patch(group, hole.segment)?;
+        let mut stand_ins = filling.stand_ins(|index| hole.stand_in(index).header.position, tier).peekable();
+        while stand_ins.peek().is_some() {
+            patch.add(stand_ins.by_ref().take(WRITE_ENTRIES).collect::<io::Result<_>>()?)?;
+        }
+        patch.finish()?;
+    }
+    Ok(receipt)
+}

@@ -1,0 +1,85 @@
+//! A request to discard, on the broker that has received it.
+
+use super::Losses;
+use super::calls::{AcceptedLoss, Discard, DiscardEntries};
+use crate::routing::{NotServed, Serve, Target, outcome_unknown};
+use protocol::TopicPartition;
+use protocol::levels::LOSSES_LEVEL;
+use raft::{CallError, NodeId};
+use server_core::error::{Error, ErrorKind};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+impl Losses {
+    /// Accepts the loss at an offset, in the log or in the tier. Fails unless no copy is left or,
+    /// with `force`, none can be read.
+    pub async fn discard(
+        self: &Arc<Self>,
+        at: &TopicPartition,
+        offset: u64,
+        force: bool,
+        deadline: Instant,
+    ) -> Result<AcceptedLoss, Error> {
+        let target = self.router.partition(&at.topic, at.partition)?;
+        let error = |kind, reason: &str| Error::new(kind, format!("{}: {reason}", target.name));
+        let mut refusal = None;
+        let mut has_response = false;
+        // One replica may know the outcome of a transaction that another would have to abort. All
+        // requests visit the replicas in one order, so concurrent ones choose the same.
+        for accepts_doubts in [false].into_iter().chain(force.then_some(true)) {
+            let call = DiscardEntries { offset, ignores_silence: force, accepts_doubts };
+            for &node in &target.candidates {
+                match self.discard_on(node, &target, call, deadline).await? {
+                    Some(Discard::Done(loss)) => return Ok(loss),
+                    Some(Discard::Refused(reason)) => refusal = Some(reason),
+                    Some(Discard::Intact) => has_response = true,
+                    None => {}
+                }
+            }
+        }
+        if let Some(reason) = refusal {
+            return Err(error(ErrorKind::IllegalState, &reason));
+        }
+        if self.router.image().topic(&at.topic)?.settings.is_tiered() {
+            let offsets = self.tiering.discard(at, offset, force, deadline).await?;
+            return Ok(AcceptedLoss { offsets: vec![offsets], notes: Vec::new() });
+        }
+        if has_response {
+            let reason = format!("offset {offset} is not damaged, so nothing is discarded");
+            return Err(error(ErrorKind::IllegalState, &reason));
+        }
+        self.check_level().map_err(|reason| error(ErrorKind::IllegalState, &reason))?;
+        Err(error(ErrorKind::BrokerUnavailable, "none of its replicas can be reached"))
+    }
+
+    /// Returns `None` if the broker has not received the call.
+    async fn discard_on(
+        self: &Arc<Self>,
+        node: NodeId,
+        target: &Target,
+        call: DiscardEntries,
+        deadline: Instant,
+    ) -> Result<Option<Discard>, Error> {
+        let knows_call =
+            self.router.image().version_of(node).is_some_and(|it| it.level >= LOSSES_LEVEL);
+        let response = if node == self.router.id() {
+            Ok(self.serve(target, call, deadline).await)
+        } else if knows_call && !self.router.node().is_silent(node) {
+            self.router.call_broker(node, target.group, call, deadline).await
+        } else {
+            return Ok(None);
+        };
+        match response {
+            Ok(Ok(discard)) => Ok(Some(discard)),
+            Ok(Err(NotServed::Failed(error) | NotServed::Removed(error))) => Err(error),
+            Ok(Err(NotServed::NotLeader { .. })) | Err(CallError::NotSent { .. }) => Ok(None),
+            Err(error @ CallError::Unanswered { .. }) => {
+                Err(outcome_unknown(target, &format!("{error}; repeat the discard")))
+            }
+        }
+    }
+
+    pub(super) fn check_level(&self) -> Result<(), String> {
+        self.router.image().require_level(LOSSES_LEVEL, "a discard of damaged entries")
+    }
+}

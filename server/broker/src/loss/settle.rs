@@ -1,0 +1,77 @@
+//! Finishes discards: the leader records their offsets, and all replicas adopt its state.
+
+use super::Losses;
+use super::calls::SettleLoss;
+use super::receipts::Receipt;
+use crate::routing::{NotServed, Serve, Target};
+use raft::{GroupId, Role};
+use server_core::tasks::blocking;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The interval between searches for unfinished discards, and the timeout for finishing one.
+const SETTLE_INTERVAL: Duration = Duration::from_secs(5);
+
+impl Losses {
+    /// Finishes the discards that were interrupted, for the lifetime of the broker.
+    pub(crate) async fn keep_settling(self: Arc<Self>) {
+        loop {
+            sleep(SETTLE_INTERVAL).await;
+            if let Err(error) = self.settle_all().await {
+                tracing::warn!(%error, "cannot read the receipts of discards");
+            }
+        }
+    }
+
+    /// A failed attempt is repeated in the next round.
+    async fn settle_all(&self) -> io::Result<()> {
+        let deadline = || Instant::now() + SETTLE_INTERVAL;
+        // The broker that has the receipt may be gone, and the queues wait for the adoption.
+        for group in self.router.node().groups() {
+            if matches!(group.role(), Role::Leading { .. })
+                && self.replicas.replicated(group.id()).is_some_and(|it| it.awaits_adoption())
+                && let Some(leader) = self.replicas.local_replica(group.id())
+            {
+                leader.settle_loss(&[], deadline()).await;
+            }
+        }
+        let state = self.replicas.store().state().clone();
+        for receipt in blocking(move || Receipt::all(&state)).await?? {
+            drop(self.settle(receipt, deadline()).await);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn settle(&self, mut receipt: Receipt, deadline: Instant) -> io::Result<()> {
+        let Some(offsets) = receipt.unsettled.take() else { return Ok(()) };
+        if !self.router.image().is_deleted(receipt.group) {
+            let target = self.target(receipt.group).ok_or(io::ErrorKind::NotFound)?;
+            let settled = self.router.route(self, &target, SettleLoss(offsets), deadline);
+            Box::pin(settled).await.map_err(io::Error::other)?;
+        }
+        let state = self.replicas.store().state().clone();
+        blocking(move || receipt.store(&state)).await?
+    }
+
+    pub(super) fn target(&self, group: GroupId) -> Option<Target> {
+        let image = self.router.image();
+        Some(Target::from_placement(image.name_of(group), image.placement(group)?))
+    }
+}
+
+impl Serve<SettleLoss> for Losses {
+    async fn serve(
+        &self,
+        target: &Target,
+        SettleLoss(offsets): SettleLoss,
+        deadline: Instant,
+    ) -> Result<(), NotServed> {
+        // A replica that is still being reopened is worth a retry.
+        let replica = self.replicas.local_replica(target.group);
+        let replica = replica.filter(|_| self.is_running(target.group));
+        let replica = replica.ok_or_else(NotServed::no_leader)?;
+        self.router.check_appended(target, replica.settle_loss(&offsets, deadline).await).map(drop)
+    }
+}

@@ -1,0 +1,80 @@
+//! Acts on the healer's verdicts: names each loss, and opens a replica that can run despite it.
+
+use super::Losses;
+use crate::healing::Verdict;
+use raft::{GroupHealth, GroupId};
+use server_core::tasks::blocking;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::damage::Damage;
+use tokio::time::sleep;
+
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+
+impl Losses {
+    /// Reviews the verdicts for the lifetime of the broker.
+    pub(crate) async fn watch(self: Arc<Self>) {
+        loop {
+            sleep(REVIEW_INTERVAL).await;
+            self.review(&mut *self.reviewed.lock().await).await;
+        }
+    }
+
+    pub(super) async fn review(&self, reviewed: &mut BTreeMap<GroupId, (Damage, bool)>) {
+        let mut earlier = std::mem::take(reviewed);
+        for (group, verdict) in self.healer.verdicts() {
+            let Verdict::Lost(damage) = verdict else { continue };
+            if self.router.image().group(group).is_none() {
+                continue;
+            }
+            let current = (damage.clone(), self.is_running(group));
+            if earlier.remove(&group).as_ref() != Some(&current)
+                && let Err(error) = Box::pin(self.review_loss(group, damage)).await
+            {
+                tracing::warn!(%error, "cannot examine the loss in {}", self.router.name_of(group));
+            }
+            reviewed.insert(group, current);
+        }
+        for group in earlier.into_keys() {
+            self.router.set_lost(group, Vec::new());
+self.forget_counts(group);
+        }
+    }
+
+    async fn review_loss(&self, group: GroupId, damage: Damage) -> io::Result<()> {
+        let replica = self.damaged_replica(group, damage).await;
+        let (runs, replica) = blocking(move || (replica.runs(), replica)).await?;
+        let parts = runs?.into_iter().flat_map(|run| run.parts).collect();
+        let mut opened = Ok(());
+        if !self.is_running(group) {
+            let patching = self.healer.lock().await;
+            let passed = blocking(move || {
+                if !replica.can_pass_over()? || replica.store.damage(group)? != replica.damage {
+                    return Ok(false);
+                }
+                replica.store.pass_over(group).map(|()| true)
+            });
+            let passed = passed.await?;
+            drop(patching);
+            if matches!(passed, Ok(true)) {
+                self.healer.reopen(group).await;
+            }
+            opened = passed.map(drop);
+        }
+        self.router.set_lost(group, parts);
+        // A Kafka response has no room for this message.
+        if let Some(loss) = self.router.describe_loss(group, None) {
+            tracing::error!("{}: {loss}", self.router.name_of(group));
+        }
+        opened
+    }
+
+    pub(super) fn is_running(&self, group: GroupId) -> bool {
+        self.router.node().group(group).is_some_and(|it| it.health() == GroupHealth::Running)
+    }
+
+    /// Drops the counts of a replica that may have received stand-ins.
+pub(super) fn forget_counts(&self, group: GroupId) { if let Some(replicated) = self.replicas.replicated(group) { replicated.counts.forget_all(); } }
+}
