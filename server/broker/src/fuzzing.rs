@@ -16,6 +16,7 @@ use super::groups::{
 };
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
+use super::loss::{DiscardEntries, HealAt, SettleLoss};
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
 use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
@@ -25,8 +26,8 @@ use super::replicas::FindOldest;
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
     CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, GetHeldBack,
-    GetHistory, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica,
-    ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
+    GetHistory, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadForLeader,
+    ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
 use super::routing::{Call, GetLeaders, GetPermit, reencode_reply, reencode_request};
 use super::transactions::{
@@ -119,6 +120,10 @@ pub const CALLS: &[Row] = &[
     codec::<ReadBatches>(),
     codec::<ConfirmFollower>(),
     codec::<ReadReplica>(),
+    codec::<ReadForLeader>(),
+    codec::<DiscardEntries>(),
+    codec::<HealAt>(),
+    codec::<SettleLoss>(),
     codec::<Acquire>(),
     codec::<AwaitRecords>(),
     codec::<Settle>(),

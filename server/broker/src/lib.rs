@@ -18,6 +18,7 @@
 //!     ├── schemas  ── the schema registry
 //!     ├── tiering  ── uploads old records to a bucket, and removes unused objects
 //!     ├── comparison ── compares the replicas of each log, and repairs them
+//!     ├── loss     ── names the entries of which no copy is left, and discards them
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
 //!     └── maintenance ── replica reconciliation, preferred-leader election, retention
 //!
@@ -41,6 +42,7 @@ mod groups;
 mod healing;
 mod lag;
 mod limits;
+mod loss;
 mod maintenance;
 mod memory;
 mod metrics;
@@ -79,6 +81,7 @@ pub use groups::{
 pub use groups::{FIRST_EPOCH, member_host};
 pub use lag::{ConnectionReads, ReadStarts};
 pub use limits::LimitUse;
+pub use loss::{AcceptedLoss, Losses};
 pub use metrics::Metrics;
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
 pub use queues::PartitionDetails;
@@ -137,6 +140,7 @@ struct BrokerComponents {
     queues: Arc<Queues>,
     schemas: Schemas,
     tiering: Arc<Tiering>,
+    losses: Arc<Losses>,
     comparisons: Arc<Comparisons>,
     access: Arc<Access>,
     monitor: Arc<Monitor>,
@@ -183,6 +187,12 @@ impl Broker {
     #[doc(hidden)]
     pub fn comparisons(&self) -> &Comparisons {
         &self.components.comparisons
+    }
+
+    /// Returns the interface for accepting the loss of records.
+    #[doc(hidden)]
+    pub fn losses(&self) -> &Arc<Losses> {
+        &self.components.losses
     }
 
     /// Returns the tiered storage.

@@ -19,6 +19,7 @@ use super::groups::{
 };
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
+use super::loss::{DiscardEntries, HealAt, SettleLoss};
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
 use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
@@ -27,8 +28,8 @@ use super::queues::{
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
     CopyTransactions, CountRecords, EndCopied, FetchBatches, FindKey, GetHeldBack, GetHistory,
-    GetRevision, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadReplica,
-    ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
+    GetRevision, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadForLeader,
+    ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
 use super::replicas::{DiskTopics, FindOldest};
 use super::routing::{
@@ -242,6 +243,10 @@ impl PeerService {
             GetLevel5TierStatus::KIND => {
                 raw.serve::<GetLevel5TierStatus>(&*components.tiering).await
             }
+            DiscardEntries::KIND => raw.serve::<DiscardEntries>(&components.losses).await,
+            HealAt::KIND => raw.serve::<HealAt>(&*components.losses).await,
+            SettleLoss::KIND => raw.serve::<SettleLoss>(&*components.losses).await,
+            ReadForLeader::KIND => raw.serve::<ReadForLeader>(replicas).await,
             ForceDiscard::KIND => raw.serve::<ForceDiscard>(&*components.tiering).await,
             ChangeLocation::KIND => raw.serve::<ChangeLocation>(&*components.tiering).await,
             CheckLocation::KIND => raw.serve::<CheckLocation>(&*components.tiering).await,

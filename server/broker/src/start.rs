@@ -7,6 +7,7 @@ use super::cluster::{
 use super::comparison::Comparisons;
 use super::copies::Copies;
 use super::groups::ConsumerGroups;
+use super::loss::Losses;
 use super::maintenance::{
     Balancer, Compactor, KeyMemory, Mover, Reconciler, RetentionEnforcer, Scrubber, count_records,
     seal_early,
@@ -273,11 +274,20 @@ impl BrokerComponents {
             Arc::clone(&cluster),
             live.clone(),
         );
+        let tiering = Arc::new(tiering);
+        let losses = Losses::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster.healer),
+            Arc::clone(&tiering),
+            tasks.clone(),
+        );
         let comparisons =
             Comparisons::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
         Self {
             compaction: KeyMemory::new(replicas.node_memory().budgets.compaction),
-            tiering: Arc::new(tiering),
+            tiering,
+            losses: Arc::new(losses),
             comparisons: Arc::new(comparisons),
             schemas: Schemas::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster)),
             monitor,
@@ -346,6 +356,8 @@ impl BrokerComponents {
         tasks.spawn("seal early", seal_early(router(), replicas()));
         let scrubber = Scrubber { router: router(), replicas: replicas(), live: live.clone() };
         tasks.spawn("tiering", Arc::clone(&self.tiering).run());
+        tasks.spawn("losses", Arc::clone(&self.losses).watch());
+        tasks.spawn("unsettled discards", Arc::clone(&self.losses).keep_settling());
         tasks.spawn("scrub", scrubber.run());
         tasks.spawn("compare", Arc::clone(&self.comparisons).run(live.clone()));
         tasks.spawn("repair differences", Arc::clone(&self.comparisons).run_repairs());

@@ -491,10 +491,13 @@ async fn damaged_log_error(observed: &mut ObservedErrors, cluster: &mut Cluster)
         (!health["broken"].as_array().unwrap().is_empty()).then_some(())
     })
     .await;
-    let path = "/v1/topics/damaged/partitions/0/records?timeout_ms=2000";
-    observed
-        .trigger(ErrorKind::PartitionBroken, client.post(path, JSON, r#"{"records":[{}]}"#))
-        .await;
+    // The partition still accepts writes, so only a read of the lost batch fails for good.
+    let read = || client.get("/v1/topics/damaged/partitions/0/records?offset=0");
+    eventually("the loss is confirmed", async || {
+        (read().send().await.ok()?.status() == 500).then_some(())
+    })
+    .await;
+    observed.trigger(ErrorKind::PartitionBroken, read()).await;
     // Other partitions still work.
     assert_eq!(client.produce("t", &["still here"]).await.status(), 200);
 }

@@ -122,7 +122,7 @@ impl Healer {
         let verdict = self.copy_entries(group, found).await;
         if verdict.is_err() || replica.log().known_damage() != *found {
             *repairs += 1;
-            state.counts.forget_compacted();
+            state.counts.forget_all();
             state.set_compaction_progress(Progress::load(
                 replica.log(),
                 replica.member().incarnation,

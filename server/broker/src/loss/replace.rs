@@ -59,9 +59,8 @@ impl Serve<DiscardEntries> for Arc<Losses> {
 
 impl Serve<HealAt> for Losses {
     async fn serve(&self, target: &Target, call: HealAt, _: Instant) -> Result<(), NotServed> {
-let healed = Box::pin(self.heal_at(target.group, call.0)).await;
-self.forget_counts(target.group);
-healed.map(drop).map_err(|error| outcome_unknown(target, &error.to_string()).into())
+        let healed = Box::pin(self.heal_at(target.group, call.0)).await;
+        healed.map(drop).map_err(|error| outcome_unknown(target, &error.to_string()).into())
     }
 }
 
@@ -100,7 +99,9 @@ impl Losses {
             Err(_) if call.ignores_silence => None,
             Err(reason) => return Ok(Discard::Refused(format!("{reason}; {FORCE}"))),
         };
-        let write = move || io::Result::Ok((replica.runs()?, write(replica, planned, offset, tier.as_deref())?));
+        let write = move || {
+            io::Result::Ok((replica.runs()?, write(replica, planned, offset, tier.as_deref())?))
+        };
         let (runs, receipt) = blocking(write).await??;
         drop(patching);
         self.router.set_lost(group, runs.into_iter().flat_map(|run| run.parts).collect());
@@ -130,7 +131,8 @@ impl Losses {
     fn announce(&self, receipt: &Receipt, offset: u64) {
         let name = self.router.name_of(receipt.group);
         let AcceptedLoss { offsets, notes } = &receipt.loss;
-        let ranges: Vec<_> = offsets.iter().map(|it| format!("{} to {}", it.start, it.end - 1)).collect();
+        let ranges: Vec<_> =
+            offsets.iter().map(|it| format!("{} to {}", it.start, it.end - 1)).collect();
         let text = if ranges.is_empty() {
             format!("damaged entries before offset {offset} of {name} were discarded")
         } else {
@@ -144,9 +146,11 @@ impl Losses {
     async fn resume(&self, receipt: Receipt, offset: u64) -> io::Result<AcceptedLoss> {
         let group = receipt.group;
         let mut loss = receipt.loss.clone();
-        self.forget_counts(group);
+        if let Some(replicated) = self.replicas.replicated(group) {
+            replicated.counts.forget_all();
+        }
         let is_intact = matches!(self.healer.heal(group).await?, Verdict::Intact);
-        self.healer.reopen(group).await;
+        self.healer.reopen(group);
         let deadline = Instant::now() + SETTLE_WAIT;
         let mut peers = self.target(group).map(|it| it.candidates).unwrap_or_default();
         peers.retain(|peer| *peer != self.router.id());
@@ -178,10 +182,12 @@ fn check(planned: &[Planned], is_lost: bool, call: DiscardEntries) -> Result<(),
         ));
     }
     if planned.iter().any(|it| it.filling.is_overfull) {
-        return Err("more transactions may have ended in the damaged entries than these have room \
+        return Err(
+            "more transactions may have ended in the damaged entries than these have room \
                     for, so a discard could expose aborted records; salvage the records with \
                     `ottla log dump`"
-            .to_owned());
+                .to_owned(),
+        );
     }
     let doubts = doubts(planned);
     if doubts.is_empty() || call.accepts_doubts {
@@ -198,7 +204,8 @@ fn doubts(planned: &[Planned]) -> Vec<String> {
 }
 
 fn loses_commands(planned: &Planned) -> bool {
-    planned.filling.is_tail() || (!planned.was_applied && planned.filling.may_have(EntryKind::Command))
+    planned.filling.is_tail()
+        || (!planned.was_applied && planned.filling.may_have(EntryKind::Command))
 }
 
 /// Returns the consequences of a discard, and the offsets that are known to have been in use.
@@ -252,7 +259,8 @@ fn write(
             continue;
         };
         let mut patch = store.patch(group, hole.segment)?;
-        let mut stand_ins = filling.stand_ins(|index| hole.stand_in(index).header.position, tier).peekable();
+        let mut stand_ins =
+            filling.stand_ins(|index| hole.stand_in(index).header.position, tier).peekable();
         while stand_ins.peek().is_some() {
             patch.add(stand_ins.by_ref().take(WRITE_ENTRIES).collect::<io::Result<_>>()?)?;
         }

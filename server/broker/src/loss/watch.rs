@@ -39,7 +39,6 @@ impl Losses {
         }
         for group in earlier.into_keys() {
             self.router.set_lost(group, Vec::new());
-self.forget_counts(group);
         }
     }
 
@@ -59,7 +58,9 @@ self.forget_counts(group);
             let passed = passed.await?;
             drop(patching);
             if matches!(passed, Ok(true)) {
-                self.healer.reopen(group).await;
+                // The next review names the loss. Until the replica runs, errors stay retriable.
+                self.healer.reopen(group);
+                return Ok(());
             }
             opened = passed.map(drop);
         }
@@ -74,7 +75,4 @@ self.forget_counts(group);
     pub(super) fn is_running(&self, group: GroupId) -> bool {
         self.router.node().group(group).is_some_and(|it| it.health() == GroupHealth::Running)
     }
-
-    /// Drops the counts of a replica that may have received stand-ins.
-pub(super) fn forget_counts(&self, group: GroupId) { if let Some(replicated) = self.replicas.replicated(group) { replicated.counts.forget_all(); } }
 }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::routing::{NotServed, Serve, Target, outcome_unknown, stopped_error};
 use protocol::batch::RecordBatch;
-use raft::{Group, GroupId, Offset};
+use raft::{Fault, Group, GroupId, Offset};
 use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
 use server_core::memory::attach;
@@ -203,11 +203,7 @@ impl Replicas {
             Some(group) => {
                 Ok((self.partition_of(group).ok_or_else(NotServed::no_leader)?, Arc::clone(topic)))
             }
-            None if placement.replicas == [id] => {
-                let reason = self.open_failure(target.group).ok_or_else(NotServed::no_leader)?;
-                Err(stopped_error(target, &format!("its only replica cannot be opened: {reason}"))
-                    .into())
-            }
+            None if placement.replicas == [id] => Err(self.unopened_error(target)),
             None => Err(NotServed::no_leader()),
         }
     }
@@ -224,10 +220,18 @@ impl Replicas {
         self.partition_of(self.router.node().group(group)?)
     }
 
-    /// Returns why a local replica cannot be opened.
-    fn open_failure(&self, group: GroupId) -> Option<String> {
-        let mut broken = self.router.node().broken().into_iter();
-        let (_, reason) = broken.find(|(broken, _)| *broken == group)?;
-        Some(self.router.describe_loss(group, None).unwrap_or(reason))
+    /// Returns the error for a partition whose only replica is not open.
+    fn unopened_error(&self, target: &Target) -> NotServed {
+        let node = self.router.node();
+        let Some((_, reason)) = node.broken().into_iter().find(|(it, _)| *it == target.group)
+        else {
+            return NotServed::no_leader();
+        };
+        let loss = self.router.describe_loss(target.group, None);
+        let may_be_repaired =
+            loss.is_none() && node.stopped_by(Fault::Damaged).contains(&target.group);
+        let reason = format!("its only replica cannot be opened: {}", loss.unwrap_or(reason));
+        let error = stopped_error(target, &reason);
+        if may_be_repaired { Error { kind: ErrorKind::NotReady, ..error } } else { error }.into()
     }
 }

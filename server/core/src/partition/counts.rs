@@ -83,7 +83,7 @@ impl RecordCounts {
         self.0.lock().reached = reached;
     }
 
-    /// Drops all counts, because records were discarded.
+    /// Drops all counts, because entries were replaced.
     pub fn forget_all(&self) {
         let cache = &mut *self.0.lock();
         cache.passes += 1;
