@@ -12,7 +12,7 @@ use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
-    GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
+    GetPositions, GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
@@ -22,12 +22,11 @@ use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
-use super::replicas::FindOldest;
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
-    CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, GetHeldBack,
-    GetHistory, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches, ReadForLeader,
-    ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
+    CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, FindOldest,
+    GetHeldBack, GetHistory, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches,
+    ReadForLeader, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
 };
 use super::routing::{Call, GetLeaders, GetPermit, reencode_reply, reencode_request};
 use super::transactions::{
@@ -116,6 +115,7 @@ pub const CALLS: &[Row] = &[
     codec::<GetOrphanDecision>(),
     codec::<ListTransactions>(),
     codec::<GetOffsetsWithStability>(),
+    codec::<GetResets>(),
     codec::<GetStableEnds>(),
     codec::<ReadBatches>(),
     codec::<ConfirmFollower>(),
