@@ -28,7 +28,8 @@ use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
     CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, FindOldest,
     GetHeldBack, GetHistory, GetRevision, GetStableEnds, GetTail, GetTransactionHistory,
-    ReadBatches, ReadForLeader, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
+    ReadBatches, ReadForLeader, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords,
+    TrimLog,
 };
 use super::routing::{
     Call, GetLeaders, GetPermit, NotServed, Peers, Permit, RELAY_KIND, Router, Serve, Target,

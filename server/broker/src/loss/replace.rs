@@ -79,6 +79,11 @@ impl Losses {
 
     async fn discard_here(&self, group: GroupId, call: DiscardEntries) -> io::Result<Discard> {
         let offset = call.offset;
+        let running = self.replicas.local_replica(group).filter(|_| self.is_running(group));
+        // An evicted offset is a matter for the tier, whatever the log has or had there.
+        if running.as_ref().is_some_and(|it| offset < it.local_start()) {
+            return Ok(Discard::Intact);
+        }
         let (damage, is_lost) = match self.heal_at(group, offset).await? {
             Verdict::Intact => return self.earlier_discard(group, offset).await,
             Verdict::Waiting { damage, .. } => (damage, false),
@@ -94,11 +99,22 @@ impl Losses {
         if let Err(reason) = self.check_level().and_then(|()| check(&planned, is_lost, call)) {
             return Ok(Discard::Refused(reason));
         }
-        let tier = match self.lost_tier(&replica, &planned).await {
-            Ok(tier) => tier,
-            Err(_) if call.ignores_silence => None,
-            Err(reason) => return Ok(Discard::Refused(format!("{reason}; {FORCE}"))),
+        let mut tier = match &running {
+            Some(partition) => Some(partition.tier().snapshot()),
+            None => match Box::pin(self.tiering.stored_list(group)).await {
+                Ok(tier) => tier,
+                Err(_) if call.ignores_silence => None,
+                Err(reason) => return Ok(Discard::Refused(format!("{reason}; {FORCE}"))),
+            },
         };
+        if let Some(uploaded) = protect_uploaded(&mut tier, &planned)
+            && !call.ignores_silence
+        {
+            let (first, last) = (uploaded.start, uploaded.end - 1);
+            return Ok(Discard::Refused(format!(
+                "the tier has offsets {first} to {last}, and a discard would hide them; {FORCE}"
+            )));
+        }
         let write = move || {
             io::Result::Ok((replica.runs()?, write(replica, planned, offset, tier.as_deref())?))
         };
@@ -113,19 +129,6 @@ impl Losses {
         let state = self.replicas.store().state().clone();
         let receipt = blocking(move || Receipt::find(&state, group, offset)).await??;
         Ok(receipt.map_or(Discard::Intact, |receipt| Discard::Done(receipt.loss)))
-    }
-
-    /// Returns the location's list of objects, if the replica may have lost a change to its own.
-    async fn lost_tier(
-        &self,
-        replica: &DamagedReplica,
-        planned: &[Planned],
-    ) -> Result<Option<Arc<Tier>>, String> {
-        let Some(first) = planned.iter().find(|it| loses_commands(it)) else { return Ok(None) };
-        let tier = Box::pin(self.tiering.stored_list(replica.group)).await?;
-        // A list that ends inside the hole would not end at a batch.
-        let lost = &first.filling.offsets;
-        Ok(tier.filter(|tier| !(lost.start + 1..lost.end).contains(&tier.end)))
     }
 
     fn announce(&self, receipt: &Receipt, offset: u64) {
@@ -196,6 +199,28 @@ fn check(planned: &[Planned], is_lost: bool, call: DiscardEntries) -> Result<(),
     Err(format!("{}; {FORCE}", doubts.join("; ")))
 }
 
+/// Turns the list of objects into the one that the stand-ins carry, if they need one. It evicts the
+/// uploaded holes, which are then read from the tier. Returns uploaded offsets that it cannot save.
+fn protect_uploaded(tier: &mut Option<Arc<Tier>>, planned: &[Planned]) -> Option<Range<u64>> {
+    let mut list = tier.take().filter(|tier| tier.is_active)?;
+    let holes = || planned.iter().map(|it| &it.filling);
+    let ranges = merged(holes().flat_map(|it| it.packed.iter().chain([&it.offsets]).cloned()));
+    let mut uploaded = ranges.iter().map(|it| it.start.max(list.evicted)..it.end.min(list.end));
+    let uploaded = uploaded.rfind(|it| !it.is_empty());
+    let has_bridge = |it: &Planned| !it.was_applied && it.filling.may_have(EntryKind::Command);
+    // A list that ends inside a hole would not end at a batch.
+    if !planned.iter().any(has_bridge)
+        || ranges.iter().any(|it| it.start < list.end && list.end < it.end)
+    {
+        return uploaded;
+    }
+    if let Some(uploaded) = uploaded {
+        Arc::make_mut(&mut list).evicted = uploaded.end;
+    }
+    *tier = Some(list);
+    None
+}
+
 fn doubts(planned: &[Planned]) -> Vec<String> {
     let mut doubts: Vec<_> = planned.iter().flat_map(|it| it.filling.doubts.clone()).collect();
     doubts.sort();
@@ -209,10 +234,12 @@ fn loses_commands(planned: &Planned) -> bool {
 }
 
 /// Returns the consequences of a discard, and the offsets that are known to have been in use.
-fn consequences(planned: &[Planned]) -> (AcceptedLoss, Vec<Range<u64>>) {
+fn consequences(planned: &[Planned], evicted: u64) -> (AcceptedLoss, Vec<Range<u64>>) {
     let holes = || planned.iter().map(|it| &it.filling);
     let own = holes().filter(|it| !it.is_tail()).map(|it| it.offsets.clone());
-    let used = merged(holes().flat_map(|it| it.packed.clone()).chain(own));
+    let used = merged(
+        holes().flat_map(|it| it.packed.clone()).chain(own).map(|it| it.start.max(evicted)..it.end),
+    );
     let tail = holes().find(|it| it.is_tail()).map(|it| it.offsets.clone());
     let mut notes = Vec::from_iter(tail.as_ref().map(|Range { start, end }| {
         format!(
@@ -251,7 +278,7 @@ fn write(
         replica.damage = store.damage(group)?;
         planned = replica.plan(|first| firsts.contains(&first))?;
     }
-    let (loss, used) = consequences(&planned);
+    let (loss, used) = consequences(&planned, tier.map_or(0, |tier| tier.evicted));
     let receipt = Receipt::create(store.state(), group, offset, loss, used)?;
     for hole in &replica.damage.holes {
         let mut fillings = planned.iter().map(|it| &it.filling);

@@ -45,7 +45,14 @@ impl Losses {
     async fn review_loss(&self, group: GroupId, damage: Damage) -> io::Result<()> {
         let replica = self.damaged_replica(group, damage).await;
         let (runs, replica) = blocking(move || (replica.runs(), replica)).await?;
-        let parts = runs?.into_iter().flat_map(|run| run.parts).collect();
+        // Uploaded records are read from the tier, and their hole leaves the log with its eviction.
+        let uploaded = self
+            .replicas
+            .local_replica(group)
+            .filter(|_| self.is_running(group))
+            .map_or(0, |it| it.tier().snapshot().end);
+        let parts = runs?.into_iter().flat_map(|run| run.parts);
+        let parts = parts.filter(|it| it.offsets.is_empty() || it.offsets.end > uploaded).collect();
         let mut opened = Ok(());
         if !self.is_running(group) {
             let patching = self.healer.lock().await;

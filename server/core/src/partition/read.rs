@@ -236,7 +236,7 @@ impl Partition {
                 && from.get() < self.tier().snapshot().end
             {
                 let uploaded = self.read_remote(from.get()..below.get(), bytes_max);
-                return Box::pin(uploaded).await.or(stored);
+                return Box::pin(uploaded).await;
             }
             if is_local() {
                 return stored;

@@ -13,9 +13,9 @@ async fn transact(site: &Site, outcomes: &[bool]) {
     for (number, is_committed) in (0..).zip(outcomes) {
         producer.produce("t", 0, &[&format!("{TAG}{}", 2 * number)]).await;
         if *is_committed {
-            producer.commit().await
+            producer.commit().await;
         } else {
-            producer.abort().await
+            producer.abort().await;
         }
         site.wait_for_stable_offset(2 * number + 2).await;
     }
@@ -66,7 +66,7 @@ async fn a_new_replica_gets_the_state_that_the_lost_entries_had_produced() {
     seal(&site).await;
     // The commit marker, and the admission of the aborted transaction.
     damage(&mut site, |frames| {
-        frames.iter().skip_while(|it| !it.is_data_at(1)).take(2).for_each(Frame::destroy)
+        frames.iter().skip_while(|it| !it.is_data_at(1)).take(2).for_each(Frame::destroy);
     })
     .await;
     site.run_ok(&await_loss(&site, 1, "offsets 1 to 1").await).await;
@@ -89,7 +89,7 @@ async fn a_lost_queue_update_delivers_its_jobs_again() {
     }
     produce(&site, 1).await;
     damage(&mut site, |frames| {
-        commands(frames).filter(|it| it.offset == 4).for_each(Frame::damage_payload)
+        commands(frames).filter(|it| it.offset == 4).for_each(Frame::damage_payload);
     })
     .await;
     let result = site.run_ok(&await_loss(&site, 0, "entries before offset 4").await).await;

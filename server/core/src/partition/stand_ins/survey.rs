@@ -53,7 +53,7 @@ impl Survey {
                 match batch.decision().map_err(io::Error::other)? {
                     Some(decision) => tracker.marker(producer, offset, decision),
                     None => {
-                        tracker.batch(producer, offset, batch.base_sequence() == COPIED_SEQUENCE)
+                        tracker.batch(producer, offset, batch.base_sequence() == COPIED_SEQUENCE);
                     }
                 }
             }
