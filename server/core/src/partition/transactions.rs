@@ -269,7 +269,7 @@ impl PartitionTransactions {
         };
     }
 
-    /// Moves the end of the index of aborts to `end`, here and in the leader's checkpoint. A stand-in
+    /// Ends the index of aborts at `end`, here and in the leader's checkpoint. A stand-in
     /// need not have the offset of the marker that it replaces, so the two ends may differ.
     pub(super) fn align_aborts(
         &self,
