@@ -574,6 +574,7 @@ mod tests {
         Bug::ReplacedUnfenced,
         Bug::MemberUnchecked,
         Bug::NeverRepacked,
+        Bug::QueuesPassLoss,
         Bug::EpochSkipsEmptied,
         Bug::OffsetsAsRecords,
         Bug::JournalReusedEarly,

@@ -6,11 +6,11 @@ use super::{
 };
 use crate::routing::{NotServed, Serve, Target, outcome_unknown, stopped_error};
 use protocol::batch::RecordBatch;
-use raft::{Group, GroupId, Offset};
+use raft::{Fault, Group, GroupId, Offset};
 use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
 use server_core::memory::attach;
-use server_core::metadata::{METADATA_GROUP, Topic};
+use server_core::metadata::Topic;
 use server_core::partition::{
     FetchFrom, Freshness, LoadedRead, LogEnds, Partition, PartitionFetchParams, PartitionRead,
     PartitionReadError, ReadView, StableEnds,
@@ -98,7 +98,7 @@ impl Replicas {
         match partition.read_reserved(fetch_params(call, &topic, deadline), view, loaded).await {
             Ok(found) => Ok(found),
             Err(PartitionReadError::Damaged(reason)) => {
-                Err(self.handle_damaged_read(target, &reason).await)
+                Box::pin(self.read_damaged(target, call, view, &reason, deadline)).await
             }
             Err(error) => Err(self.router.read_error(target, error)),
         }
@@ -203,9 +203,7 @@ impl Replicas {
             Some(group) => {
                 Ok((self.partition_of(group).ok_or_else(NotServed::no_leader)?, Arc::clone(topic)))
             }
-            None if placement.replicas == [id] && self.is_broken(target.group) => {
-                Err(stopped_error(target, "its only replica cannot be opened").into())
-            }
+            None if placement.replicas == [id] => Err(self.unopened_error(target)),
             None => Err(NotServed::no_leader()),
         }
     }
@@ -222,30 +220,18 @@ impl Replicas {
         self.partition_of(self.router.node().group(group)?)
     }
 
-    /// Handles a read that failed because the local log is damaged. Another replica takes over if
-    /// the group can do without this one. Otherwise this replica keeps serving the rest of its log.
-    async fn handle_damaged_read(&self, target: &Target, reason: &str) -> NotServed {
-        if self.router.node().retire(target.group, reason).await {
+    /// Returns the error for a partition whose only replica is not open.
+    fn unopened_error(&self, target: &Target) -> NotServed {
+        let node = self.router.node();
+        let Some((_, reason)) = node.broken().into_iter().find(|(it, _)| *it == target.group)
+        else {
             return NotServed::no_leader();
-        }
-        let image = self.router.image();
-        let has_other_replicas =
-            image.placement(target.group).is_some_and(|placement| placement.replicas.len() > 1);
-        let (kind, detail) = if has_other_replicas {
-            (
-                ErrorKind::NotEnoughReplicas,
-                " on this broker, and too few other replicas are in sync to take over",
-            )
-        } else {
-            (ErrorKind::PartitionBroken, "")
         };
-        let message =
-            format!("{}: the requested records cannot be read{detail}: {reason}", target.name);
-        Error::new(kind, message).into()
-    }
-
-    fn is_broken(&self, group: GroupId) -> bool {
-        let broken = self.router.node().broken();
-        group != METADATA_GROUP && broken.iter().any(|(broken, _)| *broken == group)
+        let loss = self.router.describe_loss(target.group, None);
+        let may_be_repaired =
+            loss.is_none() && node.stopped_by(Fault::Damaged).contains(&target.group);
+        let reason = format!("its only replica cannot be opened: {}", loss.unwrap_or(reason));
+        let error = stopped_error(target, &reason);
+        if may_be_repaired { Error { kind: ErrorKind::NotReady, ..error } } else { error }.into()
     }
 }
