@@ -12,6 +12,7 @@
 //! not fail immediately when other files fill the disk. Only Linux supports this.
 
 use crate::disk::platform::{allocate_beyond_end, sync_all, sync_data};
+use crate::flush_counter::{COUNT_KEY, FlushCounter, FlushCounts};
 use crate::{MemoryPart, fault, planted};
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::{FlockOperation, flock};
@@ -19,7 +20,7 @@ use std::fs::File;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The maximum size of a row's value. A full leaf of sixteen such rows stays far below sled's blob
 /// threshold.
@@ -27,7 +28,7 @@ pub(crate) const ROW_BYTES_MAX: usize = 4096;
 /// The space preallocated beyond the end of the data file: two of sled's segments.
 const PREALLOCATE_BYTES: u64 = 1 << 20;
 /// The name sled gives its data file.
-const DATA_FILE: &str = "db";
+pub(crate) const DATA_FILE: &str = "db";
 
 /// A test hook that runs after every durable flush.
 type AfterFlush = Box<dyn Fn() + Send + Sync>;
@@ -46,6 +47,9 @@ pub(crate) struct Database {
     flushes: Mutex<SharedFlushState>,
     flushed: Condvar,
     device_flushes: AtomicU64,
+    counter: Option<Mutex<FlushCounter>>,
+    /// Whether the next flush covers a rewrite.
+    has_rewrite: AtomicBool,
     after_flush: Mutex<Option<AfterFlush>>,
 }
 
@@ -116,9 +120,7 @@ impl Database {
             .cache_capacity(cache_bytes)
             .flush_every_ms(None)
             .print_profile_on_drop(false);
-        let sled = catch_unwind(AssertUnwindSafe(|| config.open()))
-            .map_err(|panic| with_path(panic_to_error(panic.as_ref())))?
-            .map_err(|error| with_path(from_sled(error)))?;
+        let sled = catching(|| config.open().map_err(from_sled)).map_err(with_path)?;
         sync_tree(dir).map_err(with_path)?;
         let file = DataFile { file, is_leaked: false };
         let database = Self {
@@ -131,6 +133,8 @@ impl Database {
             flushes: Mutex::default(),
             flushed: Condvar::new(),
             device_flushes: AtomicU64::new(0),
+            counter: None,
+            has_rewrite: AtomicBool::new(false),
             after_flush: Mutex::new(None),
         };
         database.preallocate();
@@ -156,8 +160,39 @@ impl Database {
         self.sled.open_tree(name).map_err(|error| self.with_path(&from_sled(error)))
     }
 
+    /// Returns the default tree, which holds only rows about the database itself.
+    pub(crate) fn root(&self) -> &sled::Tree {
+        &self.sled
+    }
+
+    /// Counts all further flushes, and performs the first one.
+    pub(crate) fn count_flushes(mut self, counts: FlushCounts) -> io::Result<Self> {
+        self.counter = Some(Mutex::new(FlushCounter::open(&self.dir, counts)?));
+        self.durable_flush()?;
+        Ok(self)
+    }
+
     /// Makes every write that returned before this call durable.
     pub(crate) fn durable_flush(&self) -> io::Result<()> {
+        self.share_flush(|| {
+            let Some(counter) = &self.counter else { return self.sync() };
+            let mut counter = counter.lock();
+            let row = counter.begin(self.has_rewrite.swap(false, Ordering::SeqCst));
+            self.sled.insert(COUNT_KEY, row).map_err(|error| self.with_path(&from_sled(error)))?;
+            self.sync()?;
+            counter.complete().map_err(|error| self.with_path(&error))
+        })
+    }
+
+    /// Flushes writes that have retracted or replaced entries.
+    pub(crate) fn flush_rewrite(&self) -> io::Result<()> {
+        self.has_rewrite.store(true, Ordering::SeqCst);
+        self.durable_flush()
+    }
+
+    /// Runs `flush`, which calls [`Database::sync`], unless another caller's flush covers this
+    /// caller's writes. Only one runs at a time.
+    pub(crate) fn share_flush(&self, flush: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let mut flushes = self.flushes.lock();
         let needed = flushes.started + 1;
         loop {
@@ -177,7 +212,10 @@ impl Database {
         let flush_id = flushes.started;
         drop(flushes);
 
-        let outcome = self.flush_now();
+        let outcome = flush();
+        if let (Ok(()), Some(hook)) = (&outcome, self.after_flush.lock().as_ref()) {
+            hook();
+        }
 
         let mut flushes = self.flushes.lock();
         flushes.running = false;
@@ -189,7 +227,8 @@ impl Database {
         outcome
     }
 
-    fn flush_now(&self) -> io::Result<()> {
+    /// Flushes sled and syncs its file, as a step of [`Database::share_flush`].
+    pub(crate) fn sync(&self) -> io::Result<()> {
         self.sled.flush().map_err(|error| self.with_path(&from_sled(error)))?;
         self.preallocate();
         let mut synced = sync_data(&self.file.file);
@@ -198,10 +237,6 @@ impl Database {
         }
         synced.map_err(|error| self.with_path(&error))?;
         self.device_flushes.fetch_add(1, Ordering::Relaxed);
-        let hook = self.after_flush.lock();
-        if let Some(hook) = hook.as_ref() {
-            hook();
-        }
         Ok(())
     }
 
@@ -247,12 +282,13 @@ impl Database {
 pub(crate) fn from_sled(error: sled::Error) -> io::Error {
     match error {
         sled::Error::Io(error) => recover_os_error(error),
-        corruption @ sled::Error::Corruption { .. } => {
-            io::Error::new(io::ErrorKind::InvalidData, corruption.to_string())
-        }
-        other @ (sled::Error::CollectionNotFound(_)
+        // The options never change, so sled rejects them only if its `conf` file is damaged.
+        damage @ (sled::Error::Corruption { .. }
+        | sled::Error::CollectionNotFound(_)
         | sled::Error::Unsupported(_)
-        | sled::Error::ReportableBug(_)) => io::Error::other(other.to_string()),
+        | sled::Error::ReportableBug(_)) => {
+            io::Error::new(io::ErrorKind::InvalidData, damage.to_string())
+        }
     }
 }
 
@@ -267,13 +303,22 @@ fn recover_os_error(error: io::Error) -> io::Error {
     }
 }
 
+/// Runs `read`. sled panics at some kinds of damage, which this returns as an error.
+pub(crate) fn catching<T>(read: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    catch_unwind(AssertUnwindSafe(read)).map_err(|panic| panic_to_error(panic.as_ref()))?
+}
+
+pub(crate) fn remove_dir_if_present(dir: &Path) -> io::Result<()> {
+    if dir.exists() { std::fs::remove_dir_all(dir) } else { Ok(()) }
+}
+
 fn panic_to_error(panic: &(dyn std::any::Any + Send)) -> io::Error {
     let reason = panic
         .downcast_ref::<String>()
         .map(String::as_str)
         .or_else(|| panic.downcast_ref::<&str>().copied())
         .unwrap_or("no reason given");
-    io::Error::new(io::ErrorKind::InvalidData, format!("sled cannot open its files: {reason}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("sled cannot read its files: {reason}"))
 }
 
 /// Makes the files of a fresh database and their names durable.

@@ -1,5 +1,6 @@
 //! Locks the data directory, so that only one process uses it at a time.
 
+use crate::disk::Disk;
 use crate::fault;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
@@ -42,6 +43,16 @@ impl Directory {
     /// Returns the directory of the state store.
     pub(crate) fn state_path(&self) -> PathBuf {
         self.path.join("state")
+    }
+
+    /// Returns whether either engine has stored anything.
+    pub(crate) fn has_logs(&self, disk: &dyn Disk) -> io::Result<bool> {
+        let groups = match disk.list(&self.path.join("segments")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            listed => listed?,
+        };
+        let has_segments = groups.iter().any(|path| !path.ends_with("lost+found"));
+        Ok(has_segments || self.entries_path().join(crate::database::DATA_FILE).exists())
     }
 
     /// Returns the directory in which the engine stores log entries.

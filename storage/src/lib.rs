@@ -6,7 +6,8 @@
 //!     ├── Log ── one per Raft group: positions, offsets, tail cache, segment catalogue
 //!     ├── commit ── one thread: drain → write → one barrier → votes → every callback
 //!     ├── engine ── stores the frames: `segment` (files) or `sled`
-//!     ├── State ── sled: votes, committed, purge points, checkpoints, catalogue, identity
+//!     ├── State ── sled and a second copy: votes, purge points, checkpoints, catalogue, identity
+//!     ├── finding ── damage in the files that all logs share
 //!     ├── shrink ── rewrites a state store that is mostly empty
 //!     ├── space ── tracks free disk space and keeps a reserve
 //!     └── disk ── the file system abstraction, with a seeded faulty disk for tests
@@ -19,6 +20,7 @@
 //!   sabotage ── a re-export of the `planted` crate: bugs for builds that verify the test harness
 //! ```
 
+mod bit_flip;
 mod clock;
 pub mod codec;
 mod commit;
@@ -31,16 +33,21 @@ mod durations;
 pub mod engine;
 mod entry;
 pub mod fault;
+mod finding;
 mod flush;
+mod flush_counter;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod ids;
 mod log;
 mod memory;
+mod numbers;
 pub mod pack;
 mod progress;
+mod restart;
 mod roll;
 mod shrink;
+mod sled_file;
 mod space;
 mod state;
 mod store;
@@ -53,6 +60,8 @@ pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use engine::batches::{BATCH_OVERHEAD_BYTES, ReadPlan};
 pub use entry::{Entry, EntryKind, Header, Marker, StoredEntry};
 pub use fault::Fault;
+#[doc(hidden)]
+pub use finding::Finding;
 pub use flush::FlushPolicy;
 pub use ids::{GroupId, Index, Offset, Position, Term};
 pub use log::{CompletionCallback, Log, LogState, SealedEnd};

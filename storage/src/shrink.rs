@@ -27,12 +27,15 @@ const ROW_OVERHEAD_BYTES: usize = 32;
 /// A key that follows every stored one.
 const KEYS_END: [u8; 32] = [u8::MAX; 32];
 
-/// Opens the state store in `dir`. Rewrites it first if it is mostly empty and the copy fits into
-/// `free_bytes`.
-pub(crate) fn open_shrunk(dir: &Path, free_bytes: u64, memory: StoreMemory) -> io::Result<State> {
+/// Rewrites the state store in `dir` if it is mostly empty and the copy fits into `free_bytes`.
+pub(crate) fn shrink(
+    state: State,
+    dir: &Path,
+    free_bytes: u64,
+    memory: StoreMemory,
+) -> io::Result<State> {
     let copy = dir.with_extension("new");
     remove_copy(&copy)?;
-    let state = State::open_within(dir, memory)?;
     let before = state.file_bytes();
     // An exchange would replace a link instead of the directory that it leads to.
     if before < FILE_BYTES_MIN || dir.is_symlink() {
@@ -50,7 +53,7 @@ pub(crate) fn open_shrunk(dir: &Path, free_bytes: u64, memory: StoreMemory) -> i
         Ok(renameat_with(CWD, &copy, CWD, dir, RenameFlags::EXCHANGE)?)
     });
     remove_copy(&copy)?;
-    let state = State::open_within(dir, memory)?;
+    let (state, _) = State::open_within(dir, memory)?;
     match exchanged {
         Ok(()) => tracing::info!(before, after = state.file_bytes(), "rewrote the state store"),
         Err(error) => tracing::warn!(%error, "cannot shrink the state store; it is unchanged"),
@@ -117,7 +120,7 @@ fn is_smaller(state: &State, keys: &Keys, bytes_max: u64) -> io::Result<bool> {
 }
 
 fn write_copy(state: &State, keys: &Keys, dir: &Path, memory: StoreMemory) -> io::Result<()> {
-    let copy = State::open_within(dir, memory)?;
+    let (copy, _) = State::open_within(dir, memory)?;
     for (table, range) in keys {
         state.visit(*table, &range.start[..]..&range.end[..], |key, value| {
             copy.put(*table, key, value).map(ControlFlow::Continue)

@@ -5,20 +5,35 @@
 //! [`State::durable_flush`]. sled preserves the order of writes, so a power loss always leaves a
 //! prefix of them. Rows of [`Table::Committed`] are buffered, and enter that order only when they
 //! are passed to sled.
+//!
+//! Every flush also reaches a second copy outside sled, so that damage to either is repaired when
+//! the store is opened.
 
-use crate::database::{Database, ROW_BYTES_MAX, from_sled};
+mod open;
+mod row_file;
+mod seal;
+mod second_copy;
+mod tables;
+
+use crate::database::ROW_BYTES_MAX;
+use crate::finding::Finding;
 use crate::waiting::wait_for_disk;
 use crate::{GroupId, MemoryPart, StoreMemory};
 use parking_lot::Mutex;
+use second_copy::SecondCopy;
 use std::collections::HashMap;
+use std::fs::File;
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::Arc;
+use tables::{Changes, Summary, Tables};
 
 /// The number of buffered writes after which the rows are passed to sled, even without a read or a
 /// flush.
 const BUFFERED_WRITES_MAX: usize = 8192;
+/// The size of the unflushed changes at which a write flushes them.
+const UNFLUSHED_BYTES_MAX: usize = 4 << 20;
 
 /// The tables of a node's state; one sled tree each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -49,6 +64,19 @@ impl Table {
         Self::Node,
         Self::Aborts,
     ];
+
+    /// Returns the number that identifies the table on disk.
+    const fn number(self) -> u8 {
+        match self {
+            Self::Votes => 0,
+            Self::Committed => 1,
+            Self::Purged => 2,
+            Self::Checkpoints => 3,
+            Self::Catalogue => 4,
+            Self::Node => 5,
+            Self::Aborts => 6,
+        }
+    }
 }
 
 /// A key with its new value, or with `None` to delete the row.
@@ -61,17 +89,27 @@ pub struct State {
 }
 
 struct Inner {
-    votes: sled::Tree,
-    committed: sled::Tree,
-    purged: sled::Tree,
-    checkpoints: sled::Tree,
-    catalogue: sled::Tree,
-    node: sled::Tree,
-    aborts: sled::Tree,
-    database: Database,
+    tables: Tables,
+    /// Held during a write, so that both copies get the writes in the same order.
+    written: Mutex<Written>,
+    copy: Mutex<SecondCopy>,
+    seal: File,
     buffer: Mutex<BufferedRows>,
     /// Orders the writes of buffered rows, so that `buffer` is not locked while sled waits.
     draining: Mutex<()>,
+}
+
+struct Written {
+    summary: Summary,
+    /// The encoded changes that the second copy lacks.
+    unflushed: Vec<u8>,
+}
+
+/// The condition in which a state store was found.
+pub(crate) struct Condition {
+    /// Whether no earlier release can have used the directory since this one did.
+    pub(crate) was_sealed: bool,
+    pub(crate) finding: Option<Finding>,
 }
 
 /// The buffered rows of [`Table::Committed`] that have not been passed to sled yet.
@@ -87,24 +125,36 @@ impl State {
 
     /// Opens or creates the state under `dir`.
     pub fn open(dir: &Path) -> io::Result<Self> {
-        Self::open_within(dir, StoreMemory::MAX)
+        let (state, _) = Self::open_within(dir, StoreMemory::MAX)?;
+        state.complete_copy()?;
+        Ok(state)
     }
 
-    pub(crate) fn open_within(dir: &Path, memory: StoreMemory) -> io::Result<Self> {
-        let database = Database::open(dir, memory.database_cache)?;
+    /// Opens the state. Its second copy may lack the rows until [`State::complete_copy`].
+    pub(crate) fn open_within(dir: &Path, memory: StoreMemory) -> io::Result<(Self, Condition)> {
+        let open::Opened { tables, summary, copy, was_sealed, finding } =
+            open::open(dir, memory.database_cache)?;
         let inner = Inner {
-            votes: database.tree("votes")?,
-            committed: database.tree("committed")?,
-            purged: database.tree("purged")?,
-            checkpoints: database.tree("checkpoints")?,
-            catalogue: database.tree("catalogue")?,
-            node: database.tree("node")?,
-            aborts: database.tree("aborts")?,
-            database,
+            tables,
+            written: Mutex::new(Written { summary, unflushed: Vec::new() }),
+            copy: Mutex::new(copy),
+            seal: seal::open(dir)?,
             buffer: Mutex::default(),
             draining: Mutex::default(),
         };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok((Self { inner: Arc::new(inner) }, Condition { was_sealed, finding }))
+    }
+
+    /// Flushes until the second copy has all rows, if the disk has space for them.
+    pub(crate) fn complete_copy(&self) -> io::Result<()> {
+        self.durable_flush()?;
+        while self.inner.copy.lock().is_rewriting() {
+            self.durable_flush()?;
+        }
+        if !self.inner.copy.lock().has_rows() {
+            tracing::warn!("the state store has no second copy until the disk has space for it");
+        }
+        Ok(())
     }
 
     /// Returns the value of a row.
@@ -120,11 +170,7 @@ impl State {
     /// # Panics
     /// Panics if the key and value together exceed [`State::ROW_BYTES_MAX`].
     pub fn put(&self, table: Table, key: &[u8], value: &[u8]) -> io::Result<()> {
-        wait_for_disk(|| {
-            assert_row_size(key, value);
-            self.tree(table)?.insert(key, value).map_err(|error| self.with_context(error))?;
-            Ok(())
-        })
+        self.write(table, &[(key, Some(value))].into())
     }
 
     /// Writes a row of [`Table::Committed`], with the same guarantees as [`State::put`]. These rows
@@ -140,29 +186,30 @@ impl State {
 
     /// Removes a row.
     pub fn delete(&self, table: Table, key: &[u8]) -> io::Result<()> {
-        wait_for_disk(|| {
-            self.tree(table)?.remove(key).map_err(|error| self.with_context(error))?;
-            Ok(())
-        })
+        self.write(table, &[(key, None)].into())
     }
 
     /// Atomically writes and removes rows of one table.
     ///
     /// # Panics
     /// Panics if the key and value of a row together exceed [`State::ROW_BYTES_MAX`].
+    #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn change(&self, table: Table, changes: Vec<Change>) -> io::Result<()> {
+        self.write(
+            table,
+            &changes.iter().map(|(key, value)| (&key[..], value.as_deref())).collect(),
+        )
+    }
+
+    fn write(&self, table: Table, changes: &Changes<'_>) -> io::Result<()> {
+        for (key, value) in changes {
+            assert_row_size(key, value.unwrap_or_default());
+        }
         wait_for_disk(|| {
-            let mut batch = sled::Batch::default();
-            for (key, value) in changes {
-                match value {
-                    Some(value) => {
-                        assert_row_size(&key, &value);
-                        batch.insert(key, value);
-                    }
-                    None => batch.remove(key),
-                }
+            if table == Table::Committed {
+                self.write_buffered_rows()?;
             }
-            self.tree(table)?.apply_batch(batch).map_err(|error| self.with_context(error))
+            self.inner.write(table, changes)
         })
     }
 
@@ -206,41 +253,41 @@ impl State {
         self.visit(table, keys, |key, _| self.delete(table, key).map(ControlFlow::Continue))
     }
 
-    /// Makes all earlier writes durable by flushing sled and then calling `fdatasync` on its file.
+    /// Makes all earlier writes durable in sled and then in the second copy, with one sync each.
     /// Concurrent callers share one flush. After an error, all later calls fail too.
     pub fn durable_flush(&self) -> io::Result<()> {
         wait_for_disk(|| {
             self.write_buffered_rows()?;
-            self.inner.database.durable_flush()
+            self.inner.flush()
         })
     }
 
     /// Returns the number of durable flushes so far.
     pub fn flushes(&self) -> u64 {
-        self.inner.database.device_flushes()
+        self.inner.tables.database.device_flushes()
     }
 
     /// Returns the size of the database file, including the space that sled has freed.
     pub fn file_bytes(&self) -> u64 {
-        wait_for_disk(|| self.inner.database.file_bytes())
+        wait_for_disk(|| self.inner.tables.database.file_bytes())
     }
 
     /// Returns the last known size of the database file, without querying the file system.
     #[doc(hidden)]
     pub fn known_file_bytes(&self) -> u64 {
-        self.inner.database.known_file_bytes()
+        self.inner.tables.database.known_file_bytes()
     }
 
     /// Returns the memory used by sled's page cache.
     pub(crate) fn memory(&self) -> MemoryPart {
-        self.inner.database.memory("state_cache")
+        self.inner.tables.database.memory("state_cache")
     }
 
     /// Registers `hook` to run after every durable flush, before the flush returns. Tests use it to
     /// snapshot the directory as a power loss would leave it.
     #[doc(hidden)]
     pub fn after_flush(&self, hook: impl Fn() + Send + Sync + 'static) {
-        self.inner.database.after_flush(Box::new(hook));
+        self.inner.tables.database.after_flush(Box::new(hook));
     }
 
     fn write_buffered_rows(&self) -> io::Result<()> {
@@ -248,10 +295,7 @@ impl State {
             let _draining = self.inner.draining.lock();
             let buffer = std::mem::take(&mut *self.inner.buffer.lock());
             for (key, value) in buffer.rows {
-                self.inner
-                    .committed
-                    .insert(key, value)
-                    .map_err(|error| self.with_context(error))?;
+                self.inner.write(Table::Committed, &[(&key[..], Some(&value[..]))].into())?;
             }
             Ok(())
         })
@@ -262,19 +306,41 @@ impl State {
         if table == Table::Committed {
             self.write_buffered_rows()?;
         }
-        Ok(match table {
-            Table::Votes => &self.inner.votes,
-            Table::Committed => &self.inner.committed,
-            Table::Purged => &self.inner.purged,
-            Table::Checkpoints => &self.inner.checkpoints,
-            Table::Catalogue => &self.inner.catalogue,
-            Table::Node => &self.inner.node,
-            Table::Aborts => &self.inner.aborts,
-        })
+        Ok(self.inner.tables.tree(table.number()))
     }
 
     fn with_context(&self, error: sled::Error) -> io::Error {
-        self.inner.database.with_path(&from_sled(error))
+        self.inner.tables.error(error)
+    }
+}
+
+impl Inner {
+    fn write(&self, table: Table, changes: &Changes<'_>) -> io::Result<()> {
+        let mut written = self.written.lock();
+        if self.tables.write(&mut written.summary, table.number(), changes)? {
+            for (key, value) in changes {
+                row_file::encode_change(&mut written.unflushed, table.number(), key, *value);
+            }
+        }
+        let is_due = written.unflushed.len() >= UNFLUSHED_BYTES_MAX;
+        drop(written);
+        if is_due { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        let database = &self.tables.database;
+        database.share_flush(|| {
+            let mut copy = self.copy.lock();
+            let mut written = self.written.lock();
+            let summary = written.summary;
+            let changes = std::mem::take(&mut written.unflushed);
+            copy.prepare(&self.tables, summary, changes.len());
+            drop(written);
+            database.sync()?;
+            copy.commit(&changes, summary).map_err(|error| database.with_path(&error))?;
+            seal::advance(&self.seal, summary.writes);
+            Ok(())
+        })
     }
 }
 

@@ -7,12 +7,14 @@ use crate::disk::Disk;
 use crate::engine::segment::{HelperThreadMode, SegmentEngine, discard_leftovers};
 use crate::engine::sled::SledEngine;
 use crate::engine::{Engine, OnCorruption};
+use crate::finding::{Finding, LastStop, Restart, lost_state};
 use crate::log::{
     LogCore, OpKind, RunPending, SharedLogResources, interrupted_removals, remove_group,
 };
 use crate::memory::StoreMemory;
 use crate::progress::{CommitProgress, probe};
-use crate::shrink::open_shrunk;
+use crate::restart::{last_stop, set_last_stop};
+use crate::shrink::shrink;
 use crate::space::{DiskSpaceMonitor, ReservedDisk};
 use crate::{
     Clock, DiskSpace, DiskState, Fault, GroupId, Log, MemoryPart, SpaceOptions, State, Table,
@@ -82,6 +84,26 @@ struct Inner {
     driver: CommitDriver,
     options: StoreOptions,
     logs: Mutex<HashMap<GroupId, Arc<OpenLogSlot>>>,
+    found: Found,
+}
+
+/// The condition of the directory when the store was opened.
+struct Found {
+    last_stop: LastStop,
+    has_state: bool,
+    findings: Vec<Finding>,
+}
+
+/// The user of a store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Node,
+    Simulation,
+    Tool,
+    /// A tool that continues although acknowledged writes may be missing.
+    AcceptLoss,
+    /// A tool that reads a copy, and continues even without the node's state.
+    Salvage,
 }
 
 /// The driver of the commit cycles: a dedicated thread or the caller.
@@ -112,18 +134,38 @@ impl Store {
     /// Opens the store without a disk reserve, and starts its commit thread. Locks the directory,
     /// so that only one process uses it at a time.
     pub fn open(options: StoreOptions) -> io::Result<Self> {
+        Self::start_tool(options, Purpose::Tool)
+    }
+
+    /// Opens the store as [`Store::open`] does, even if damage to the journal or to the database of
+    /// the sled engine may have **lost acknowledged writes**.
+    #[doc(hidden)]
+    pub fn open_accepting_loss(options: StoreOptions) -> io::Result<Self> {
+        Self::start_tool(options, Purpose::AcceptLoss)
+    }
+
+    /// Opens a **disposable copy** of a data directory despite any damage. If the state is lost, it
+    /// is replaced with an empty one, and the logs must not be opened.
+    #[doc(hidden)]
+    pub fn open_for_salvage(options: StoreOptions) -> io::Result<Self> {
+        Self::start_tool(options, Purpose::Salvage)
+    }
+
+    fn start_tool(options: StoreOptions, purpose: Purpose) -> io::Result<Self> {
         let space = SpaceOptions { reserve: Some(0), ..SpaceOptions::default() };
-        // Tools use this function, and a rewrite would leave files that their user owns.
-        Self::start(
-            options.clone(),
-            open_shared(
-                options,
-                space,
-                StoreMemory::MAX,
-                HelperThreadMode::Threads,
-                |dir, _, _| State::open(dir),
-            )?,
-        )
+        Self::start(options, space, StoreMemory::MAX, purpose)
+    }
+
+    /// Returns the damage that was found outside the logs when the store was opened.
+    #[doc(hidden)]
+    pub fn findings(&self) -> &[Finding] {
+        &self.inner.found.findings
+    }
+
+    /// Returns whether the store has the node's state, which only a salvaged copy may lack.
+    #[doc(hidden)]
+    pub fn has_state(&self) -> bool {
+        self.inner.found.has_state
     }
 
     /// Opens the store with the given free space thresholds and reserve, locks its directory and
@@ -139,15 +181,20 @@ impl Store {
         space: SpaceOptions,
         memory: StoreMemory,
     ) -> io::Result<Self> {
-        Self::start(
-            options.clone(),
-            open_shared(options, space, memory, HelperThreadMode::Threads, open_shrunk)?,
-        )
+        Self::start(options, space, memory, Purpose::Node)
     }
 
-    fn start(options: StoreOptions, shared: Arc<SharedLogResources<LogCore>>) -> io::Result<Self> {
+    fn start(
+        options: StoreOptions,
+        space: SpaceOptions,
+        memory: StoreMemory,
+        purpose: Purpose,
+    ) -> io::Result<Self> {
+        let (shared, found) = open_shared(options.clone(), space, memory, purpose)?;
         let driver = CommitDriver::Thread(CommitThread::start(Arc::clone(&shared))?);
-        Ok(Self { inner: Arc::new(Inner { shared, driver, options, logs: Mutex::default() }) })
+        Ok(Self {
+            inner: Arc::new(Inner { shared, driver, options, logs: Mutex::default(), found }),
+        })
     }
 
     /// Opens the store for a simulation. The store starts no threads other than sled's, and the
@@ -159,18 +206,13 @@ impl Store {
         clock: fn() -> Instant,
         on_work: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Self, CommitCycles)> {
-        let shared = open_shared(
-            options.clone(),
-            space,
-            StoreMemory::MAX,
-            HelperThreadMode::None,
-            |dir, _, _| State::open(dir),
-        )?;
+        let (shared, found) =
+            open_shared(options.clone(), space, StoreMemory::MAX, Purpose::Simulation)?;
         let manual = Arc::new(ManualCommitDriver::new(&shared, clock));
         shared.queue.set_notifier(Box::new(on_work));
         shared.manual_driver.get_or_init(|| Arc::<ManualCommitDriver>::downgrade(&manual));
         let driver = CommitDriver::Manual(Arc::clone(&manual));
-        let inner = Inner { shared, driver, options, logs: Mutex::default() };
+        let inner = Inner { shared, driver, options, logs: Mutex::default(), found };
         Ok((Self { inner: Arc::new(inner) }, CommitCycles { driver: manual }))
     }
 
@@ -350,7 +392,26 @@ impl Store {
             outcome = outcome.and(result);
         }
         self.inner.shut_down();
+        if let Err(error) = self.record_clean_stop(outcome.is_ok().then_some(&cores)) {
+            tracing::warn!(%error, "the next start will recover as after a crash");
+        }
         outcome.and(self.inner.shared.state.durable_flush())
+    }
+
+    /// `marked` has the open logs, if the ends of all of them have been recorded.
+    fn record_clean_stop(&self, marked: Option<&[Arc<LogCore>]>) -> io::Result<()> {
+        let engine = &self.inner.shared.engine;
+        engine.close()?;
+        if self.inner.options.engine == EngineKind::Sled {
+            // If the database goes back, only these ends show what each log has lost.
+            let Some(marked) = marked else { return Ok(()) };
+            let marked: BTreeSet<GroupId> = marked.iter().map(|core| core.group()).collect();
+            let has_all = engine.groups()?.iter().all(|group| marked.contains(group));
+            if !has_all && self.inner.found.last_stop != LastStop::Clean {
+                return Ok(());
+            }
+        }
+        set_last_stop(self.state(), LastStop::Clean)
     }
 }
 
@@ -375,41 +436,71 @@ impl Drop for Inner {
 }
 
 /// Opens the resources that all logs share, and finishes the removals that an earlier process left
-/// incomplete. `open_state` gets the directory of the state store and the free disk space.
+/// incomplete.
 fn open_shared(
     options: StoreOptions,
     space: SpaceOptions,
     memory: StoreMemory,
-    helpers: HelperThreadMode,
-    open_state: fn(&Path, u64, StoreMemory) -> io::Result<State>,
-) -> io::Result<Arc<SharedLogResources<LogCore>>> {
+    purpose: Purpose,
+) -> io::Result<(Arc<SharedLogResources<LogCore>>, Found)> {
     let directory = Directory::lock(&options.dir)?;
     let space = DiskSpaceMonitor::open(Arc::clone(&options.disk), &options.dir, space)?;
     if space.current().state == DiskState::Full {
         discard_leftovers(&*options.disk, &options.dir)?;
     }
-    let state = open_state(&directory.state_path(), space.current().free, memory)?;
-    check_engine_kind(&state, &options)?;
-    let space = Arc::new(space);
-    let engine: Arc<dyn Engine> = match options.engine {
-        EngineKind::Segment => {
-            let disk = ReservedDisk::new(options.disk, Arc::clone(&space));
-            let segment_bytes = options.segment_bytes;
-            Arc::new(SegmentEngine::open_with(
-                Arc::new(disk),
-                &options.dir,
-                segment_bytes,
-                helpers,
-                memory,
-            )?)
+    let state_dir = directory.state_path();
+    let (mut state, mut found) = match open_state(&directory, &options, memory) {
+        Err(error) if purpose == Purpose::Salvage && Fault::of(&error) == Fault::Damaged => {
+            std::fs::remove_dir_all(&state_dir)?;
+            let findings = vec![Finding::loss(
+                "state/ is lost, so any log may lack its start or its end".into(),
+            )];
+            let found = Found { last_stop: LastStop::Unknown, has_state: false, findings };
+            (State::open(&state_dir)?, found)
         }
-        EngineKind::Sled => Arc::new(SledEngine::open_within(&directory.entries_path(), memory)?),
+        opened => opened?,
     };
+    // A tool's rewrite would leave files that its user owns.
+    if purpose == Purpose::Node {
+        state = shrink(state, &state_dir, space.current().free, memory)?;
+    }
+    let space = Arc::new(space);
+    let accepts_loss = matches!(purpose, Purpose::AcceptLoss | Purpose::Salvage);
+    let restart = Restart { last_stop: found.last_stop, accepts_loss };
+    let mut next_stop = LastStop::Crash;
+    let (engine, finding): (Arc<dyn Engine>, _) = match options.engine {
+        EngineKind::Segment => {
+            let disk = Arc::new(ReservedDisk::new(options.disk, Arc::clone(&space)));
+            let is_stepped = purpose == Purpose::Simulation;
+            let helpers =
+                if is_stepped { HelperThreadMode::None } else { HelperThreadMode::Threads };
+            let bytes = options.segment_bytes;
+            let (engine, finding) =
+                SegmentEngine::open_with(disk, &options.dir, bytes, helpers, memory, restart)?;
+            if !engine.has_journal() {
+                next_stop = LastStop::Unknown;
+            }
+            (Arc::new(engine), finding)
+        }
+        EngineKind::Sled => {
+            let (engine, finding) =
+                SledEngine::open_within(&directory.entries_path(), memory, restart)?;
+            (Arc::new(engine), finding)
+        }
+    };
+    found.findings.extend(finding);
+    if !accepts_loss {
+        for finding in &found.findings {
+            tracing::warn!("{}; check the disk", finding.message);
+        }
+    }
+    set_last_stop(&state, next_stop)?;
+    state.complete_copy()?;
     for group in interrupted_removals(&state)? {
         remove_group(engine.as_ref(), &state, group)?;
     }
     space.refresh()?;
-    Ok(Arc::new(SharedLogResources::new(
+    let shared = SharedLogResources::new(
         engine,
         state,
         directory,
@@ -417,7 +508,28 @@ fn open_shared(
         options.segment_bytes,
         options.tail_cache_bytes,
         memory.write_queue,
-    )))
+    );
+    Ok((Arc::new(shared), found))
+}
+
+fn open_state(
+    directory: &Directory,
+    options: &StoreOptions,
+    memory: StoreMemory,
+) -> io::Result<(State, Found)> {
+    let (state, condition) = State::open_within(&directory.state_path(), memory)?;
+    if state.get(Table::Node, ENGINE_KEY)?.is_none() && directory.has_logs(&*options.disk)? {
+        return Err(lost_state("state/ is missing or empty, but the directory has logs"));
+    }
+    check_engine_kind(&state, options)?;
+    if !condition.was_sealed && last_stop(&state)? == LastStop::Clean {
+        // An earlier release may have run and crashed since.
+        set_last_stop(&state, LastStop::Unknown)?;
+        state.durable_flush()?;
+    }
+    let findings = condition.finding.into_iter().collect();
+    let found = Found { last_stop: last_stop(&state)?, has_state: true, findings };
+    Ok((state, found))
 }
 
 /// Records the engine kind on first use, and rejects a different one later, because another engine

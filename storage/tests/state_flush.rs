@@ -81,7 +81,8 @@ fn rows_never_become_blobs() {
     }
     state.durable_flush().unwrap();
     let blobs = std::fs::read_dir(dir.path().join("blobs")).map_or(0, Iterator::count);
-    assert_eq!(blobs, 0, "sled writes blobs without ever syncing them");
+    // The only file there is the seal of the second copy.
+    assert_eq!(blobs, 1, "sled writes blobs without ever syncing them");
 }
 
 #[test]
@@ -128,6 +129,7 @@ fn a_state_that_cannot_be_opened_names_its_directory() {
     let path = dir.path().join("state");
     drop(State::open(&path).unwrap());
     std::fs::write(path.join("conf"), b"not what sled wrote").unwrap();
+    std::fs::remove_file(path.join("rows")).unwrap();
     let message = State::open(&path).err().map(|error| error.to_string()).unwrap();
     assert!(message.contains(&path.display().to_string()), "{message}");
 }

@@ -18,6 +18,7 @@ pub use crate::compat::engine::*;
 pub(crate) mod batches;
 pub mod segment;
 pub mod sled;
+mod sled_open;
 
 /// The number of headers that an engine without an index reads at a time for a plan.
 const PLANNED_HEADERS: usize = 32;
@@ -243,6 +244,12 @@ pub trait Engine: Send + Sync + 'static {
     /// engine records it.
     fn written_ms(&self, _segment: SegmentId) -> io::Result<Option<i64>> {
         Ok(None)
+    }
+
+    /// Makes the segments durable without the help of any other file, after the last write.
+    #[doc(hidden)]
+    fn close(&self) -> io::Result<()> {
+        Ok(())
     }
 
     /// Releases disk space that is held only as an optimization.

@@ -17,6 +17,7 @@
 
 use super::{Engine, Frame, KnownSegmentState, NextFrames, RecoverError, SegmentId};
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
+use crate::finding::{Finding, Restart};
 use crate::{
     EntryKind, GroupId, Header, Index, MemoryPart, Offset, Position, StoreMemory, StoredEntry,
     Term, pack,
@@ -64,11 +65,15 @@ struct DecodedFrame {
 impl SledEngine {
     /// Opens the engine under a directory of its own.
     pub fn open(dir: &Path) -> io::Result<Self> {
-        Self::open_within(dir, StoreMemory::MAX)
+        Ok(Self::open_within(dir, StoreMemory::MAX, Restart::default())?.0)
     }
 
-    pub(crate) fn open_within(dir: &Path, memory: StoreMemory) -> io::Result<Self> {
-        let database = Database::open(dir, memory.database_cache)?;
+    pub(crate) fn open_within(
+        dir: &Path,
+        memory: StoreMemory,
+        restart: Restart,
+    ) -> io::Result<(Self, Option<Finding>)> {
+        let (database, finding) = super::sled_open::open(dir, memory.database_cache, restart)?;
         let entries = database.tree("entries")?;
         let segments = database.tree("segments")?;
         let mut base_offsets = BTreeMap::new();
@@ -80,7 +85,7 @@ impl SledEngine {
             base_offsets.insert(segment, Offset::new(offset));
         }
         let metadata = Mutex::new(Segments { base_offsets, bytes: HashMap::new() });
-        Ok(Self { entries, segments, metadata, replacing: Mutex::new(()), database })
+        Ok((Self { entries, segments, metadata, replacing: Mutex::new(()), database }, finding))
     }
 
     /// Registers `hook` to run after every barrier, before the barrier returns. Tests use it to
@@ -404,7 +409,7 @@ impl Engine for SledEngine {
         loop {
             let chunk = frames()?;
             if chunk.is_empty() {
-                return self.database.durable_flush();
+                return self.database.flush_rewrite();
             }
             for frame in &chunk {
                 self.replace_entry(segment, frame)?;
@@ -416,16 +421,18 @@ impl Engine for SledEngine {
         let _guard = self.lock_replacing();
         let from = last.map_or(segment.first, Index::next).max(segment.first);
         self.remove_rows(segment.group, from, self.segment_end(segment)?)?;
-        self.database.durable_flush()
+        self.database.flush_rewrite()
     }
 
     fn remove(&self, segment: SegmentId) -> io::Result<()> {
         let _guard = self.lock_replacing();
         // Remove the rows first: a listed segment may be empty, but an unlisted one must not have
         // rows.
-        self.remove_rows(segment.group, segment.first, self.segment_end(segment)?)?;
+        let end = self.segment_end(segment)?;
+        self.remove_rows(segment.group, segment.first, end)?;
         self.forget(segment)?;
-        self.database.durable_flush()
+        // The purge point would remove a revived segment again, but nothing repeats a truncation.
+        if end.is_some() { self.database.durable_flush() } else { self.database.flush_rewrite() }
     }
 
     fn remove_group(&self, group: GroupId) -> io::Result<()> {
@@ -435,7 +442,7 @@ impl Engine for SledEngine {
             self.forget(segment)?;
         }
         self.lock_metadata().bytes.remove(&group);
-        self.database.durable_flush()
+        self.database.flush_rewrite()
     }
 
     fn read(

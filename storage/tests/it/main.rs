@@ -27,4 +27,5 @@ mod log_stalls;
 mod log_stepped;
 mod log_store;
 mod logs;
+mod shared_damage;
 mod state_shrink;

@@ -11,7 +11,7 @@ use std::process::Command;
 /// The value of the last record, which exists only in the journal after the simulated power cut.
 const LAST_VALUE: &str = "written just before the power cut";
 /// The bytes at the start of the journal that change when it is reused.
-const JOURNAL_HEADER_BYTES: usize = 8192;
+const JOURNAL_HEADER_BYTES: usize = 36;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it writes fixtures: tests/releases/capture runs it"]

@@ -46,6 +46,7 @@ pub(crate) use spares::{HelperThreadMode, discard_leftovers};
 use super::batches::{BatchRead, ReadPlan};
 use super::{Engine, Frame, KnownSegmentState, NextFrames, OnCorruption, RecoverError, SegmentId};
 use crate::disk::{Disk, DiskFile};
+use crate::finding::{Finding, Restart};
 use crate::{Fault, GroupId, Header, Index, MemoryPart, Offset, StoreMemory, StoredEntry};
 use active::ActiveSegmentWriter;
 use barrier::SyncPool;
@@ -105,7 +106,8 @@ struct SlotUsage {
 impl SegmentEngine {
     /// Opens the engine in a data directory. New segment files are `segment_bytes` long.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> io::Result<Self> {
-        Self::open_with(disk, dir, segment_bytes, HelperThreadMode::Threads, StoreMemory::MAX)
+        let (helpers, memory) = (HelperThreadMode::Threads, StoreMemory::MAX);
+        Ok(Self::open_with(disk, dir, segment_bytes, helpers, memory, Restart::default())?.0)
     }
 
     /// Opens the engine in a data directory. `helpers` specifies whether background threads do the
@@ -116,12 +118,14 @@ impl SegmentEngine {
         segment_bytes: u64,
         helpers: HelperThreadMode,
         memory: StoreMemory,
-    ) -> io::Result<Self> {
+        restart: Restart,
+    ) -> io::Result<(Self, Option<Finding>)> {
         let segments_dir = dir.join("segments");
         disk.create_dir(&segments_dir)?;
         let segment_bytes = segment_bytes.max(HEADER_BYTES);
         let path_of = |id| path(&segments_dir, id);
-        let journal = Journal::open(Arc::clone(&disk), dir, segment_bytes, path_of)?;
+        let (journal, finding) =
+            Journal::open(Arc::clone(&disk), dir, segment_bytes, path_of, restart)?;
         let spares = Spares::start(Arc::clone(&disk), dir, segment_bytes, helpers)?;
         disk.sync_dir(dir)?;
         // A killed process may have left the entries of group directories only in the page cache.
@@ -132,7 +136,7 @@ impl SegmentEngine {
         let has_threads = helpers == HelperThreadMode::Threads;
         let pool = has_threads.then(SyncPool::start).transpose()?;
         let writeback = has_threads.then(Writeback::start).transpose()?;
-        Ok(Self {
+        let engine = Self {
             disk,
             segments_dir,
             segment_bytes,
@@ -144,7 +148,13 @@ impl SegmentEngine {
             journal,
             pool,
             writeback,
-        })
+        };
+        Ok((engine, finding))
+    }
+
+    /// Returns whether the journal exists. It may not on a full disk.
+    pub(crate) fn has_journal(&self) -> bool {
+        self.journal.exists()
     }
 
     fn group_dir(&self, group: GroupId) -> PathBuf {
@@ -650,6 +660,10 @@ impl Engine for SegmentEngine {
     fn written_ms(&self, segment: SegmentId) -> io::Result<Option<i64>> {
         let file = self.retry_on_emfile(|| self.disk.open(&self.path(segment)));
         none_if_missing(file)?.map_or(Ok(None), |file| file.written_ms())
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.journal.end_lap(|files| self.sync(files))
     }
 
     fn shrink(&self) {

@@ -11,24 +11,29 @@
 //!   barrier ─▶ few bytes: the journal, one sync        many bytes: a sync of each file
 //!   full ────▶ a sync of each file that is in the journal, then the next lap
 //!   open ────▶ the journal is replayed into the segment files, then the next lap
+//!   close ───▶ as when it is full, so that damage to the journal of a stopped node costs nothing
 //! ```
 //!
 //! Code that modifies bytes that may be in the journal, as opposed to appending, must first settle
 //! the segment. Settling syncs the file and ensures that its earlier journal records are never
 //! replayed.
 
+mod lap;
 mod record;
 
 use super::file::SegmentFile;
-use super::frame::ChecksumSeed;
+use super::frame::{ChecksumSeed, to_usize};
 use super::header::{FileHeader, FileHeaderOutcome};
+use super::scan::scan;
 use crate::disk::{Disk, DiskFile};
-use crate::engine::SegmentId;
+use crate::engine::{KnownSegmentState, SegmentId};
+use crate::finding::{Finding, LastStop, Restart};
 use crate::{Fault, fault, planted};
+use lap::Lap;
 use parking_lot::Mutex;
 use record::{
-    JournalEntryKind, JournalHeader, JournalRecordBuilder, JournalSegmentEntry, PAGE_BYTES,
-    RECORDS_POSITION, corrupt_journal, read_records, record_bytes,
+    JournalEntryKind, JournalHeader, JournalRecordBuilder, JournalSegmentEntry, Mark, PAGE_BYTES,
+    RECORDS_POSITION, corrupt_journal, record_bytes,
 };
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -51,6 +56,8 @@ const SMALL_BYTES_PER_FILE: u64 = 16 << 10;
 /// The space that barriers leave free, so that segments can still be settled when the journal is
 /// full.
 const RESERVED_BYTES: u64 = 4 * PAGE_BYTES;
+/// The number of records after which the mark is updated, which costs one more page.
+const RECORDS_PER_MARK: u64 = 16;
 
 /// Returns whether copying `bytes` to the journal is cheaper than syncing `files` files.
 fn is_worth_journaling(files: u64, bytes: u64) -> bool {
@@ -70,6 +77,8 @@ pub(super) struct Journal {
 struct State {
     /// The journal file, or `None` while it cannot be created, for example on a full disk.
     file: Option<Arc<dyn DiskFile>>,
+    /// The length of the file when the lap began.
+    file_bytes: u64,
     lap: u64,
     salt: u64,
     /// Whether the header of the next lap may be on disk although its sync failed. A replay would
@@ -95,17 +104,14 @@ impl Journal {
         dir: &Path,
         segment_bytes: u64,
         path_of: impl Fn(SegmentId) -> PathBuf,
-    ) -> io::Result<Self> {
+        restart: Restart,
+    ) -> io::Result<(Self, Option<Finding>)> {
         let bytes = segment_bytes.clamp(BYTES_MIN, BYTES_MAX);
         let journal = Self { disk, dir: dir.to_owned(), capacity: bytes, state: Mutex::default() };
-        match journal.disk.open(&journal.path()) {
-            Ok(file) => journal.replay(file, path_of).map_err(|error| journal.with_path(&error))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                journal.ensure_file(&mut journal.state.lock());
-            }
-            Err(error) => return Err(error),
-        }
-        Ok(journal)
+        let finding =
+            journal.replay(path_of, restart).map_err(|error| journal.with_path(&error))?;
+        journal.ensure_file(&mut journal.state.lock());
+        Ok((journal, finding))
     }
 
     fn path(&self) -> PathBuf {
@@ -118,33 +124,75 @@ impl Journal {
 
     fn replay(
         &self,
-        file: Arc<dyn DiskFile>,
         path_of: impl Fn(SegmentId) -> PathBuf,
-    ) -> io::Result<()> {
-        let content = read_all(&*file)?;
-        let mut state = self.state.lock();
-        if let Some(header) = JournalHeader::read(&content)? {
-            state.lap = header.lap;
-            if planted!(JournalIgnored) {
-                state.file = Some(file);
-                return state.next_lap();
-            }
-            let segments = unsettled_writes(&content, header)?;
-            for (segment, writes) in &segments {
-                match self.disk.open(&path_of(*segment)) {
-                    Ok(file) => restore(&*file, *segment, writes)?,
-                    // The segment was removed after the record was written.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    Err(error) => return Err(error),
+        restart: Restart,
+    ) -> io::Result<Option<Finding>> {
+        let file = self.open_if_present(&self.path())?;
+        let mut content = file.as_deref().map(read_all).transpose()?.unwrap_or_default();
+        let header = JournalHeader::read(&content)?;
+        let read_segment = |segment, position, buffer: &mut [u8]| {
+            // The record's checksum reveals a failure.
+            drop(self.disk.open(&path_of(segment)).and_then(|file| file.read_at(position, buffer)));
+        };
+        let is_unused = restart.last_stop == LastStop::Unknown
+            && content.iter().skip(to_usize(RECORDS_POSITION)).all(|byte| *byte == 0);
+        let mut lap = match header {
+            Some(header) => Lap::read(&mut content, header, &read_segment),
+            None if is_unused => Lap::default(),
+            None if file.is_none() => Lap::lost("the file is missing"),
+            None => Lap::lost("neither of its two headers is intact"),
+        };
+        let has_gaps = lap.loss.is_some();
+        let finding =
+            match lap.loss.as_ref().or(lap.repaired.as_ref()).map(|it| corrupt_journal(it)) {
+                Some(damage) if has_gaps && restart.last_stop != LastStop::Clean => {
+                    Some(restart.accept(&damage.to_string())?)
                 }
-            }
-            if !segments.is_empty() {
-                let count = segments.len();
-                tracing::debug!(count, "replayed the journal into its segments");
+                Some(damage) => Some(Finding::repaired(format!("{damage}; no write is lost"))),
+                None => None,
+            };
+        if planted!(JournalIgnored) {
+            lap.records.clear();
+        }
+        for (segment, mut writes) in unsettled_writes(lap) {
+            // The segment may have been removed after the record was written.
+            if let Some(file) = self.open_if_present(&path_of(segment))? {
+                if has_gaps {
+                    spare_intact_frames(&*file, &mut writes)?;
+                }
+                restore(&*file, segment, &writes)?;
             }
         }
+        let Some(file) = file else { return Ok(finding) };
+        if has_gaps {
+            self.disk.rename(&self.path(), &self.path().with_extension("damaged"))?;
+            return Ok(finding);
+        }
+        let mut state = self.state.lock();
+        state.lap = header.map_or(0, |header| header.lap);
         state.file = Some(file);
-        state.next_lap()
+        state.next_lap(self.capacity)?;
+        Ok(finding)
+    }
+
+    fn open_if_present(&self, path: &Path) -> io::Result<Option<Arc<dyn DiskFile>>> {
+        match self.disk.open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            opened => opened.map(Some),
+        }
+    }
+
+    /// Syncs the segments that have bytes in this lap, and starts an empty one.
+    pub(super) fn end_lap(
+        &self,
+        sync: impl Fn(&[Arc<SegmentFile>]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if state.next_number == 0 {
+            return Ok(());
+        }
+        sync(&state.segments.values().flatten().cloned().collect::<Vec<_>>())?;
+        state.next_lap(self.capacity).map_err(|error| self.with_path(&error))
     }
 
     /// Makes the unsynced bytes of `files` durable through the journal, if they are small enough,
@@ -201,9 +249,8 @@ impl Journal {
             return true;
         }
         let created = self.disk.create(&self.path()).and_then(|file| {
-            file.set_len(self.capacity)?;
             state.file = Some(file);
-            state.next_lap()?;
+            state.next_lap(self.capacity)?;
             self.disk.sync_dir(&self.dir)
         });
         if let Err(error) = &created {
@@ -231,7 +278,7 @@ impl Journal {
         if planted!(JournalReusedEarly) {
             files.clear();
         }
-        if let Err(error) = sync(&files).and_then(|()| state.next_lap())
+        if let Err(error) = sync(&files).and_then(|()| state.next_lap(self.capacity))
             && !std::mem::replace(&mut state.is_stuck_reported, true)
         {
             tracing::warn!(%error, "cannot restart the journal; files are synced individually");
@@ -293,9 +340,11 @@ impl Journal {
             return Ok(());
         };
         let journal_header = JournalHeader { lap: state.lap, salt: state.salt };
-        let writes = unsettled_writes(&read_all(&*journal)?, journal_header)?
-            .remove(&segment)
-            .unwrap_or_default();
+        let lap = Lap::read(&mut read_all(&*journal)?, journal_header, &|_, _, _| ());
+        if let Some(reason) = &lap.loss {
+            return Err(corrupt_journal(reason));
+        }
+        let writes = unsettled_writes(lap).remove(&segment).unwrap_or_default();
         restore(file, segment, &writes)?;
         match FileHeader::read(file)? {
             FileHeaderOutcome::Header(header) => {
@@ -303,6 +352,10 @@ impl Journal {
             }
             FileHeaderOutcome::Blank | FileHeaderOutcome::Corrupt(_) => Ok(()),
         }
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.state.lock().file.is_some()
     }
 
     /// Returns the number of files that the journal has open, which is 0 or 1.
@@ -319,18 +372,25 @@ impl Journal {
 
 impl State {
     /// Starts a new lap, which invalidates all records of the previous one.
-    fn next_lap(&mut self) -> io::Result<()> {
+    fn next_lap(&mut self, capacity: u64) -> io::Result<()> {
         let (mut salt, _) = uuid::Uuid::new_v4().as_u64_pair();
         if planted!(JournalOldLap) {
             salt = 0;
         }
         let header = JournalHeader { lap: self.lap + 1, salt };
         let file = self.file.as_ref().expect("the journal file exists");
+        self.file_bytes = file.len()?;
+        if self.file_bytes < capacity {
+            file.set_len(capacity)?;
+            self.file_bytes = capacity;
+        }
         self.is_lap_superseded = true;
-        file.write_all_at(
-            JournalHeader::position(header.lap),
-            &mut [IoSlice::new(&header.encode())],
-        )?;
+        let write =
+            |position, bytes: &[u8]| file.write_all_at(position, &mut [IoSlice::new(bytes)]);
+        write(JournalHeader::position(header.lap), &header.encode())?;
+        file.sync_data()?;
+        write(JournalHeader::position(self.lap), &header.encode())?;
+        write(Mark::POSITION, &Mark { file_bytes: self.file_bytes, durable_end: 0 }.encode(salt))?;
         file.sync_data()?;
         self.lap = header.lap;
         self.salt = header.salt;
@@ -368,6 +428,10 @@ impl State {
         self.position += u64::try_from(record.len()).unwrap_or(u64::MAX);
         self.next_number += 1;
         file.write_all_at(position, &mut [IoSlice::new(&record)])?;
+        if number % RECORDS_PER_MARK == 1 {
+            let mark = Mark { file_bytes: self.file_bytes, durable_end: self.durable_end };
+            file.write_all_at(Mark::POSITION, &mut [IoSlice::new(&mark.encode(self.salt))])?;
+        }
         file.sync_data()?;
         self.durable_end = number + 1;
         Ok(())
@@ -378,14 +442,10 @@ impl State {
 type JournaledWrites = Vec<(ChecksumSeed, u64, Vec<u8>)>;
 
 /// Returns the journaled writes that have not been settled, grouped by segment.
-fn unsettled_writes(
-    content: &[u8],
-    header: JournalHeader,
-) -> io::Result<BTreeMap<SegmentId, JournaledWrites>> {
+fn unsettled_writes(lap: Lap) -> BTreeMap<SegmentId, JournaledWrites> {
     let mut segments: BTreeMap<SegmentId, JournaledWrites> = BTreeMap::new();
-    let records = read_records(content, header)?;
     for (JournalSegmentEntry { segment, seed, kind }, data) in
-        records.into_iter().flat_map(|record| record.entries)
+        lap.records.into_iter().flat_map(|record| record.entries)
     {
         match kind {
             JournalEntryKind::Bytes { position, .. } => {
@@ -397,7 +457,21 @@ fn unsettled_writes(
         }
     }
     segments.retain(|_, writes| !writes.is_empty());
-    Ok(segments)
+    segments
+}
+
+/// Drops the parts of `writes` that the file's intact frames cover. A lost record may have settled
+/// the file, and these frames may be newer.
+fn spare_intact_frames(file: &dyn DiskFile, writes: &mut JournaledWrites) -> io::Result<()> {
+    let FileHeaderOutcome::Header(header) = FileHeader::read(file)? else { return Ok(()) };
+    let known = KnownSegmentState { base_offset: header.base_offset, durable: None };
+    let intact = scan(file, ChecksumSeed::from_salt(header.salt), header.id.first, known)?;
+    for (_, position, data) in writes {
+        let covered = intact.extent.end.position.saturating_sub(*position);
+        data.drain(..data.len().min(to_usize(covered)));
+        *position += covered;
+    }
+    Ok(())
 }
 
 /// Writes `writes` to `file` and syncs it. Skips pieces that belong to a different segment or to a
@@ -416,5 +490,5 @@ fn restore(file: &dyn DiskFile, segment: SegmentId, writes: &JournaledWrites) ->
 }
 
 fn read_all(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
-    file.read_to_vec(0, super::frame::to_usize(file.len()?))
+    file.read_to_vec(0, to_usize(file.len()?))
 }

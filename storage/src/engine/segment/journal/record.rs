@@ -2,20 +2,20 @@
 //!
 //! ```text
 //!   header  "OttlaJnl" │ format u32 │ zeros u32 │ lap u64 │ salt u64 │ crc u32 over all before
+//!   mark    salt u64 │ file bytes u64 │ durable end u64 │ crc u32, in the first page
 //!   record  crc u32 over the rest │ bytes u32 │ lap u64 │ number u64 │ durable end u64 │ entries u32 │ zeros u32
 //!           entry …: group u64 │ first index u64 │ position u64 │ bytes u64 │ seed u32 │ kind u32
 //!           data …
 //! ```
 //!
-//! Integers are little-endian. A lap is one pass through the journal from its beginning. Laps
-//! alternate between the two headers, so one header stays valid if the other is torn. `durable_end`
-//! is the number of the last earlier record that was durable, plus one. A missing record that a
-//! later record refers to in this way indicates corruption, whereas a record whose sync failed may
-//! be missing.
+//! Integers are little-endian. A lap is one pass through the journal from its beginning. Its header
+//! is written to one page and then to the other, so one stays valid if the other is torn or
+//! damaged. `durable_end` is the number of the last earlier record that was durable, plus one. A
+//! record whose sync failed may be missing.
 
 use super::super::frame::{ChecksumSeed, to_u64, to_usize};
 use crate::engine::SegmentId;
-use crate::{GroupId, Index, planted};
+use crate::{GroupId, Index, numbers, planted};
 use std::io;
 
 /// The unit of journal writes. Records never share a page, so a write never overwrites a durable
@@ -63,13 +63,50 @@ pub(super) struct JournalRecordBuilder {
 /// A decoded journal record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
-    number: u64,
-    durable_end: u64,
+    pub(super) number: u64,
+    pub(super) durable_end: u64,
     pub(super) entries: Vec<(JournalSegmentEntry, Vec<u8>)>,
 }
 
+/// The first fields of a record, which have not been verified.
+#[derive(Clone, Copy)]
+pub(super) struct RecordPrefix {
+    pub(super) crc: u32,
+    pub(super) len: usize,
+    pub(super) lap: u64,
+}
+
+impl RecordPrefix {
+    pub(super) fn read(bytes: &[u8]) -> Option<Self> {
+        let mut fields = FieldReader(bytes.get(..RECORD_HEADER_BYTES)?);
+        Some(Self { crc: fields.u32(), len: to_usize(fields.u32().into()), lap: fields.u64() })
+    }
+}
+
+/// Lower bounds that reveal the loss of the journal's end. Earlier releases ignore them.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Mark {
+    pub(super) file_bytes: u64,
+    pub(super) durable_end: u64,
+}
+
+impl Mark {
+    /// The sector after the first header.
+    pub(super) const POSITION: u64 = 512;
+
+    pub(super) fn encode(self, salt: u64) -> Vec<u8> {
+        numbers::encode([salt, self.file_bytes, self.durable_end])
+    }
+
+    pub(super) fn read(journal: &[u8], header: JournalHeader) -> Option<Self> {
+        let [salt, file_bytes, durable_end] =
+            numbers::decode(journal.get(to_usize(Self::POSITION)..)?)?;
+        (salt == header.salt).then_some(Self { file_bytes, durable_end })
+    }
+}
+
 impl JournalHeader {
-    /// Returns the file position of the header for `lap`.
+    /// Returns the file position at which the header for `lap` is written first.
     pub(super) fn position(lap: u64) -> u64 {
         (lap % 2) * PAGE_BYTES
     }
@@ -86,19 +123,20 @@ impl JournalHeader {
         page
     }
 
-    /// Returns the valid header with the higher lap, or `None` if no header was ever written.
+    /// Returns the valid header with the higher lap, if there is one.
     pub(super) fn read(journal: &[u8]) -> io::Result<Option<Self>> {
         let mut newest: Option<Self> = None;
-        let mut is_blank = true;
         for page in journal.chunks(to_usize(PAGE_BYTES)).take(2) {
-            is_blank &= page.iter().all(|byte| *byte == 0);
             let header = Self::decode(page)?;
             newest = newest.into_iter().chain(header).max_by_key(|header| header.lap);
         }
-        if newest.is_none() && !is_blank {
-            return Err(corrupt_journal("neither of its two headers is intact"));
-        }
         Ok(newest)
+    }
+
+    /// Returns the number of valid headers.
+    pub(super) fn count(journal: &[u8]) -> usize {
+        let pages = journal.chunks(to_usize(PAGE_BYTES)).take(2);
+        pages.filter(|page| matches!(Self::decode(page), Ok(Some(_)))).count()
     }
 
     fn decode(page: &[u8]) -> io::Result<Option<Self>> {
@@ -182,39 +220,11 @@ pub(super) fn record_bytes(entries: usize, data_bytes: u64) -> u64 {
     (to_u64(RECORD_HEADER_BYTES + entries * ENTRY_BYTES) + data_bytes).next_multiple_of(PAGE_BYTES)
 }
 
-/// Returns all records of a lap, in order. Fails if a record is missing although a later record
-/// shows that it was durable.
-pub(super) fn read_records(journal: &[u8], header: JournalHeader) -> io::Result<Vec<Record>> {
-    let mut records: Vec<Record> = Vec::new();
-    let mut position = RECORDS_POSITION;
-    while let Some(rest) = journal.get(to_usize(position)..).filter(|rest| !rest.is_empty()) {
-        // Skip a torn record page by page, because a later record may be intact.
-        let (consumed, record) =
-            Record::read(rest, header).map_or((1, None), |(len, it)| (len, Some(it)));
-        records.extend(record);
-        position = (position + consumed).next_multiple_of(PAGE_BYTES);
-    }
-    let is_present = |number: u64| records.iter().any(|record| record.number == number);
-    let required = records.iter().filter_map(|record| record.durable_end.checked_sub(1));
-    if let Some(number) = required.into_iter().find(|number| !is_present(*number)) {
-        return Err(corrupt_journal(&format!(
-            "record {number} of lap {} is not intact",
-            header.lap
-        )));
-    }
-    Ok(records)
-}
-
 impl Record {
-    fn read(bytes: &[u8], header: JournalHeader) -> Option<(u64, Self)> {
-        let mut fields = FieldReader(bytes.get(..RECORD_HEADER_BYTES)?);
-        let crc = fields.u32();
-        let len = fields.u32();
-        let record =
-            bytes.get(..to_usize(u64::from(len))).filter(|it| it.len() >= RECORD_HEADER_BYTES)?;
-        let lap = fields.u64();
-        let number = fields.u64();
-        let durable_end = fields.u64();
+    /// Returns the record at the start of `bytes` with its length, if it is valid in this lap.
+    pub(super) fn read(bytes: &[u8], header: JournalHeader) -> Option<(u64, Self)> {
+        let RecordPrefix { crc, len, lap } = RecordPrefix::read(bytes)?;
+        let record = bytes.get(..len)?;
         let mut is_stale = lap != header.lap;
         if planted!(JournalOldLap) {
             is_stale = false;
@@ -222,6 +232,14 @@ impl Record {
         if is_stale || ChecksumSeed::from_salt(header.salt).checksum(record.get(4..)?) != crc {
             return None;
         }
+        Some((to_u64(len), Self::decode(record)?))
+    }
+
+    /// Decodes a record without verifying it.
+    pub(super) fn decode(record: &[u8]) -> Option<Self> {
+        let mut fields = FieldReader(record.get(16..RECORD_HEADER_BYTES)?);
+        let number = fields.u64();
+        let durable_end = fields.u64();
         let count = to_usize(u64::from(fields.u32()));
         let (table, mut data) =
             record.get(RECORD_HEADER_BYTES..)?.split_at_checked(count.checked_mul(ENTRY_BYTES)?)?;
@@ -245,7 +263,7 @@ impl Record {
                 entry_data.to_vec(),
             ));
         }
-        Some((u64::from(len), Self { number, durable_end, entries }))
+        Some(Self { number, durable_end, entries })
     }
 }
 
@@ -269,102 +287,5 @@ impl FieldReader<'_> {
 
     fn u64(&mut self) -> u64 {
         u64::from_le_bytes(self.take())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    const HEADER: JournalHeader = JournalHeader { lap: 7, salt: 99 };
-
-    fn entry(group: u64, len: u64) -> JournalSegmentEntry {
-        let segment = SegmentId { group: GroupId::new(group), first: Index::new(3) };
-        JournalSegmentEntry {
-            segment,
-            seed: ChecksumSeed::from_salt(group),
-            kind: JournalEntryKind::Bytes { position: 4096, len },
-        }
-    }
-
-    fn record(number: u64, durable_end: u64, groups: &[u64]) -> Vec<u8> {
-        let entries: Vec<JournalSegmentEntry> =
-            groups.iter().map(|group| entry(*group, 5000)).collect();
-        let mut builder = JournalRecordBuilder::new(HEADER.lap, number, durable_end, &entries);
-        for _ in &entries {
-            let fill = |buffer: &mut [u8]| {
-                buffer.fill(7);
-                Ok(buffer.len())
-            };
-            builder.add(5000, fill).unwrap();
-        }
-        builder.finish(HEADER.salt)
-    }
-
-    fn journal(records: &[Vec<u8>]) -> Vec<u8> {
-        let headers = vec![0; to_usize(RECORDS_POSITION)];
-        [headers, records.concat(), vec![0; 9000]].concat()
-    }
-
-    #[test]
-    fn records_read_back_in_order() {
-        let written = [record(0, 0, &[1, 2]), record(1, 1, &[2]), record(2, 2, &[])];
-        assert_eq!(to_u64(written[0].len()), record_bytes(2, 10_000));
-        let read = read_records(&journal(&written), HEADER).unwrap();
-        assert_eq!(read.iter().map(|record| record.entries.len()).collect::<Vec<_>>(), [2, 1, 0]);
-        assert_eq!(read[0].entries[1], (entry(2, 5000), vec![7; 5000]));
-        assert!(
-            read_records(&journal(&written), JournalHeader { lap: 8, ..HEADER })
-                .unwrap()
-                .is_empty()
-        );
-        assert!(
-            read_records(&journal(&written), JournalHeader { salt: 1, ..HEADER })
-                .unwrap()
-                .is_empty()
-        );
-    }
-
-    #[test]
-    fn a_torn_journal_record_is_an_error_if_a_later_one_marks_it_durable() {
-        let mut torn = record(1, 1, &[2]);
-        torn[4500] ^= 1;
-        // The last record is torn, which means that its barrier never completed.
-        assert_eq!(
-            read_records(&journal(&[record(0, 0, &[1]), torn.clone()]), HEADER).unwrap().len(),
-            1
-        );
-        // The torn record's sync had failed, so the next record does not claim that it was durable.
-        let skipped = journal(&[record(0, 0, &[1]), torn.clone(), record(2, 1, &[3])]);
-        assert_eq!(read_records(&skipped, HEADER).unwrap().len(), 2);
-        let lost = journal(&[record(0, 0, &[1]), torn, record(2, 2, &[3])]);
-        assert!(read_records(&lost, HEADER).unwrap_err().to_string().contains("record 1"));
-    }
-
-    #[test]
-    fn the_newer_journal_header_wins_unless_it_is_torn() {
-        let old = JournalHeader { lap: 4, salt: 1 };
-        let new = JournalHeader { lap: 5, salt: 2 };
-        let mut both = [old.encode(), new.encode()].concat();
-        assert_eq!(JournalHeader::read(&both).unwrap(), Some(new));
-        both[4096 + 20] ^= 1;
-        assert_eq!(JournalHeader::read(&both).unwrap(), Some(old));
-        both[20] ^= 1;
-        assert!(JournalHeader::read(&both).is_err());
-        assert_eq!(JournalHeader::read(&[0; 8192]).unwrap(), None);
-        assert_eq!(JournalHeader::read(&[]).unwrap(), None);
-    }
-
-    proptest! {
-        #[test]
-        fn the_journal_reader_never_panics_on_arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..20_000), flip in any::<prop::sample::Index>()) {
-            drop(read_records(&bytes, HEADER));
-            drop(JournalHeader::read(&bytes));
-            let mut corrupted = journal(&[record(0, 0, &[1])]);
-            let position = flip.index(corrupted.len());
-            corrupted[position] ^= 1;
-            prop_assert!(read_records(&corrupted, HEADER).unwrap().len() <= 1);
-        }
     }
 }

@@ -1,0 +1,163 @@
+//! Opens the state store, and repairs either of its copies from the other.
+//!
+//! A flush reaches the database first, so no crash leaves the database behind the second copy.
+//!
+//! | database | second copy | result |
+//! |---|---|---|
+//! | intact | equal | both are used |
+//! | intact | behind, stale, damaged or missing | the copy is written again |
+//! | unreadable, behind, or unlike its stamp | intact and sealed | the database is rebuilt |
+//! | unreadable, behind, or unlike its stamp | anything else | the state is lost |
+
+use super::row_file::RowFile;
+use super::seal::{self, Seal};
+use super::second_copy::{self, SecondCopy};
+use super::tables::{Summary, Tables};
+use crate::database::remove_dir_if_present;
+use crate::disk::platform::sync_all;
+use crate::disk::{Disk, RealDisk};
+use crate::finding::{Finding, lost_state};
+use crate::{Fault, sled_file};
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+/// The directory that keeps the files of the last damaged database.
+const DAMAGED_DIR: &str = "damaged";
+/// A rebuilt database takes at most about this many times the size of the copy.
+const REBUILT_RATIO: u64 = 4;
+
+pub(super) struct Opened {
+    pub(super) tables: Tables,
+    pub(super) summary: Summary,
+    pub(super) copy: SecondCopy,
+    pub(super) was_sealed: bool,
+    pub(super) finding: Option<Finding>,
+}
+
+pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
+    let (seal, sealed_writes) = seal::read(dir)?;
+    let path = dir.join(second_copy::FILE);
+    let file = RowFile::open(&path)?;
+    let durable = sealed_writes.max(file.as_ref().map_or(0, |file| file.header.writes));
+    let is_copy_intact = match &file {
+        Some(file) => seal != Seal::Broken && file.header.writes == durable && file.is_intact()?,
+        None => false,
+    };
+    let open_tables = || Tables::new(seal::open_database(dir, seal, cache_bytes)?);
+
+    let source = file.as_ref().filter(|file| is_copy_intact && file.header.has_rows);
+    let mut finding = None;
+    if source.is_none() && sled_file::check(dir)?.is_corrected {
+        finding = Some("state/db has a flipped bit; it is corrected at startup".to_owned());
+    }
+    let verified = match open_tables().and_then(|tables| Ok((tables.verify()?, tables))) {
+        Ok(((summary, matches), tables)) => {
+            judge(seal, summary.writes, matches, durable).map(|()| (tables, summary))
+        }
+        Err(error) if Fault::of(&error) == Fault::Damaged => Err(error.to_string()),
+        Err(error) => return Err(error),
+    };
+    let (tables, mut summary) = match verified {
+        Ok(verified) => verified,
+        Err(reason) => {
+            let damage = format!("the database in state/ is damaged ({reason})");
+            let source = source.ok_or_else(|| {
+                lost_state(&format!("{damage}, and state/rows is damaged, missing or outdated"))
+            })?;
+            set_aside(dir, source.header.body_bytes * REBUILT_RATIO)?;
+            finding = Some(format!("{damage}; it is rebuilt from its second copy at startup"));
+            rebuild(open_tables()?, source)?
+        }
+    };
+    if seal != Seal::Broken && !is_copy_intact {
+        let damage = "state/rows is damaged, incomplete or missing";
+        finding = Some(format!("{damage}; it is rebuilt from the database at startup"));
+    }
+    if seal != Seal::Intact {
+        summary.writes += 1;
+        tables.stamp(summary, summary)?;
+        tables.database.durable_flush()?;
+    }
+
+    let is_new = file.is_none();
+    let mut file = file.map_or_else(|| RowFile::create(&path), Ok)?;
+    let is_equal = (file.header.writes, file.header.digest) == (summary.writes, summary.digest);
+    if is_copy_intact && is_equal {
+        // A killed process may have left its last commit only in the page cache.
+        file.commit(summary)?;
+    } else {
+        file.clear(summary)?;
+    }
+    if is_new {
+        sync_all(&File::open(dir)?)?;
+    }
+    if seal != Seal::Intact {
+        seal::attach(dir)?;
+    }
+    let copy = SecondCopy::new(dir, file);
+    let finding = finding.map(Finding::repaired);
+    Ok(Opened { tables, summary, copy, was_sealed: seal == Seal::Intact, finding })
+}
+
+/// Checks a readable database that ends at write number `writes`.
+fn judge(seal: Seal, writes: u64, matches_stamp: bool, durable: u64) -> Result<(), String> {
+    if writes < durable {
+        return Err(format!("it went back from write {durable} to write {writes}"));
+    }
+    // An earlier release changes rows without stamping them.
+    if seal == Seal::Intact && !matches_stamp {
+        return Err("its rows do not match their checksum".to_owned());
+    }
+    Ok(())
+}
+
+/// Moves sled's files away. Deletes them if the disk has less than `needed_bytes` free.
+fn set_aside(dir: &Path, needed_bytes: u64) -> io::Result<()> {
+    let aside = dir.join(DAMAGED_DIR);
+    remove_dir_if_present(&aside)?;
+    fs::create_dir(&aside)?;
+    for entry in fs::read_dir(dir)? {
+        let name = entry?.file_name();
+        if name == "db" || name == "conf" || name.to_string_lossy().starts_with("snap.") {
+            fs::rename(dir.join(&name), aside.join(&name))?;
+        }
+    }
+    if RealDisk.room(dir)?.free < needed_bytes {
+        fs::remove_dir_all(aside)?;
+    }
+    Ok(())
+}
+
+/// Fills an empty database. The stamp comes last, so an interrupted rebuild counts as damage.
+fn rebuild(tables: Tables, source: &RowFile) -> io::Result<(Tables, Summary)> {
+    source.replay(|table, key, value| tables.set(table, key, value))?;
+    let summary = Summary { writes: source.header.writes, ..tables.verify()?.0 };
+    if summary.digest != source.header.digest {
+        return Err(lost_state("neither copy in state/ matches its checksum"));
+    }
+    tables.stamp(summary, summary)?;
+    tables.database.durable_flush()?;
+    Ok((tables, summary))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_database_may_be_ahead_of_the_copy_but_never_behind() {
+        for (seal, writes, matches_stamp, is_intact) in [
+            (Seal::Intact, 5, true, true),
+            (Seal::Intact, 6, true, true),
+            (Seal::Intact, 4, true, false),
+            (Seal::Intact, 6, false, false),
+            (Seal::Lifted, 5, false, true),
+            (Seal::Broken, 5, false, true),
+            (Seal::Broken, 4, true, false),
+        ] {
+            let verdict = judge(seal, writes, matches_stamp, 5);
+            assert_eq!(verdict.is_ok(), is_intact, "{seal:?} {writes} {matches_stamp}");
+        }
+    }
+}
