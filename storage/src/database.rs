@@ -12,7 +12,6 @@
 //! not fail immediately when other files fill the disk. Only Linux supports this.
 
 use crate::disk::platform::{allocate_beyond_end, sync_all, sync_data};
-use crate::flush_counter::{COUNT_KEY, FlushCounter, FlushCounts};
 use crate::{MemoryPart, fault, planted};
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::{FlockOperation, flock};
@@ -20,7 +19,7 @@ use std::fs::File;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The maximum size of a row's value. A full leaf of sixteen such rows stays far below sled's blob
 /// threshold.
@@ -47,9 +46,6 @@ pub(crate) struct Database {
     flushes: Mutex<SharedFlushState>,
     flushed: Condvar,
     device_flushes: AtomicU64,
-    counter: Option<Mutex<FlushCounter>>,
-    /// Whether the next flush covers a rewrite.
-    has_rewrite: AtomicBool,
     after_flush: Mutex<Option<AfterFlush>>,
 }
 
@@ -133,8 +129,6 @@ impl Database {
             flushes: Mutex::default(),
             flushed: Condvar::new(),
             device_flushes: AtomicU64::new(0),
-            counter: None,
-            has_rewrite: AtomicBool::new(false),
             after_flush: Mutex::new(None),
         };
         database.preallocate();
@@ -165,29 +159,9 @@ impl Database {
         &self.sled
     }
 
-    /// Counts all further flushes, and performs the first one.
-    pub(crate) fn count_flushes(mut self, counts: FlushCounts) -> io::Result<Self> {
-        self.counter = Some(Mutex::new(FlushCounter::open(&self.dir, counts)?));
-        self.durable_flush()?;
-        Ok(self)
-    }
-
     /// Makes every write that returned before this call durable.
     pub(crate) fn durable_flush(&self) -> io::Result<()> {
-        self.share_flush(|| {
-            let Some(counter) = &self.counter else { return self.sync() };
-            let mut counter = counter.lock();
-            let row = counter.begin(self.has_rewrite.swap(false, Ordering::SeqCst));
-            self.sled.insert(COUNT_KEY, row).map_err(|error| self.with_path(&from_sled(error)))?;
-            self.sync()?;
-            counter.complete().map_err(|error| self.with_path(&error))
-        })
-    }
-
-    /// Flushes writes that have retracted or replaced entries.
-    pub(crate) fn flush_rewrite(&self) -> io::Result<()> {
-        self.has_rewrite.store(true, Ordering::SeqCst);
-        self.durable_flush()
+        self.share_flush(|| self.sync())
     }
 
     /// Runs `flush`, which calls [`Database::sync`], unless another caller's flush covers this

@@ -8,6 +8,7 @@
 //!     ├── engine ── stores the frames: `segment` (files) or `sled`
 //!     ├── State ── sled and a second copy: votes, purge points, checkpoints, catalogue, identity
 //!     ├── finding ── damage in the files that all logs share
+//!     ├── salvage ── reads what is left of a damaged log
 //!     ├── shrink ── rewrites a state store that is mostly empty
 //!     ├── space ── tracks free disk space and keeps a reserve
 //!     └── disk ── the file system abstraction, with a seeded faulty disk for tests
@@ -38,7 +39,6 @@ mod entry;
 pub mod fault;
 mod finding;
 mod flush;
-mod flush_counter;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod hole;
@@ -50,11 +50,14 @@ pub mod pack;
 mod progress;
 mod restart;
 mod roll;
+mod salvage;
+mod seal;
 mod shrink;
 mod sled_file;
 mod space;
 mod state;
 mod store;
+mod tables;
 mod waiting;
 
 pub use clock::Clock;
@@ -79,6 +82,8 @@ pub use planted::{self as sabotage, planted};
 pub use progress::CommitProgress;
 pub use protocol::batch;
 pub use roll::Roll;
+#[doc(hidden)]
+pub use salvage::Salvage;
 pub use space::{DiskSpace, DiskState, SpaceOptions};
 pub use state::{Change, State, Table};
 pub use store::{CommitCycles, EngineKind, Store, StoreOptions};

@@ -11,14 +11,13 @@
 
 mod open;
 mod row_file;
-mod seal;
 mod second_copy;
-mod tables;
 
 use crate::database::ROW_BYTES_MAX;
 use crate::finding::Finding;
+use crate::tables::{Changes, Summary, Tables};
 use crate::waiting::wait_for_disk;
-use crate::{GroupId, MemoryPart, StoreMemory};
+use crate::{GroupId, MemoryPart, StoreMemory, seal};
 use parking_lot::Mutex;
 use second_copy::SecondCopy;
 use std::collections::HashMap;
@@ -27,7 +26,6 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::Arc;
-use tables::{Changes, Summary, Tables};
 
 /// The number of buffered writes after which the rows are passed to sled, even without a read or a
 /// flush.

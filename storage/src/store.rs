@@ -282,6 +282,10 @@ impl Store {
         Ok(Log { core })
     }
 
+    pub(crate) fn engine(&self) -> &Arc<dyn Engine> {
+        &self.inner.shared.engine
+    }
+
     pub(crate) fn pin(&self, group: GroupId) -> PinnedLog {
         let slot = Arc::clone(self.inner.lock().entry(group).or_default());
         PinnedLog { store: self.clone(), group, slot }

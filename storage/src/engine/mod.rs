@@ -21,7 +21,6 @@ pub(crate) mod batches;
 pub(crate) mod repair;
 pub mod segment;
 pub mod sled;
-mod sled_open;
 
 /// The number of headers that an engine without an index reads at a time for a plan.
 const PLANNED_HEADERS: usize = 32;

@@ -15,17 +15,20 @@
 //! atomically. sled preserves the order of writes, so a power loss leaves a prefix of them. An
 //! entry that is missing or invalid at or below a durability claim is corruption.
 
+mod counted;
+mod open;
 mod repair;
 
 use super::repair::{Rebuild, Search, intact_prefix};
 use super::{Engine, Frame, KnownSegmentState, NextFrames, RecoverError, SegmentId};
-use crate::database::{Database, ROW_BYTES_MAX, from_sled};
+use crate::database::ROW_BYTES_MAX;
 use crate::finding::{Finding, Restart};
 use crate::{
     EntryKind, GroupId, Header, Index, MemoryPart, Offset, Position, StoreMemory, StoredEntry,
     Term, pack,
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use counted::{Batch, CountedDatabase, ENTRIES, SEGMENTS};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::{HEADER_BYTES as BATCH_HEADER_BYTES, stamped_prefix};
 use std::collections::{BTreeMap, HashMap};
@@ -42,13 +45,13 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The engine that keeps frames in sled.
 pub struct SledEngine {
+    /// For reads only. Writes go through `database`, which stamps them.
     entries: sled::Tree,
-    segments: sled::Tree,
     metadata: Mutex<Segments>,
     /// Held while entries are replaced or removed, so that a replacement never rewrites a removed
     /// entry.
     replacing: Mutex<()>,
-    database: Database,
+    database: CountedDatabase,
 }
 
 /// The segment metadata cached in memory.
@@ -77,26 +80,28 @@ impl SledEngine {
         memory: StoreMemory,
         restart: Restart,
     ) -> io::Result<(Self, Option<Finding>)> {
-        let (database, finding) = super::sled_open::open(dir, memory.database_cache, restart)?;
-        let entries = database.tree("entries")?;
-        let segments = database.tree("segments")?;
+        let (database, finding) = open::open(dir, memory.database_cache, restart)?;
+        let tables = &database.tables;
+        let entries = tables.tree(ENTRIES).clone();
         let mut base_offsets = BTreeMap::new();
-        for row in &segments {
-            let (key, value) = row.map_err(|error| database.with_path(&from_sled(error)))?;
+        for row in tables.tree(SEGMENTS) {
+            let (key, value) = row.map_err(|error| tables.error(error))?;
             let (Some(segment), Some(offset)) = (parse_segment_key(&key), parse_u64(&value)) else {
-                return Err(database.with_path(&corruption("a segment row has the wrong length")));
+                return Err(tables
+                    .database
+                    .with_path(&corruption("a segment row has the wrong length")));
             };
             base_offsets.insert(segment, Offset::new(offset));
         }
         let metadata = Mutex::new(Segments { base_offsets, bytes: HashMap::new() });
-        Ok((Self { entries, segments, metadata, replacing: Mutex::new(()), database }, finding))
+        Ok((Self { entries, metadata, replacing: Mutex::new(()), database }, finding))
     }
 
     /// Registers `hook` to run after every barrier, before the barrier returns. Tests use it to
     /// snapshot the directory as a power loss would leave it.
     #[doc(hidden)]
     pub fn after_flush(&self, hook: impl Fn() + Send + Sync + 'static) {
-        self.database.after_flush(Box::new(hook));
+        self.database.tables.database.after_flush(Box::new(hook));
     }
 
     fn lock_metadata(&self) -> MutexGuard<'_, Segments> {
@@ -129,7 +134,7 @@ impl SledEngine {
     /// Atomically replaces whatever rows an entry has.
     fn overwrite(&self, group: GroupId, frame: &Frame) -> io::Result<()> {
         let index = frame.header.position.index;
-        let mut batch = sled::Batch::default();
+        let mut batch = Batch::default();
         let mut written = 0;
         let mut removed = 0;
         let rows = encode_rows(group, frame);
@@ -238,7 +243,7 @@ impl SledEngine {
             Some(below) => key(group, below, 0).to_vec(),
             None => group.next().get().to_be_bytes().to_vec(),
         };
-        let mut batch = sled::Batch::default();
+        let mut batch = Batch::default();
         let mut batch_bytes = 0;
         let mut removed = 0;
         for row in self.entries.range(key(group, from, 0).to_vec()..end) {
@@ -258,12 +263,12 @@ impl SledEngine {
         Ok(())
     }
 
-    fn apply(&self, batch: sled::Batch) -> io::Result<()> {
-        self.entries.apply_batch(batch).map_err(|error| self.to_io_error(error))
+    fn apply(&self, batch: Batch) -> io::Result<()> {
+        self.database.apply(ENTRIES, batch)
     }
 
     fn forget(&self, segment: SegmentId) -> io::Result<()> {
-        self.segments.remove(segment_key(segment)).map_err(|error| self.to_io_error(error))?;
+        self.database.set(SEGMENTS, &segment_key(segment), None)?;
         self.lock_metadata().base_offsets.remove(&segment);
         Ok(())
     }
@@ -290,7 +295,7 @@ impl SledEngine {
     }
 
     fn to_io_error(&self, error: sled::Error) -> io::Error {
-        self.database.with_path(&from_sled(error))
+        self.database.tables.error(error)
     }
 }
 
@@ -323,9 +328,11 @@ impl Engine for SledEngine {
             let message = format!("{}: exists already", location(segment));
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
         }
-        self.segments
-            .insert(segment_key(segment), &base_offset.get().to_be_bytes())
-            .map_err(|error| self.to_io_error(error))?;
+        self.database.set(
+            SEGMENTS,
+            &segment_key(segment),
+            Some(&base_offset.get().to_be_bytes()),
+        )?;
         metadata.base_offsets.insert(segment, base_offset);
         drop(metadata);
         self.database.durable_flush()
@@ -389,7 +396,7 @@ impl Engine for SledEngine {
     }
 
     fn write(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()> {
-        let mut batch = sled::Batch::default();
+        let mut batch = Batch::default();
         let mut batch_bytes = 0;
         let mut written = 0;
         for frame in frames {
@@ -516,7 +523,7 @@ impl Engine for SledEngine {
     }
 
     fn memory(&self) -> MemoryPart {
-        self.database.memory("entries_cache")
+        self.database.tables.database.memory("entries_cache")
     }
 
     fn disk_bytes(&self, group: GroupId) -> io::Result<u64> {

@@ -59,8 +59,7 @@ impl LogCore {
     }
 
     pub(super) fn checkpoint(&self, index: Index) -> io::Result<Option<(Position, Vec<u8>)>> {
-        let prefix = checkpoint_prefix(self.group(), index);
-        Ok(assemble(index, self.shared.state.scan(Table::Checkpoints, &prefix)?))
+        read_checkpoint(&self.shared.state, self.group(), index)
     }
 
     /// Removes checkpoints that are ahead of the log. They occur when a power loss discards entries
@@ -70,6 +69,14 @@ impl LogCore {
         let next = self.lock().next_index();
         drop_checkpoints(&self.shared.state, self.group(), next..ALL_INDEXES.end)
     }
+}
+
+pub(crate) fn read_checkpoint(
+    state: &State,
+    group: GroupId,
+    index: Index,
+) -> io::Result<Option<(Position, Vec<u8>)>> {
+    Ok(assemble(index, state.scan(Table::Checkpoints, &checkpoint_prefix(group, index))?))
 }
 
 /// Returns the position and the size of each checkpoint of a group, in ascending order. It reads

@@ -36,7 +36,7 @@ use catalogue::ActiveSegmentMeta;
 #[cfg(fuzzing)]
 pub(crate) use catalogue::SegmentRow;
 pub(crate) use catalogue::{SealedSegmentMeta, TruncationEffect};
-pub(crate) use checkpoint::{checkpoint_keys, checkpoint_sizes};
+pub(crate) use checkpoint::{checkpoint_keys, checkpoint_sizes, read_checkpoint};
 pub use notes::Note;
 pub use op::CompletionCallback;
 pub(crate) use op::{AppendStep, Completion, Op, OpKind};

@@ -10,18 +10,21 @@
 //! | unreadable, behind, or unlike its stamp | anything else | the state is lost |
 
 use super::row_file::RowFile;
-use super::seal::{self, Seal};
 use super::second_copy::{self, SecondCopy};
-use super::tables::{Summary, Tables};
 use crate::database::remove_dir_if_present;
 use crate::disk::platform::sync_all;
 use crate::disk::{Disk, RealDisk};
 use crate::finding::{Finding, lost_state};
+use crate::seal::{self, Seal};
+use crate::tables::{Summary, Tables};
 use crate::{Fault, sled_file};
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+/// The trees, in the order of their table numbers.
+const TREES: [&str; 7] =
+    ["votes", "committed", "purged", "checkpoints", "catalogue", "node", "aborts"];
 /// The directory that keeps the files of the last damaged database.
 const DAMAGED_DIR: &str = "damaged";
 /// A rebuilt database takes at most about this many times the size of the copy.
@@ -44,16 +47,16 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
         Some(file) => seal != Seal::Broken && file.header.writes == durable && file.is_intact()?,
         None => false,
     };
-    let open_tables = || Tables::new(seal::open_database(dir, seal, cache_bytes)?);
+    let open_tables = || Tables::new(seal::open_database(dir, seal, cache_bytes)?, &TREES);
 
     let source = file.as_ref().filter(|file| is_copy_intact && file.header.has_rows);
     let mut finding = None;
-    if source.is_none() && sled_file::check(dir)?.is_corrected {
+    if source.is_none() && sled_file::correct_bits(dir)? {
         finding = Some("state/db has a flipped bit; it is corrected at startup".to_owned());
     }
     let verified = match open_tables().and_then(|tables| Ok((tables.verify()?, tables))) {
         Ok(((summary, matches), tables)) => {
-            judge(seal, summary.writes, matches, durable).map(|()| (tables, summary))
+            seal::judge(seal, summary.writes, matches, durable).map(|()| (tables, summary))
         }
         Err(error) if Fault::of(&error) == Fault::Damaged => Err(error.to_string()),
         Err(error) => return Err(error),
@@ -100,18 +103,6 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
     Ok(Opened { tables, summary, copy, was_sealed: seal == Seal::Intact, finding })
 }
 
-/// Checks a readable database that ends at write number `writes`.
-fn judge(seal: Seal, writes: u64, matches_stamp: bool, durable: u64) -> Result<(), String> {
-    if writes < durable {
-        return Err(format!("it went back from write {durable} to write {writes}"));
-    }
-    // An earlier release changes rows without stamping them.
-    if seal == Seal::Intact && !matches_stamp {
-        return Err("its rows do not match their checksum".to_owned());
-    }
-    Ok(())
-}
-
 /// Moves sled's files away. Deletes them if the disk has less than `needed_bytes` free.
 fn set_aside(dir: &Path, needed_bytes: u64) -> io::Result<()> {
     let aside = dir.join(DAMAGED_DIR);
@@ -139,25 +130,4 @@ fn rebuild(tables: Tables, source: &RowFile) -> io::Result<(Tables, Summary)> {
     tables.stamp(summary, summary)?;
     tables.database.durable_flush()?;
     Ok((tables, summary))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_database_may_be_ahead_of_the_copy_but_never_behind() {
-        for (seal, writes, matches_stamp, is_intact) in [
-            (Seal::Intact, 5, true, true),
-            (Seal::Intact, 6, true, true),
-            (Seal::Intact, 4, true, false),
-            (Seal::Intact, 6, false, false),
-            (Seal::Lifted, 5, false, true),
-            (Seal::Broken, 5, false, true),
-            (Seal::Broken, 4, true, false),
-        ] {
-            let verdict = judge(seal, writes, matches_stamp, 5);
-            assert_eq!(verdict.is_ok(), is_intact, "{seal:?} {writes} {matches_stamp}");
-        }
-    }
 }

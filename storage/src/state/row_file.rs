@@ -8,12 +8,12 @@
 //! Integers are little-endian. The body starts at the second page and only grows. The header is
 //! overwritten after each append, so a truncated body is never mistaken for an earlier state.
 
-use super::tables::Summary;
 use crate::disk::platform::sync_data;
 use crate::numbers::{self, len_of};
+use crate::tables::Summary;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, fchown};
 use std::path::Path;
 
 const FORMAT: u64 = 1;
@@ -67,6 +67,12 @@ impl RowFile {
         let Ok(body_crc) = u32::try_from(crc) else { return Ok(None) };
         let header = Header { writes, digest, has_rows: has_rows == 1, body_bytes, body_crc };
         Ok(Some(Self { file, header }))
+    }
+
+    /// Takes the owner of `other` if it may, so that a tool run by root locks no node out.
+    pub(super) fn inherit_owner(&self, other: &Self) {
+        let owner = other.file.metadata();
+        drop(owner.and_then(|it| fchown(&self.file, Some(it.uid()), Some(it.gid()))));
     }
 
     /// Returns whether `path` names another file.

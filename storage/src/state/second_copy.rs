@@ -7,11 +7,11 @@
 //! On a disk without space for it, the copy gives up its rows and only counts the writes.
 
 use super::row_file::{RowFile, encode_change};
-use super::tables::{Cursor, Summary, Tables};
 use crate::Fault;
 use crate::database::catching;
 use crate::disk::platform::sync_all;
 use crate::disk::{Disk, RealDisk};
+use crate::tables::{Cursor, Summary, Tables};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -80,6 +80,7 @@ impl SecondCopy {
         let is_due = !self.has_rows() || self.is_oversized(summary);
         if is_due && !self.is_rewriting() && self.has_room(summary) && self.is_in_place() {
             let mut file = RowFile::create(&self.dir.join(SUCCESSOR_FILE))?;
+            file.inherit_owner(&self.file);
             file.header.has_rows = true;
             let dir = File::open(&self.dir)?;
             let next = Some(Cursor::default());

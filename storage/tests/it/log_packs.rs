@@ -1,10 +1,13 @@
 //! Tests the records that a log keeps in packs, on both engines.
 
-use crate::logs::{append, batch, data, open, position};
+use crate::logs::{append, batch, data, open, options, position};
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
+use std::fs;
+use std::sync::Arc;
+use storage::disk::{Disk, RealDisk};
 use storage::pack::{self, PackIndex, PackSummary};
-use storage::{EngineKind, Entry, EntryKind, GroupId, Index, Log, Marker, Offset};
+use storage::{EngineKind, Entry, EntryKind, GroupId, Index, Log, Marker, Offset, Store};
 
 const ENGINES: [EngineKind; 2] = [EngineKind::Segment, EngineKind::Sled];
 const GROUP: GroupId = GroupId::new(5);
@@ -112,5 +115,49 @@ fn a_read_of_a_removed_log_is_no_fault_of_the_disk() {
         let error = log.read(Offset::ZERO, Offset::new(10), 1).unwrap_err();
         assert!(error.to_string().contains("was removed"), "{error}");
         assert_eq!((storage::fault::of_storage(&error), log.corruption()), (None, None));
+    }
+}
+
+#[test]
+fn a_salvage_has_every_intact_batch_once_and_names_the_rest() {
+    let gap = ["entries 10 to 10 are missing", "offsets 0 to 1 are missing"];
+    for (damaged, has_state, expected, gaps) in [
+        ("", true, &[1, 4, 8, 9][..], &[][..]),
+        ("", false, &[1, 4, 8, 9], &[]),
+        ("OttlaPck", true, &[4, 8, 9], &gap),
+        ("OttlaPck", false, &[4, 8, 9], &gap),
+        ("OttlaIdx", false, &[1, 4, 8, 9], &["offsets 2 to 3 are missing"]),
+        ("000000000000000800000000", true, &[1, 4, 9], &["offsets 8 to 8 are missing"]),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(dir.path(), EngineKind::Segment);
+        let log = store.log(GROUP).unwrap();
+        log.activate_packs(position(2, fill(&log).get())).unwrap();
+        purge(&log, 7);
+        store.close().unwrap();
+        drop((log, store));
+        for path in RealDisk.list(&dir.path().join(format!("segments/{GROUP}"))).unwrap() {
+            let mut bytes = fs::read(&path).unwrap();
+            let found = bytes.windows(damaged.len().max(1)).position(|it| it == damaged.as_bytes());
+            if let Some(at) = found {
+                bytes[at..][..8].fill(0);
+                fs::write(path, bytes).unwrap();
+                break;
+            }
+        }
+        if !has_state {
+            fs::remove_dir_all(dir.path().join("state")).unwrap();
+        }
+
+        let options = options(dir.path(), EngineKind::Segment, Arc::new(RealDisk));
+        let salvage = Store::open_for_salvage(options).unwrap().salvage(GROUP).unwrap();
+        let mut found = Vec::new();
+        let note = |batch: RecordBatch| {
+            found.push(batch.base_offset());
+            Ok(())
+        };
+        salvage.for_each_batch(note).unwrap();
+        assert_eq!(found, expected, "{damaged} {has_state}");
+        assert_eq!(salvage.gaps, gaps, "{damaged} {has_state}");
     }
 }

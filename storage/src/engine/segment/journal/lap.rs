@@ -80,7 +80,7 @@ impl Lap {
             }
         }
         let len = to_u64(journal.len());
-        if len < mark.file_bytes.max(RECORDS_POSITION) {
+        if len < mark.file_bytes.max(PAGE_BYTES) {
             let next = journal.get(to_usize(end)..).and_then(RecordPrefix::read);
             let has_all = next.is_some_and(|next| next.lap != header.lap);
             let verdict = if has_all { &mut lap.repaired } else { &mut lap.loss };

@@ -1,4 +1,4 @@
-//! The rows of the state store in sled, with a stamp that shows whether all of them are there.
+//! The trees of a sled database, with a stamp that shows whether all of their rows are there.
 //!
 //! sled takes damage for the torn end of its log, and can also skip a damaged part in the middle.
 //! Each write is therefore preceded by a stamp: its number, and a digest of all rows before and
@@ -9,26 +9,23 @@ use crate::numbers::{self, len_of};
 use std::collections::BTreeMap;
 use std::io;
 
-/// The trees, in the order of their table numbers.
-const NAMES: [&str; 7] =
-    ["votes", "committed", "purged", "checkpoints", "catalogue", "node", "aborts"];
 const STAMP_KEY: &[u8] = b"stamp";
-/// The space that a row takes in the second copy besides its key and value.
+/// The space that a row takes in the state store's second copy besides its key and value.
 const ROW_OVERHEAD_BYTES: u64 = 5;
 
 /// The new values of some rows of one table. `None` deletes a row.
-pub(super) type Changes<'a> = BTreeMap<&'a [u8], Option<&'a [u8]>>;
+pub(crate) type Changes<'a> = BTreeMap<&'a [u8], Option<&'a [u8]>>;
 /// A table number and a key.
-pub(super) type Cursor = (u8, Vec<u8>);
+pub(crate) type Cursor = (u8, Vec<u8>);
 
 /// A summary of all rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Summary {
+pub(crate) struct Summary {
     /// The number of the last write.
-    pub(super) writes: u64,
+    pub(crate) writes: u64,
     /// The sum of the rows' checksums.
-    pub(super) digest: u64,
-    pub(super) bytes: u64,
+    pub(crate) digest: u64,
+    pub(crate) bytes: u64,
 }
 
 impl Summary {
@@ -47,23 +44,24 @@ fn checksum(table: u8, key: &[u8], value: &[u8]) -> u64 {
     crc32c::crc32c_append(crc32c::crc32c_append(table.into(), key), value).into()
 }
 
-pub(super) struct Tables {
+pub(crate) struct Tables {
     trees: Vec<sled::Tree>,
-    pub(super) database: Database,
+    pub(crate) database: Database,
 }
 
 impl Tables {
-    pub(super) fn new(database: Database) -> io::Result<Self> {
-        let trees = catching(|| NAMES.iter().map(|name| database.tree(name)).collect())?;
+    /// Opens the trees, which are numbered in the order of `names`.
+    pub(crate) fn new(database: Database, names: &[&str]) -> io::Result<Self> {
+        let trees = catching(|| names.iter().map(|name| database.tree(name)).collect())?;
         Ok(Self { trees, database })
     }
 
-    pub(super) fn tree(&self, table: u8) -> &sled::Tree {
+    pub(crate) fn tree(&self, table: u8) -> &sled::Tree {
         self.trees.get(usize::from(table)).expect("every table has a tree")
     }
 
     /// Reads every row. Returns their summary, and whether they match the stamp.
-    pub(super) fn verify(&self) -> io::Result<(Summary, bool)> {
+    pub(crate) fn verify(&self) -> io::Result<(Summary, bool)> {
         catching(|| {
             let mut summary = Summary::default();
             self.visit_from(&Cursor::default(), |table, key, value| {
@@ -81,7 +79,7 @@ impl Tables {
     }
 
     /// Offers the rows from `from` on to `take`. Returns the first one that it declines.
-    pub(super) fn visit_from(
+    pub(crate) fn visit_from(
         &self,
         from: &Cursor,
         mut take: impl FnMut(u8, &[u8], &[u8]) -> bool,
@@ -99,7 +97,7 @@ impl Tables {
     }
 
     /// Applies `changes` atomically, and returns whether any row has changed.
-    pub(super) fn write(
+    pub(crate) fn write(
         &self,
         summary: &mut Summary,
         table: u8,
@@ -140,7 +138,7 @@ impl Tables {
     }
 
     /// Writes or deletes a row without a stamp.
-    pub(super) fn set(&self, table: u8, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {
+    pub(crate) fn set(&self, table: u8, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {
         let outcome = match value {
             Some(value) => self.tree(table).insert(key, value),
             None => self.tree(table).remove(key),
@@ -148,12 +146,12 @@ impl Tables {
         outcome.map(drop).map_err(|error| self.error(error))
     }
 
-    pub(super) fn stamp(&self, before: Summary, after: Summary) -> io::Result<()> {
+    pub(crate) fn stamp(&self, before: Summary, after: Summary) -> io::Result<()> {
         let stamp = numbers::encode([after.writes, before.digest, after.digest]);
         self.database.root().insert(STAMP_KEY, stamp).map(drop).map_err(|error| self.error(error))
     }
 
-    pub(super) fn error(&self, error: sled::Error) -> io::Error {
+    pub(crate) fn error(&self, error: sled::Error) -> io::Error {
         self.database.with_path(&from_sled(error))
     }
 }
