@@ -36,6 +36,7 @@ mod role;
 mod throttle;
 mod timing;
 pub mod transport;
+mod vote_check;
 mod watermark;
 
 #[doc(hidden)]
@@ -73,3 +74,5 @@ pub use compat::root::*;
 pub fn machine_state(checkpoint: &[u8]) -> std::io::Result<Vec<u8>> {
     adapter::checkpoint::Checkpoint::decode(checkpoint).map(|checkpoint| checkpoint.machine)
 }
+#[doc(hidden)]
+pub use vote_check::check_vote;

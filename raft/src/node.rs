@@ -401,6 +401,7 @@ impl Node {
             }
             log.set_flush(flush);
             log.set_roll(roll);
+            crate::vote_check::check_vote(&log)?;
             let is_new = bootstraps && bootstrap(&log, &initial_members)?;
             let replica = Arc::new(Replica::load(log)?);
             replica.differences.send_replace(Differences::load(&replica.log)?);

@@ -186,8 +186,6 @@ async fn a_damaged_log_fails_to_open_but_other_groups_open() {
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[5000] ^= 0xff;
     std::fs::write(&path, bytes).unwrap();
-    // The journal holds a copy of the same bytes and would repair the segment.
-    std::fs::remove_file(cluster.dir(NodeId(1)).join("journal")).unwrap();
 
     cluster.start(NodeId(1)).await;
     let error = cluster.try_open(NodeId(1), 1).await.err().expect("a damaged log");
@@ -195,6 +193,28 @@ async fn a_damaged_log_fails_to_open_but_other_groups_open() {
     assert_eq!(broken, [(GroupId::new(1), error.to_string())]);
     cluster.wait_replicated(2).await;
     assert_eq!(cluster.values(NodeId(1), 2).await.len(), 20);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_whose_vote_is_below_the_term_of_its_log_does_not_open() {
+    let mut cluster = Cluster::three_nodes().await;
+    cluster.produce(1, &["a"]).await;
+    cluster.wait_replicated(1).await;
+    cluster.skip_at_startup(1);
+    cluster.stop(NodeId(1)).await;
+    let store = cluster.store(NodeId(1));
+    let log = store.log(GroupId::new(1)).unwrap();
+    let term = raft::read_vote(&log).unwrap().unwrap().term.next();
+    let position = storage::Position::new(term, log.state().last.unwrap().index.next());
+    let entry =
+        storage::Entry { position, kind: storage::EntryKind::Blank, payload: Vec::new().into() };
+    log.append(vec![entry], Box::new(drop)).unwrap();
+    store.close().unwrap();
+    drop((log, store));
+
+    cluster.start(NodeId(1)).await;
+    let error = cluster.try_open(NodeId(1), 1).await.err().expect("a vote that went back");
+    assert!(error.to_string().contains("its vote went back"), "{error}");
 }
 
 /// Sends proposals to random nodes with random timeouts, and returns their outcomes.
