@@ -359,7 +359,7 @@ impl Command {
             self,
             Self::Security(_)
                 | Self::Backup(BackupCommand::List(_) | BackupCommand::Verify(_))
-                | Self::Recover(RecoverCommand::Metadata(_))
+                | Self::Recover(RecoverCommand::Metadata(_) | RecoverCommand::Node(_))
                 | Self::Tour
                 | Self::Demo(_)
                 | Self::Inspect(_)

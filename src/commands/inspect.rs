@@ -2,7 +2,7 @@
 //! members and vote. Also verifies that every entry is readable.
 
 use super::moves::format_ids;
-use super::offline::{DataArgs, for_each_entry, load_image};
+use super::offline::{DataArgs, DirectoryCopy, for_each_entry};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -15,7 +15,7 @@ use serde::Serialize;
 use server::metadata::{Identity, Image};
 use std::collections::BTreeSet;
 use std::io;
-use storage::{EntryKind, GroupId, Log, Store};
+use storage::{EntryKind, GroupId, Log};
 use uuid::Uuid;
 
 /// Flags of `ottla inspect`.
@@ -28,14 +28,17 @@ pub(crate) struct InspectArgs {
 /// The summary of a data directory.
 #[derive(Debug, Serialize)]
 struct DirectoryView {
-    node: u64,
+    /// The node. It and the next two ids are unknown if the state is lost.
+    node: Option<u64>,
     /// The id of the data directory. A directory that is wiped gets a new id.
-    disk: Uuid,
-    cluster: Uuid,
+    disk: Option<Uuid>,
+    cluster: Option<Uuid>,
     feature_level: u32,
     /// The brokers that this node last knew of.
     brokers: Vec<u64>,
     logs: Vec<LogView>,
+    /// The damage to the files that all logs share.
+    damage: Vec<String>,
 }
 
 /// The summary of one log in the data directory.
@@ -56,40 +59,43 @@ struct LogView {
     /// The offset after the last record.
     end: u64,
     size_bytes: u64,
-    /// The read error, if part of the log is unreadable.
+    /// The missing parts and the read error, if the log is damaged.
     damage: Option<String>,
 }
 
 /// Runs `ottla inspect`.
 pub(crate) fn run(args: &InspectArgs, output: &mut Output) -> Result<Exit, Failure> {
-    let (copy, store) = args.data.open_copy(output)?;
+    let copy = args.data.open_copy(output)?;
     let bar = output.spinner("reading every log");
-    let result = inspect_store(&store);
+    let result = inspect_copy(&copy);
     bar.finish_and_clear();
-    drop((store.close(), copy.close()));
     let view = result.map_err(|error| Failure::file(&args.data.dir, &error))?;
     output.result(&view, format_directory)?;
-    let is_intact = view.logs.iter().all(|log| log.damage.is_none());
+    let is_intact = view.damage.is_empty() && view.logs.iter().all(|log| log.damage.is_none());
     Ok(if is_intact { Exit::Done } else { Exit::DiskFailed })
 }
 
-fn inspect_store(store: &Store) -> io::Result<DirectoryView> {
-    let identity = Identity::read(store.state())?.ok_or_else(|| {
-        io::Error::new(io::ErrorKind::InvalidData, "no node has initialized this directory")
-    })?;
-    let image = load_image(store).unwrap_or_default();
-    let logs = store.groups()?.into_iter().map(|group| inspect_log(store, &image, group)).collect();
+fn inspect_copy(copy: &DirectoryCopy) -> io::Result<DirectoryView> {
+    let identity = Identity::read(copy.store.state())?;
+    if identity.is_none() && copy.store.has_state() {
+        let message = "no node has initialized this directory";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+    }
+    let (image, _) = copy.readable_image();
+    let groups = copy.store.groups()?;
+    let logs = groups.into_iter().map(|group| inspect_log(copy, &image, group)).collect();
     Ok(DirectoryView {
-        node: identity.node.0,
-        disk: identity.disk,
-        cluster: identity.cluster,
+        node: identity.as_ref().map(|identity| identity.node.0),
+        disk: identity.as_ref().map(|identity| identity.disk),
+        cluster: identity.map(|identity| identity.cluster),
         feature_level: image.software().level,
         brokers: image.brokers().map(|broker| broker.id.0).collect(),
         logs,
+        damage: copy.findings.iter().map(|finding| finding.message.clone()).collect(),
     })
 }
 
-fn inspect_log(store: &Store, image: &Image, group: GroupId) -> LogView {
+fn inspect_log(copy: &DirectoryCopy, image: &Image, group: GroupId) -> LogView {
     let mut view = LogView {
         log: image.name_of(group),
         group: group.get(),
@@ -103,8 +109,21 @@ fn inspect_log(store: &Store, image: &Image, group: GroupId) -> LogView {
         size_bytes: 0,
         damage: None,
     };
-    let result = store.log(group).and_then(|log| fill_view(&mut view, &log));
-    view.damage = result.err().map(|error| error.to_string());
+    let error = match copy.log(group).map(|log| fill_view(&mut view, &log?)) {
+        Some(Ok(())) => return view,
+        Some(Err(error)) => error.to_string(),
+        None => "its end cannot be verified".to_owned(),
+    };
+    let mut damage = Vec::new();
+    if let Ok(salvage) = copy.store.salvage(group) {
+        let last = salvage.last.map_or((0, 0), |last| (last.term.get(), last.index.get()));
+        (view.last_term, view.last_index) = last.max((view.last_term, view.last_index));
+        view.end = salvage.offsets.end.get();
+        view.size_bytes = salvage.bytes;
+        damage = salvage.gaps;
+    }
+    damage.push(error);
+    view.damage = Some(damage.join("; "));
     view
 }
 
@@ -122,6 +141,7 @@ fn fill_view(view: &mut LogView, log: &Log) -> io::Result<()> {
     let nodes = |members: &BTreeSet<Member>| members.iter().map(|member| member.node.0).collect();
     view.voters = nodes(&members.voters);
     view.learners = nodes(&members.learners);
+    raft::check_vote(log)?;
     // Reading verifies the checksum of each entry. The record batches inside have their own
     // checksums.
     for_each_entry(log, None, |kind, payload| {
@@ -153,9 +173,14 @@ fn format_directory(view: &DirectoryView) -> String {
         ]);
     }
     let DirectoryView { node, disk, cluster, feature_level, brokers, .. } = view;
-    format!(
-        "node {node} of cluster {cluster}, disk {disk}\nfeature level {feature_level}, brokers {}\n\n{}",
-        format_ids(brokers),
-        table.render()
-    )
+    let owner = match (node, cluster, disk) {
+        (Some(node), Some(cluster), Some(disk)) => {
+            format!("node {node} of cluster {cluster}, disk {disk}")
+        }
+        _ => "an unknown node".to_owned(),
+    };
+    let mut lines =
+        vec![owner, format!("feature level {feature_level}, brokers {}", format_ids(brokers))];
+    lines.extend_from_slice(&view.damage);
+    format!("{}\n\n{}", lines.join("\n"), table.render())
 }

@@ -2,9 +2,9 @@
 //!
 //! The command opens a copy of the directory, so the original is never modified, whether or not its
 //! node is running. The output shows what the node would find if it had to recover from these files
-//! now.
+//! now. Of a damaged log, it shows every intact batch.
 
-use super::offline::{DataArgs, for_each_batch, load_image};
+use super::offline::{DataArgs, DirectoryCopy, for_each_batch, for_each_entry};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
@@ -16,9 +16,8 @@ use protocol::batch::{Decision, RecordBatch};
 use protocol::{PartitionId, TopicName};
 use serde::Serialize;
 use server::config::DECOMPRESSED_BATCH_BYTES_MAX;
-use server::metadata::Image;
 use std::io;
-use storage::{Log, Offset, Store, Term};
+use storage::{GroupId, Log, Offset, Salvage, Term};
 
 /// The subcommands of `ottla log`.
 #[derive(Debug, Subcommand)]
@@ -56,6 +55,9 @@ struct LogView {
     size_bytes: u64,
     /// The first offset of each term.
     terms: Vec<TermView>,
+    /// The parts that damage has destroyed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -104,54 +106,34 @@ impl TransactionProducer {
 /// Runs `ottla log`.
 pub(crate) fn run(command: LogCommand, output: &mut Output) -> Result<Exit, Failure> {
     let LogCommand::Dump(args) = command;
-    let (copy, store) = args.data.open_copy(output)?;
-    let image = load_image(&store).unwrap_or_else(|error| {
-        output.note(format!(
-            "cannot read the metadata, so logs are identified by number only: {error}"
-        ));
-        Image::default()
-    });
-    let result = dump(&store, &image, &args, output);
-    // The copy is temporary, so errors from closing and deleting it are ignored.
-    drop((store.close(), copy.close()));
-    result
-}
-
-/// Prints the requested logs. A damaged log is printed up to the damage if possible, and is
-/// reported in the returned failure.
-fn dump(
-    store: &Store,
-    image: &Image,
-    args: &DumpArgs,
-    output: &mut Output,
-) -> Result<Exit, Failure> {
+    let copy = args.data.open_copy(output)?;
+    let (image, has_all_names) = copy.readable_image();
+    if !has_all_names {
+        output.note("the metadata may be incomplete; a log without a name is shown as `group N`");
+    }
+    for finding in copy.findings.iter().filter(|finding| !finding.may_hide_loss) {
+        output.note(&finding.message);
+    }
+    let unnamed = TopicName::new(if has_all_names { "deleted" } else { "unknown" });
+    let unnamed = unnamed.map_err(io::Error::other)?;
     let mut table =
         Table::new(["LOG", "START", "COMMITTED", "END", "SIZE"]).right_align([1, 2, 3, 4]);
     let mut found = false;
-    let mut failures = None::<Failure>;
-    for group in store.groups()? {
+    let mut missing = copy.losses();
+    for group in copy.store.groups()? {
         let name = image.name_of(group);
-        if args.log.as_ref().is_some_and(|requested| *requested != name) {
+        if args.log.as_ref().is_some_and(|log| *log != name && *log != format!("group {group}")) {
             continue;
         }
         found = true;
-        let with_view = |log: Log| Ok((log_view(&name, &log)?, log));
-        let (view, log) = match store.log(group).and_then(with_view) {
-            Ok(opened) => opened,
+        let (view, contents) = match read_log(&copy, group, &name) {
+            Ok(read) => read,
             Err(error) => {
-                let salvaged = store.salvaged_log(group).and_then(with_view).ok();
-                let shown = salvaged.as_ref().map_or_else(String::new, |(view, _)| {
-                    format!("; only the offsets before {} are shown", view.end)
-                });
-                let failure = Failure::new(Exit::Failed, format!("{name}: {error}{shown}"));
-                failures = Some(match failures {
-                    Some(failures) => failures.and(failure),
-                    None => failure,
-                });
-                let Some(salvaged) = salvaged else { continue };
-                salvaged
+                missing.push(format!("{name}: {error}"));
+                continue;
             }
         };
+        missing.extend(view.missing.iter().map(|gap| format!("{name}: {gap}")));
         if output.format() == Format::Json {
             output.json(&view)?;
         } else if !args.records {
@@ -161,9 +143,20 @@ fn dump(
             table.row([view.log, start, committed, end, Size(view.size_bytes).to_string()]);
         }
         if args.records {
-            let topic_partition =
-                image.group(group).map(|(topic, partition, ..)| (topic.clone(), partition));
-            print_records(&log, topic_partition.as_ref(), output)?;
+            let place = image.group(group).map(|(topic, partition, ..)| (topic, partition));
+            let (topic, partition) = place.unwrap_or((&unnamed, PartitionId(0)));
+            let print = |batch: RecordBatch| match print_batch(&batch, topic, partition, output) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    let (first, last) = (batch.base_offset(), batch.next_offset() - 1);
+                    missing.push(format!("{name}: offsets {first} to {last} are invalid: {error}"));
+                    Ok(())
+                }
+                printed => printed,
+            };
+            match contents {
+                Contents::Intact(log) => for_each_batch(&log, print)?,
+                Contents::Salvaged(salvage) => salvage.for_each_batch(print)?,
+            }
         }
     }
     if let (false, Some(log)) = (found, &args.log) {
@@ -173,13 +166,46 @@ fn dump(
     if output.format() == Format::Text && !args.records {
         output.line(table.render())?;
     }
-    failures.map_or(Ok(Exit::Done), Err)
+    if missing.is_empty() {
+        Ok(Exit::Done)
+    } else {
+        Err(Failure::new(Exit::Failed, missing.join("\n")))
+    }
+}
+
+enum Contents {
+    Intact(Log),
+    Salvaged(Salvage),
+}
+
+/// Verifies a whole log, and salvages it if it is damaged.
+fn read_log(copy: &DirectoryCopy, group: GroupId, name: &str) -> io::Result<(LogView, Contents)> {
+    if let Some(Ok(log)) = copy.log(group)
+        && let Ok(view) =
+            for_each_entry(&log, None, |_, _| Ok(())).and_then(|()| log_view(name, &log))
+    {
+        return Ok((view, Contents::Intact(log)));
+    }
+    let salvage = copy.store.salvage(group)?;
+    let view = LogView {
+        log: name.to_owned(),
+        group: group.get(),
+        log_start: salvage.offsets.start.get(),
+        high_watermark: salvage.committed.get(),
+        end: salvage.offsets.end.get(),
+        size_bytes: salvage.bytes,
+        terms: salvage.terms.iter().copied().map(term_view).collect(),
+        missing: salvage.gaps.clone(),
+    };
+    Ok((view, Contents::Salvaged(salvage)))
+}
+
+fn term_view((term, offset): (Term, Offset)) -> TermView {
+    TermView { term: term.get(), offset: offset.get() }
 }
 
 fn log_view(name: &str, log: &Log) -> io::Result<LogView> {
     let state = log.state();
-    let term_view =
-        |(term, offset): (Term, Offset)| TermView { term: term.get(), offset: offset.get() };
     let terms = log.term_starts()?.into_iter().map(term_view).collect();
     Ok(LogView {
         log: name.to_owned(),
@@ -192,37 +218,34 @@ fn log_view(name: &str, log: &Log) -> io::Result<LogView> {
         end: state.next_offset.get(),
         size_bytes: log.disk_bytes()?,
         terms,
+        missing: Vec::new(),
     })
 }
 
-/// Prints the records of a partition's log. If the topic was deleted, its name is unknown and is
-/// printed as `deleted`.
-fn print_records(
-    log: &Log,
-    topic_partition: Option<&(TopicName, PartitionId)>,
+/// Prints the records of a batch. Fails with `InvalidData` if they cannot be decoded.
+fn print_batch(
+    batch: &RecordBatch,
+    topic: &TopicName,
+    partition: PartitionId,
     output: &mut Output,
 ) -> io::Result<()> {
-    let unknown = (TopicName::new("deleted").map_err(io::Error::other)?, PartitionId(0));
-    let (topic, partition) = topic_partition.unwrap_or(&unknown);
-    for_each_batch(log, |batch| {
-        if let Some(decision) = batch.decision().map_err(io::Error::other)? {
-            let record = MarkerView {
-                topic: topic.as_str(),
-                partition: partition.0,
-                offset: batch.base_offset(),
-                timestamp: batch.max_timestamp(),
-                marker: if decision == Decision::Commit { "commit" } else { "abort" },
-            };
-            return output
-                .json(&StoredRecord { record, transaction: TransactionProducer::of(&batch) });
-        }
-        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
-        for record in &records {
-            let record = record.map_err(io::Error::other)?;
-            let record = BorrowedRecord { topic, partition: *partition, record: &record };
-            let transaction = TransactionProducer::of(&batch);
-            output.json(&StoredRecord { record: RecordAsJson(&record), transaction })?;
-        }
-        Ok(())
-    })
+    let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+    if let Some(decision) = batch.decision().map_err(invalid)? {
+        let record = MarkerView {
+            topic: topic.as_str(),
+            partition: partition.0,
+            offset: batch.base_offset(),
+            timestamp: batch.max_timestamp(),
+            marker: if decision == Decision::Commit { "commit" } else { "abort" },
+        };
+        return output.json(&StoredRecord { record, transaction: TransactionProducer::of(batch) });
+    }
+    let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(invalid)?;
+    for record in &records {
+        let record = record.map_err(invalid)?;
+        let record = BorrowedRecord { topic, partition, record: &record };
+        let transaction = TransactionProducer::of(batch);
+        output.json(&StoredRecord { record: RecordAsJson(&record), transaction })?;
+    }
+    Ok(())
 }

@@ -31,6 +31,7 @@ pub(crate) mod produce;
 pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod recover;
+mod recover_node;
 pub(crate) mod schema;
 pub(crate) mod search;
 pub(crate) mod security;

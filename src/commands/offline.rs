@@ -9,10 +9,12 @@ use server::config::Engine;
 use server::metadata::{Image, METADATA_GROUP};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 use storage::disk::{RealDisk, next_data_range};
-use storage::{EngineKind, EntryKind, Index, Log, Offset, Store, StoreOptions};
+use storage::{EngineKind, EntryKind, Finding, GroupId, Index, Log, Offset, Store, StoreOptions};
 use tempfile::TempDir;
 
 /// The subdirectory that holds the catalogue of logs.
@@ -33,36 +35,109 @@ pub(crate) struct DataArgs {
     engine: Engine,
 }
 
+/// A temporary copy of a data directory, which may be damaged.
+pub(crate) struct DirectoryCopy {
+    pub(crate) store: Store,
+    /// The damage outside the logs.
+    pub(crate) findings: Vec<Finding>,
+    _dir: TempDir,
+}
+
+impl DirectoryCopy {
+    /// Describes the damage that may have cost any log some entries.
+    pub(crate) fn losses(&self) -> Vec<String> {
+        let losses = self.findings.iter().filter(|finding| finding.may_hide_loss);
+        losses.map(|finding| finding.message.clone()).collect()
+    }
+
+    /// Opens a log, unless that could take intact entries after a gap for a torn tail.
+    pub(crate) fn log(&self, group: GroupId) -> Option<io::Result<Log>> {
+        self.losses().is_empty().then(|| self.store.log(group))
+    }
+
+    /// Returns the metadata up to its first missing entry, and whether that is all of it. Later
+    /// commands could give a log the name of another.
+    pub(crate) fn readable_image(&self) -> (Image, bool) {
+        if self.losses().is_empty()
+            && let Ok(image) = load_image(&self.store)
+        {
+            return (image, true);
+        }
+        let checkpoint = self.store.salvage_checkpoint(METADATA_GROUP).ok().flatten();
+        let start = checkpoint.and_then(|(position, bytes)| {
+            Some((Image::decode(&raft::machine_state(&bytes).ok()?).ok()?, position.index.next()))
+        });
+        let (mut image, mut next) = start.unwrap_or_default();
+        // The callers report the damage when they read this log like any other.
+        drop(self.store.visit_intact(METADATA_GROUP, next..Index::new(u64::MAX), |entry| {
+            if entry.header.position.index == next {
+                next = next.next();
+                apply(&mut image, entry.header.kind, &entry.payload)?;
+            }
+            Ok(())
+        }));
+        (image, false)
+    }
+}
+
 impl DataArgs {
-    /// Copies the directory and opens the copy. A running node may delete a file during the copy,
-    /// so the whole copy is retried if it cannot be opened.
-    pub(crate) fn open_copy(&self, output: &Output) -> Result<(TempDir, Store), Failure> {
+    /// Copies the directory and opens the copy. The writes of a running node can make a copy look
+    /// damaged, so such a copy is taken again.
+    pub(crate) fn open_copy(&self, output: &Output) -> Result<DirectoryCopy, Failure> {
         self.check()?;
         let to_failure = |error: io::Error| Failure::file(&self.dir, &error);
         let bar = output.spinner("copying the data");
         let mut attempts = 1;
         loop {
             let copy = tempfile::tempdir()?;
+            let before = self.modification_times();
             // Copy the catalogue first, so that every log it lists either exists or has since been
             // deleted.
-            copy_dir(&self.dir.join(STATE_DIR), &copy.path().join(STATE_DIR))
-                .map_err(to_failure)?;
-            copy_dir(&self.dir, copy.path()).map_err(to_failure)?;
-            let opened = self.open_store(copy.path());
-            match opened {
-                Err(_) if attempts < COPY_ATTEMPTS_MAX => attempts += 1,
-                opened => {
-                    bar.finish_and_clear();
-                    return Ok((copy, opened.map_err(to_failure)?));
-                }
+            if self.dir.join(STATE_DIR).exists() {
+                copy_dir(&self.dir.join(STATE_DIR), &copy.path().join(STATE_DIR))
+                    .map_err(to_failure)?;
             }
+            copy_dir(&self.dir, copy.path()).map_err(to_failure)?;
+            let has_changed = self.modification_times() != before;
+            let opened = Store::open_for_salvage(self.options(copy.path())).map(|store| {
+                let mut findings = store.findings().to_vec();
+                findings.retain(|finding| finding.may_hide_loss || !has_changed);
+                DirectoryCopy { store, findings, _dir: copy }
+            });
+            let is_final = opened.as_ref().is_ok_and(|it| !has_changed || it.findings.is_empty());
+            if is_final || attempts == COPY_ATTEMPTS_MAX {
+                bar.finish_and_clear();
+                return opened.map_err(to_failure);
+            }
+            attempts += 1;
         }
+    }
+
+    fn modification_times(&self) -> [Option<SystemTime>; 4] {
+        ["state/db", "state/rows", "journal", "entries/db"]
+            .map(|name| self.dir.join(name).metadata().and_then(|file| file.modified()).ok())
     }
 
     /// Opens the directory in place. Fails if its node is running.
     pub(crate) fn open(&self) -> Result<Store, Failure> {
+        self.open_with(Store::open)
+    }
+
+    /// Opens the directory in place, even if acknowledged writes may be missing.
+    pub(crate) fn open_accepting_loss(&self) -> Result<Store, Failure> {
+        self.open_with(Store::open_accepting_loss)
+    }
+
+    fn open_with(&self, open: fn(StoreOptions) -> io::Result<Store>) -> Result<Store, Failure> {
         self.check()?;
-        self.open_store(&self.dir).map_err(|error| {
+        let opened = open(self.options(&self.dir));
+        // Repairs create files, which the node's user must be able to write.
+        if let Ok(owner) = self.dir.join("lock").metadata() {
+            for name in [STATE_DIR, "journal", "entries"] {
+                drop(restore_owner(&self.dir.join(name), &owner));
+            }
+        }
+        opened.map_err(|error| {
             let failure = Failure::file(&self.dir, &error);
             if error.kind() == io::ErrorKind::ResourceBusy {
                 return failure.hint("stop the node first");
@@ -72,15 +147,26 @@ impl DataArgs {
     }
 
     fn check(&self) -> Result<(), Failure> {
-        if self.dir.join(STATE_DIR).is_dir() {
+        let (own, other, other_engine) = match self.engine {
+            Engine::Segment => ("segments", "entries", "sled"),
+            Engine::Sled => ("entries", "segments", "segment"),
+        };
+        let has = |name| self.dir.join(name).is_dir();
+        if has(other) && !has(own) {
+            let message = format!("{} was created with engine {other_engine}", self.dir.display());
+            return Err(
+                Failure::new(Exit::Failed, message).hint(format!("pass --engine {other_engine}"))
+            );
+        }
+        if has(STATE_DIR) || has(own) {
             return Ok(());
         }
         let message = format!("{}: not the data directory of a node", self.dir.display());
         Err(Failure::new(Exit::NotFound, message))
     }
 
-    fn open_store(&self, dir: &Path) -> io::Result<Store> {
-        Store::open(StoreOptions {
+    fn options(&self, dir: &Path) -> StoreOptions {
+        StoreOptions {
             dir: dir.to_owned(),
             engine: match self.engine {
                 Engine::Segment => EngineKind::Segment,
@@ -89,8 +175,20 @@ impl DataArgs {
             disk: Arc::new(RealDisk),
             segment_bytes: 64 << 20,
             tail_cache_bytes: READ_BYTES,
-        })
+        }
     }
+}
+
+/// Gives the files under `path` the owner of another file, which only root may do. Skips links.
+fn restore_owner(path: &Path, owner: &fs::Metadata) -> io::Result<()> {
+    let file = path.symlink_metadata()?;
+    if file.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| restore_owner(&entry?.path(), owner))?;
+    }
+    if file.uid() == 0 && owner.uid() != 0 && (file.is_dir() || file.nlink() == 1) {
+        lchown(path, Some(owner.uid()), Some(owner.gid()))?;
+    }
+    Ok(())
 }
 
 /// Calls `visit` with the kind and payload of each log entry after the index `after`. Payloads
@@ -106,7 +204,9 @@ pub(crate) fn for_each_entry(
     let mut next = after.map_or(first_kept, |after| first_kept.max(after.next()));
     while next <= last.index {
         let entries = log.entries(next..last.index.next(), READ_BYTES)?;
-        let Some(end) = entries.last() else { break };
+        let end = entries.last().ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("entry {next} is missing"))
+        })?;
         next = end.header.position.index.next();
         for entry in entries {
             visit(entry.header.kind, entry.payload)?;
@@ -148,21 +248,25 @@ pub(crate) fn load_image(store: &Store) -> io::Result<Image> {
         image = Image::decode(&raft::machine_state(checkpoint)?)?;
         applied = Some(position.index);
     }
-    for_each_entry(&log, applied, |kind, payload| {
-        if kind == EntryKind::Command {
-            // A command that the cluster rejected fails here too, and has no effect.
-            image.apply_entry(&payload, |_| Ok(()))?.ok();
-        }
-        Ok(())
-    })?;
+    for_each_entry(&log, applied, |kind, payload| apply(&mut image, kind, &payload))?;
     Ok(image)
+}
+
+fn apply(image: &mut Image, kind: EntryKind, payload: &[u8]) -> io::Result<()> {
+    if kind == EntryKind::Command {
+        // A command that the cluster rejected fails here too, and has no effect.
+        image.apply_entry(payload, |_| Ok(()))?.ok();
+    }
+    Ok(())
 }
 
 /// Copies a directory and keeps its files sparse, because segment files are sized in advance.
 fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
+    let mut entries = fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()?;
+    // A database must not be older than the files that count its writes.
+    entries.sort_by_key(|entry| (entry.file_name() == "db", entry.file_name()));
+    for entry in entries {
         let path = entry.path();
         let copy = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {

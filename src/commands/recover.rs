@@ -50,6 +50,9 @@ pub(crate) enum RecoverCommand {
     Metadata(MetadataArgs),
     /// Resume uploads and deletions in a tier location that a lost copy of this cluster has used
     Tier(TierArgs),
+    /// Let a stopped node start although damage to its journal or its sled engine may have lost the
+    /// ends of its logs
+    Node(super::recover_node::NodeArgs),
 }
 
 /// Flags of `ottla recover tier`.
@@ -161,6 +164,7 @@ pub(crate) async fn run(
                 format!("the cluster {state} its tier location")
             })?;
         }
+        RecoverCommand::Node(args) => super::recover_node::run(&args, output)?,
     }
     Ok(Exit::Done)
 }

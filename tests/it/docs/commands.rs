@@ -295,6 +295,24 @@ fn the_kafka_examples_work() {
 }
 
 #[test]
+fn the_node_state_examples_work() {
+    let data = Demo::start().stop();
+    let dir = data.path().join("node-1");
+    let mut commands = script(&["docs/operate/node-state.md"]);
+    // The scaling examples replace a broker.
+    commands.retain(|it| !it.contains("broker replace"));
+    let setup =
+        "id=$(ottla inspect --data /var/lib/ottla | sed -n 's/.* cluster \\(.*\\),.*/\\1/p')";
+    let replacements = [
+        ("/var/lib/ottla", dir.to_str().unwrap()),
+        ("7f0c1a52-3b1e-4c55-9d3a-0e6f2b8a41c7", "$id"),
+        ("group 17", "group 0"),
+    ];
+    let output = run_script(&commands, setup, &replacements, &[]);
+    assert!(output.contains("does not need this recovery"), "{output}");
+}
+
+#[test]
 #[ignore = "slow, and needs a release build; run by .ci/nightly"]
 fn the_benchmark_examples_work() {
     let demo = Demo::start();

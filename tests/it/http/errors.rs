@@ -476,8 +476,6 @@ async fn damaged_log_error(observed: &mut ObservedErrors, cluster: &mut Cluster)
         bytes.windows(500).position(|window| window == "0123456789".repeat(50).as_bytes());
     bytes[position.unwrap() + 100] ^= 1;
     std::fs::write(damaged, bytes).unwrap();
-    // The journal holds the same bytes, and would repair the segment.
-    std::fs::remove_file(cluster.data_dir(0).join("journal")).unwrap();
 
     cluster.start_node(0).await;
     let client = cluster.client(0);

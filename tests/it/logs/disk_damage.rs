@@ -121,11 +121,12 @@ async fn a_sole_replica_that_cannot_be_opened_is_explained_and_can_be_dumped() {
     let output = run_on_node(&cluster, 0, &dump).await;
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{stderr}");
-    assert!(stderr.contains(&format!("only the offsets before {damaged} are shown")), "{stderr}");
+    assert!(stderr.contains(&format!("offsets {damaged} to {damaged} are missing")), "{stderr}");
     let value = |line| serde_json::from_str::<Value>(line).unwrap()["value"].clone();
     let stdout = String::from_utf8(output.stdout).unwrap();
     // The first line describes the log.
-    assert!(stdout.lines().skip(1).map(value).eq((0..damaged).map(|it| json!(padded_value(it)))));
+    let intact = (0..RECORDS).filter(|it| *it != damaged);
+    assert!(stdout.lines().skip(1).map(value).eq(intact.map(|it| json!(padded_value(it)))));
     assert!(std::fs::read(&active).unwrap() == bytes, "the dump modified the segment");
 }
 

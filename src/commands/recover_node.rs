@@ -1,0 +1,114 @@
+//! `ottla recover node`: lets a node start although damage to its journal, or to the database of
+//! the sled engine, may have lost the ends of its logs.
+
+use super::offline::{DataArgs, DirectoryCopy};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::table::Table;
+use clap::Args;
+use serde::Serialize;
+use server::metadata::Identity;
+use std::io;
+use uuid::Uuid;
+
+/// Flags of `ottla recover node`.
+#[derive(Debug, Args)]
+pub(crate) struct NodeArgs {
+    #[command(flatten)]
+    data: DataArgs,
+    /// The cluster id, which confirms the loss; without it, the command only shows what is left
+    #[arg(long, value_name = "ID")]
+    cluster: Option<Uuid>,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeView {
+    node: u64,
+    cluster: Uuid,
+    /// The damage that keeps the node from starting.
+    damage: Vec<String>,
+    has_other_brokers: bool,
+    logs: Vec<LogView>,
+    /// Whether the loss was accepted.
+    recovered: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct LogView {
+    log: String,
+    /// The offset from which acknowledged records may be missing.
+    end: u64,
+    missing: Vec<String>,
+}
+
+/// Runs `ottla recover node`.
+pub(crate) fn run(args: &NodeArgs, output: &mut Output) -> Result<(), Failure> {
+    let to_failure = |error: io::Error| Failure::file(&args.data.dir, &error);
+    let copy = args.data.open_copy(output)?;
+    let Some(identity) = Identity::read(copy.store.state()).map_err(to_failure)? else {
+        let failure = Failure::new(Exit::Conflict, "a node cannot continue without its state");
+        return Err(
+            failure.hint("keep the directory; `ottla log dump --records` prints its records")
+        );
+    };
+    let mut view = describe(&copy, &identity).map_err(to_failure)?;
+    drop(copy);
+    if let Some(confirmed) = args.cluster {
+        if confirmed != identity.cluster {
+            let message = format!("this is cluster {}, not {confirmed}", identity.cluster);
+            return Err(Failure::new(Exit::Conflict, message));
+        }
+        if !view.damage.is_empty() {
+            args.data.open_accepting_loss()?.close().map_err(to_failure)?;
+            view.recovered = true;
+        }
+    }
+    Ok(output.result(&view, format_node)?)
+}
+
+fn describe(copy: &DirectoryCopy, identity: &Identity) -> io::Result<NodeView> {
+    let (image, _) = copy.readable_image();
+    let mut logs = Vec::new();
+    for group in copy.store.groups()? {
+        let salvage = copy.store.salvage(group)?;
+        let end = salvage.offsets.end.get();
+        logs.push(LogView { log: image.name_of(group), end, missing: salvage.gaps });
+    }
+    Ok(NodeView {
+        node: identity.node.0,
+        cluster: identity.cluster,
+        damage: copy.losses(),
+        has_other_brokers: identity.founders != [identity.node] || image.brokers().count() > 1,
+        logs,
+        recovered: false,
+    })
+}
+
+fn format_node(view: &NodeView) -> String {
+    let NodeView { node, cluster, .. } = view;
+    if view.damage.is_empty() {
+        return format!("node {node} does not need this recovery; `ottla inspect` checks its logs");
+    }
+    let mut table = Table::new(["LOG", "END", "KNOWN LOSS"]).right_align([1]);
+    for log in &view.logs {
+        table.row([log.log.clone(), log.end.to_string(), log.missing.join(", ")]);
+    }
+    let next = if view.recovered {
+        format!("Node {node} can start now.")
+    } else if view.has_other_brokers {
+        format!(
+            "Nothing was changed. If the other brokers form a quorum, use `ottla broker replace \
+             {node}`, which loses no replicated record. Otherwise, accept the loss with --cluster \
+             {cluster}."
+        )
+    } else {
+        format!("Nothing was changed. Accept the loss with --cluster {cluster}.")
+    };
+    format!(
+        "{}\n\n{}\n\nAcknowledged records from each END on may be lost, and new records may reuse \
+         their offsets. The latest offset commits and metadata changes may be lost too.\n{next}",
+        view.damage.join("\n"),
+        table.render()
+    )
+}
