@@ -600,6 +600,8 @@ mod tests {
         Bug::CutSplitsTransaction,
         Bug::OffsetsAheadOfOutput,
         Bug::RecordsBeforeSchemas,
+        Bug::LostSchemaIdReused,
+        Bug::ResetNotRecorded,
         Bug::SweepStateFirst,
         Bug::MissingAsOutOfRange,
         Bug::AbortWithoutMarker,
