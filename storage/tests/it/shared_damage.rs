@@ -62,6 +62,7 @@ impl Files {
     }
 
     /// Damages a file at a byte that is in use. Every fourth seed aims at a header.
+    #[expect(clippy::print_stdout, reason = "the output of a failed test names its last case")]
     fn harmed(&self, name: impl AsRef<Path>, harm: Harm, seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut files = self.clone();
@@ -266,7 +267,7 @@ fn check_journal(seeds: u64) {
         match open_or_accept(&dir, EngineKind::Segment) {
             // Zeros in the last record are exactly what a torn write leaves.
             Some(store) if harm == Harm::Zero => {
-                assert!(count_entries(&store).unwrap() >= ENTRIES - 1)
+                assert!(count_entries(&store).unwrap() >= ENTRIES - 1);
             }
             Some(store) => assert_eq!(count_entries(&store).unwrap(), ENTRIES),
             None => assert_ne!(harm, Harm::Flip),
@@ -288,6 +289,19 @@ fn a_damaged_journal_record_is_harmless_if_the_segment_has_its_data() {
     let dir = files.write();
     let store = Store::open(store_options(&dir, EngineKind::Segment)).unwrap();
     assert_eq!((store.findings().len(), count_entries(&store).unwrap()), (1, ENTRIES));
+}
+
+#[test]
+fn the_journal_is_replayed_into_a_segment_with_a_damaged_header() {
+    let mut files = used_store(EngineKind::Segment, false);
+    let name = format!("segments/{GROUP}/{:020}.log", 0);
+    files.bytes(&name)[30_000..].fill(0);
+    for salt_byte in [40, 41] {
+        files.bytes(&name)[salt_byte] ^= 1;
+        let dir = files.write();
+        let store = Store::open(store_options(&dir, EngineKind::Segment)).unwrap();
+        assert_eq!(store.salvage(GROUP).unwrap().offsets.end.get(), ENTRIES);
+    }
 }
 
 fn check_entries(seeds: u64) {

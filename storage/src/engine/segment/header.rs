@@ -60,6 +60,19 @@ impl FileHeader {
         Ok(Self::decode(&bytes))
     }
 
+    /// Reads a header that is intact or has one flipped bit.
+    pub(super) fn read_corrected(file: &dyn DiskFile) -> io::Result<Option<Self>> {
+        let decode = |bytes: &[u8]| match Self::decode(bytes.first_chunk()?) {
+            FileHeaderOutcome::Header(header) => Some(header),
+            FileHeaderOutcome::Blank | FileHeaderOutcome::Corrupt(_) => None,
+        };
+        let mut bytes = file.read_to_vec(0, USED_BYTES)?;
+        if decode(&bytes).is_none() {
+            crate::bit_flip::correct(&mut bytes, 0..USED_BYTES * 8, |it| decode(it).is_some());
+        }
+        Ok(decode(&bytes))
+    }
+
     fn encode(&self) -> [u8; USED_BYTES] {
         let mut bytes = [0; USED_BYTES];
         bytes[..8].copy_from_slice(MAGIC);

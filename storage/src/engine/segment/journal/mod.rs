@@ -25,6 +25,7 @@ use super::file::SegmentFile;
 use super::frame::{ChecksumSeed, to_usize};
 use super::header::{FileHeader, FileHeaderOutcome};
 use super::scan::scan;
+use super::search::FileSearch;
 use crate::disk::{Disk, DiskFile};
 use crate::engine::{KnownSegmentState, SegmentId};
 use crate::finding::{Finding, LastStop, Restart};
@@ -156,11 +157,13 @@ impl Journal {
         }
         for (segment, mut writes) in unsettled_writes(lap) {
             // The segment may have been removed after the record was written.
-            if let Some(file) = self.open_if_present(&path_of(segment))? {
+            if let Some(file) = self.open_if_present(&path_of(segment))?
+                && let Some(seed) = seed_of(&file, segment)?
+            {
                 if has_gaps {
                     spare_intact_frames(&*file, &mut writes)?;
                 }
-                restore(&*file, segment, &writes)?;
+                restore(&*file, seed, &writes)?;
             }
         }
         let Some(file) = file else { return Ok(finding) };
@@ -345,13 +348,10 @@ impl Journal {
             return Err(corrupt_journal(reason));
         }
         let writes = unsettled_writes(lap).remove(&segment).unwrap_or_default();
-        restore(file, segment, &writes)?;
-        match FileHeader::read(file)? {
-            FileHeaderOutcome::Header(header) => {
-                self.write_settled(&mut state, segment, ChecksumSeed::from_salt(header.salt))
-            }
-            FileHeaderOutcome::Blank | FileHeaderOutcome::Corrupt(_) => Ok(()),
-        }
+        let FileHeaderOutcome::Header(header) = FileHeader::read(file)? else { return Ok(()) };
+        let seed = ChecksumSeed::from_salt(header.salt);
+        restore(file, seed, &writes)?;
+        self.write_settled(&mut state, segment, seed)
     }
 
     pub(super) fn exists(&self) -> bool {
@@ -474,13 +474,18 @@ fn spare_intact_frames(file: &dyn DiskFile, writes: &mut JournaledWrites) -> io:
     Ok(())
 }
 
-/// Writes `writes` to `file` and syncs it. Skips pieces that belong to a different segment or to a
-/// previous use of the file.
-fn restore(file: &dyn DiskFile, segment: SegmentId, writes: &JournaledWrites) -> io::Result<()> {
-    let FileHeaderOutcome::Header(header) = FileHeader::read(file)? else { return Ok(()) };
-    let seed = ChecksumSeed::from_salt(header.salt);
-    let matching =
-        writes.iter().filter(|(write_seed, ..)| header.id == segment && *write_seed == seed);
+/// Returns the seed of a segment's file. A damaged file header must not cost the journaled writes.
+fn seed_of(file: &Arc<dyn DiskFile>, segment: SegmentId) -> io::Result<Option<ChecksumSeed>> {
+    if let Some(header) = FileHeader::read_corrected(&**file)? {
+        return Ok((header.id == segment).then(|| ChecksumSeed::from_salt(header.salt)));
+    }
+    let search = FileSearch::open(Arc::clone(file), Some(segment.group), segment.first)?;
+    Ok(search.as_ref().map(FileSearch::seed))
+}
+
+/// Writes `writes` to `file` and syncs it. Skips pieces that belong to a previous use of the file.
+fn restore(file: &dyn DiskFile, seed: ChecksumSeed, writes: &JournaledWrites) -> io::Result<()> {
+    let matching = writes.iter().filter(|(write_seed, ..)| *write_seed == seed);
     let mut is_changed = false;
     for (_, position, data) in matching {
         file.write_all_at(*position, &mut [IoSlice::new(data)])?;
