@@ -6,7 +6,9 @@
 //!     ├── Log ── one per Raft group: positions, offsets, tail cache, segment catalogue
 //!     ├── commit ── one thread: drain → write → one barrier → votes → every callback
 //!     ├── engine ── stores the frames: `segment` (files) or `sled`
-//!     ├── State ── sled: votes, committed, purge points, checkpoints, catalogue, identity
+//!     ├── State ── sled and a second copy: votes, purge points, checkpoints, catalogue, identity
+//!     ├── finding ── damage in the files that all logs share
+//!     ├── salvage ── reads what is left of a damaged log
 //!     ├── shrink ── rewrites a state store that is mostly empty
 //!     ├── space ── tracks free disk space and keeps a reserve
 //!     └── disk ── the file system abstraction, with a seeded faulty disk for tests
@@ -20,6 +22,7 @@
 //!   sabotage ── a re-export of the `planted` crate: bugs for builds that verify the test harness
 //! ```
 
+mod bit_flip;
 mod clock;
 pub mod codec;
 mod commit;
@@ -34,6 +37,7 @@ mod durations;
 pub mod engine;
 mod entry;
 pub mod fault;
+mod finding;
 mod flush;
 #[cfg(fuzzing)]
 pub mod fuzzing;
@@ -41,13 +45,19 @@ mod hole;
 mod ids;
 mod log;
 mod memory;
+mod numbers;
 pub mod pack;
 mod progress;
+mod restart;
 mod roll;
+mod salvage;
+mod seal;
 mod shrink;
+mod sled_file;
 mod space;
 mod state;
 mod store;
+mod tables;
 mod waiting;
 
 pub use clock::Clock;
@@ -57,6 +67,8 @@ pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use engine::batches::{BATCH_OVERHEAD_BYTES, ReadPlan};
 pub use entry::{Entry, EntryKind, Header, Marker, StoredEntry};
 pub use fault::Fault;
+#[doc(hidden)]
+pub use finding::Finding;
 pub use flush::FlushPolicy;
 pub use ids::{GroupId, Index, Offset, Position, Term};
 #[doc(hidden)]
@@ -72,6 +84,8 @@ pub use planted::{self as sabotage, planted};
 pub use progress::CommitProgress;
 pub use protocol::batch;
 pub use roll::Roll;
+#[doc(hidden)]
+pub use salvage::Salvage;
 pub use space::{DiskSpace, DiskState, SpaceOptions};
 pub use state::{Change, State, Table};
 pub use store::{CommitCycles, EngineKind, Store, StoreOptions};

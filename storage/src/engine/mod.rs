@@ -275,6 +275,12 @@ pub trait Engine: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Makes the segments durable without the help of any other file, after the last write.
+    #[doc(hidden)]
+    fn close(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Releases disk space that is held only as an optimization.
     fn shrink(&self) {}
 

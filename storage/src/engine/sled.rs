@@ -15,16 +15,20 @@
 //! atomically. sled preserves the order of writes, so a power loss leaves a prefix of them. An
 //! entry that is missing or invalid at or below a durability claim is corruption.
 
+mod counted;
+mod open;
 mod repair;
 
 use super::repair::{Rebuild, Search, intact_prefix};
 use super::{Engine, Frame, KnownSegmentState, NextFrames, RecoverError, SegmentId};
-use crate::database::{Database, ROW_BYTES_MAX, from_sled};
+use crate::database::ROW_BYTES_MAX;
+use crate::finding::{Finding, Restart};
 use crate::{
     EntryKind, GroupId, Header, Index, MemoryPart, Offset, Position, StoreMemory, StoredEntry,
     Term, pack,
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use counted::{Batch, CountedDatabase, ENTRIES, SEGMENTS};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::{HEADER_BYTES as BATCH_HEADER_BYTES, stamped_prefix};
 use std::collections::{BTreeMap, HashMap};
@@ -41,13 +45,13 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The engine that keeps frames in sled.
 pub struct SledEngine {
+    /// For reads only. Writes go through `database`, which stamps them.
     entries: sled::Tree,
-    segments: sled::Tree,
     metadata: Mutex<Segments>,
     /// Held while entries are replaced or removed, so that a replacement never rewrites a removed
     /// entry.
     replacing: Mutex<()>,
-    database: Database,
+    database: CountedDatabase,
 }
 
 /// The segment metadata cached in memory.
@@ -68,30 +72,36 @@ struct DecodedFrame {
 impl SledEngine {
     /// Opens the engine under a directory of its own.
     pub fn open(dir: &Path) -> io::Result<Self> {
-        Self::open_within(dir, StoreMemory::MAX)
+        Ok(Self::open_within(dir, StoreMemory::MAX, Restart::default())?.0)
     }
 
-    pub(crate) fn open_within(dir: &Path, memory: StoreMemory) -> io::Result<Self> {
-        let database = Database::open(dir, memory.database_cache)?;
-        let entries = database.tree("entries")?;
-        let segments = database.tree("segments")?;
+    pub(crate) fn open_within(
+        dir: &Path,
+        memory: StoreMemory,
+        restart: Restart,
+    ) -> io::Result<(Self, Option<Finding>)> {
+        let (database, finding) = open::open(dir, memory.database_cache, restart)?;
+        let tables = &database.tables;
+        let entries = tables.tree(ENTRIES).clone();
         let mut base_offsets = BTreeMap::new();
-        for row in &segments {
-            let (key, value) = row.map_err(|error| database.with_path(&from_sled(error)))?;
+        for row in tables.tree(SEGMENTS) {
+            let (key, value) = row.map_err(|error| tables.error(error))?;
             let (Some(segment), Some(offset)) = (parse_segment_key(&key), parse_u64(&value)) else {
-                return Err(database.with_path(&corruption("a segment row has the wrong length")));
+                return Err(tables
+                    .database
+                    .with_path(&corruption("a segment row has the wrong length")));
             };
             base_offsets.insert(segment, Offset::new(offset));
         }
         let metadata = Mutex::new(Segments { base_offsets, bytes: HashMap::new() });
-        Ok(Self { entries, segments, metadata, replacing: Mutex::new(()), database })
+        Ok((Self { entries, metadata, replacing: Mutex::new(()), database }, finding))
     }
 
     /// Registers `hook` to run after every barrier, before the barrier returns. Tests use it to
     /// snapshot the directory as a power loss would leave it.
     #[doc(hidden)]
     pub fn after_flush(&self, hook: impl Fn() + Send + Sync + 'static) {
-        self.database.after_flush(Box::new(hook));
+        self.database.tables.database.after_flush(Box::new(hook));
     }
 
     fn lock_metadata(&self) -> MutexGuard<'_, Segments> {
@@ -124,7 +134,7 @@ impl SledEngine {
     /// Atomically replaces whatever rows an entry has.
     fn overwrite(&self, group: GroupId, frame: &Frame) -> io::Result<()> {
         let index = frame.header.position.index;
-        let mut batch = sled::Batch::default();
+        let mut batch = Batch::default();
         let mut written = 0;
         let mut removed = 0;
         let rows = encode_rows(group, frame);
@@ -233,7 +243,7 @@ impl SledEngine {
             Some(below) => key(group, below, 0).to_vec(),
             None => group.next().get().to_be_bytes().to_vec(),
         };
-        let mut batch = sled::Batch::default();
+        let mut batch = Batch::default();
         let mut batch_bytes = 0;
         let mut removed = 0;
         for row in self.entries.range(key(group, from, 0).to_vec()..end) {
@@ -253,12 +263,12 @@ impl SledEngine {
         Ok(())
     }
 
-    fn apply(&self, batch: sled::Batch) -> io::Result<()> {
-        self.entries.apply_batch(batch).map_err(|error| self.to_io_error(error))
+    fn apply(&self, batch: Batch) -> io::Result<()> {
+        self.database.apply(ENTRIES, batch)
     }
 
     fn forget(&self, segment: SegmentId) -> io::Result<()> {
-        self.segments.remove(segment_key(segment)).map_err(|error| self.to_io_error(error))?;
+        self.database.set(SEGMENTS, &segment_key(segment), None)?;
         self.lock_metadata().base_offsets.remove(&segment);
         Ok(())
     }
@@ -285,7 +295,7 @@ impl SledEngine {
     }
 
     fn to_io_error(&self, error: sled::Error) -> io::Error {
-        self.database.with_path(&from_sled(error))
+        self.database.tables.error(error)
     }
 }
 
@@ -318,9 +328,11 @@ impl Engine for SledEngine {
             let message = format!("{}: exists already", location(segment));
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
         }
-        self.segments
-            .insert(segment_key(segment), &base_offset.get().to_be_bytes())
-            .map_err(|error| self.to_io_error(error))?;
+        self.database.set(
+            SEGMENTS,
+            &segment_key(segment),
+            Some(&base_offset.get().to_be_bytes()),
+        )?;
         metadata.base_offsets.insert(segment, base_offset);
         drop(metadata);
         self.database.durable_flush()
@@ -384,7 +396,7 @@ impl Engine for SledEngine {
     }
 
     fn write(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()> {
-        let mut batch = sled::Batch::default();
+        let mut batch = Batch::default();
         let mut batch_bytes = 0;
         let mut written = 0;
         for frame in frames {
@@ -414,7 +426,7 @@ impl Engine for SledEngine {
         loop {
             let chunk = frames()?;
             if chunk.is_empty() {
-                return self.database.durable_flush();
+                return self.database.flush_rewrite();
             }
             for frame in &chunk {
                 self.replace_entry(segment, frame)?;
@@ -426,16 +438,18 @@ impl Engine for SledEngine {
         let _guard = self.lock_replacing();
         let from = last.map_or(segment.first, Index::next).max(segment.first);
         self.remove_rows(segment.group, from, self.segment_end(segment)?)?;
-        self.database.durable_flush()
+        self.database.flush_rewrite()
     }
 
     fn remove(&self, segment: SegmentId) -> io::Result<()> {
         let _guard = self.lock_replacing();
         // Remove the rows first: a listed segment may be empty, but an unlisted one must not have
         // rows.
-        self.remove_rows(segment.group, segment.first, self.segment_end(segment)?)?;
+        let end = self.segment_end(segment)?;
+        self.remove_rows(segment.group, segment.first, end)?;
         self.forget(segment)?;
-        self.database.durable_flush()
+        // The purge point would remove a revived segment again, but nothing repeats a truncation.
+        if end.is_some() { self.database.durable_flush() } else { self.database.flush_rewrite() }
     }
 
     fn remove_group(&self, group: GroupId) -> io::Result<()> {
@@ -445,7 +459,7 @@ impl Engine for SledEngine {
             self.forget(segment)?;
         }
         self.lock_metadata().bytes.remove(&group);
-        self.database.durable_flush()
+        self.database.flush_rewrite()
     }
 
     fn read(
@@ -509,7 +523,7 @@ impl Engine for SledEngine {
     }
 
     fn memory(&self) -> MemoryPart {
-        self.database.memory("entries_cache")
+        self.database.tables.database.memory("entries_cache")
     }
 
     fn disk_bytes(&self, group: GroupId) -> io::Result<u64> {

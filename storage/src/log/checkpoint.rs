@@ -71,6 +71,14 @@ impl LogCore {
     }
 }
 
+pub(crate) fn read_checkpoint(
+    state: &State,
+    group: GroupId,
+    index: Index,
+) -> io::Result<Option<(Position, Vec<u8>)>> {
+    Ok(assemble(index, state.scan(Table::Checkpoints, &checkpoint_prefix(group, index))?))
+}
+
 /// Returns the position and the size of each checkpoint of a group, in ascending order. It reads
 /// only their first rows.
 pub(crate) fn checkpoint_sizes(state: &State, group: GroupId) -> io::Result<Vec<(Position, u64)>> {

@@ -6,6 +6,7 @@ pub mod disk_damage;
 pub mod disk_full;
 pub mod disk_low;
 mod loss;
+mod node_state;
 mod reads;
 pub mod retention;
 pub mod topics;
