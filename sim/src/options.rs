@@ -64,6 +64,7 @@ Simulates clusters under faults. Without arguments, runs one seed twice.
   --jobs N          number of seeds to run in parallel (default: one per core)
   --faults LIST     inject only these faults, named as in a shrunk run: 1.4,2.7
   --plant BUGS      check that each of these planted bugs is detected (needs the feature `sabotage`)
+  --matrix [PART…]  whole servers: run the corruption cases whose names have all parts; --runs samples
   --format FORMAT   text or json
   --trace           print every event
   --log LEVEL       node log level, written to standard error: error, warn, info, debug or trace";

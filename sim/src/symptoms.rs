@@ -124,6 +124,8 @@ const TABLE: &[(&str, &[Symptoms])] = &[
     ("retry-repartitioned", &[&["idempotence-broken"]]),
     ("space-ignored", &[&["a repair made the disk"]]),
     ("spread-not-restored", &[&["is in too few of the"]]),
+    ("healed-from-other-history", &[&["wrong data is served", "replicas differ"]]),
+    ("votes-below-floor", &[&["data is lost silently", "wrong data is served"]]),
     ("packs-lost-unseen", &[&["replicas differ"]]),
 ];
 

@@ -25,6 +25,7 @@ mod cluster;
 mod combined;
 mod compatibility;
 mod copies;
+mod corruption;
 mod counted_work;
 mod docs;
 mod groups;

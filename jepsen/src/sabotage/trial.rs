@@ -563,7 +563,9 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
     /// they are detected by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 40] = [
+    const DETECTED_ELSEWHERE: [Bug; 42] = [
+        Bug::HealedFromOtherHistory,
+        Bug::VotesBelowFloor,
         Bug::PacksLostUnseen,
         Bug::ExpiredUncompacted,
         Bug::PacksPurged,

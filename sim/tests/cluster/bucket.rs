@@ -186,6 +186,13 @@ impl Bucket {
         objects
     }
 
+    /// Replaces the contents of an object, or deletes it.
+    pub fn replace(&self, path: &str, bytes: Option<Vec<u8>>) {
+        let objects = &mut self.contents.lock().objects;
+        objects.remove(path);
+        objects.extend(bytes.map(|bytes| (path.to_owned(), bytes.into())));
+    }
+
     /// Deletes the objects that hold a topic's records.
     pub fn lose_records(&self, topic_id: &str) {
         self.contents

@@ -26,6 +26,7 @@
 //!     ├── membership ── invariants of Raft group membership
 //!     ├── round ─── a topic, clients, faults, and the history that is checked
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
+//!   corruption ── runs the cases of the corruption matrix
 //! ```
 //!
 //! See `cargo test --workspace --test cluster -- --help` for usage, and
@@ -44,8 +45,11 @@
 mod bucket;
 mod cluster;
 mod copies;
+mod corruption;
 mod faults;
 mod history;
+#[path = "../../../tests/it/corruption/matrix/mod.rs"]
+mod matrix;
 mod member;
 mod membership;
 mod outside;
@@ -69,6 +73,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 fn main() -> ExitCode {
+    if std::env::args().any(|argument| argument == corruption::FLAG) {
+        return corruption::main();
+    }
     let simulation = Simulation {
         package: "cluster",
         minutes: 5,
@@ -84,6 +91,9 @@ async fn simulate(run: Run) -> Summary {
     let time = run.time;
     let trace = Arc::clone(&run.trace);
     jepsen::patience::simulate_time();
+    if let Ok(parts) = std::env::var(member::CORRUPTION_VARIABLE) {
+        return corruption::simulate(run, &parts).await;
+    }
     if member::runs_crossings() {
         return simulate_crossings(run).await;
     }

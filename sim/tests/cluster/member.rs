@@ -42,6 +42,8 @@ const DISK_GIB: RangeInclusive<u64> = 1..=8;
 const PACING_VARIABLE: &str = "SIM_PACING";
 /// The environment variable that replaces the rounds of a run by the crossings.
 const CROSSINGS_VARIABLE: &str = "SIM_CROSSINGS";
+/// The environment variable that replaces the rounds of a run by a case of the corruption matrix.
+pub const CORRUPTION_VARIABLE: &str = "SIM_CORRUPTION";
 /// The shared secret of an unsecured cluster.
 pub const SECRET: &str = "the secret of the simulation";
 
@@ -169,6 +171,11 @@ impl Member {
         let mut config = config(self, topology);
         if runs_crossings() {
             config.move_bytes_per_second = MOVE_BYTES_PER_SECOND;
+        }
+        if std::env::var_os(CORRUPTION_VARIABLE).is_some() {
+            config.coordinators = 1;
+            // An early replacement of the replica would hide a failure to heal it.
+            config.repair_after = Config::default().repair_after;
         }
         config.check().unwrap();
         let life = self.machine.start_process(SIZES, tasks)?;

@@ -72,6 +72,35 @@ impl ClientNetworks {
         Self { as_admin: Arc::new(sasl), ..self }
     }
 
+    /// Sends a request such as `GET /v1/topics`. Returns the body of a successful response.
+    pub async fn try_send(
+        &self,
+        node: NodeId,
+        line: &str,
+        idempotency_key: Option<&str>,
+        body: &Value,
+    ) -> Result<Value, String> {
+        let address = http_of(node).to_string();
+        let stream = self.as_admin.dial(&address).await.map_err(|error| error.to_string())?;
+        let (mut sender, connection) = handshake(TokioIo::new(stream)).await.unwrap();
+        self.connections.spawn(connection);
+        let (method, path) = line.split_once(' ').unwrap();
+        let mut request = hyper::Request::builder()
+            .method(method)
+            .uri(path)
+            .header("host", address)
+            .header("content-type", "application/json");
+        if let Some(key) = idempotency_key {
+            request = request.header("idempotency-key", key);
+        }
+        let body = Body::from(if body.is_null() { String::new() } else { body.to_string() });
+        let response = sender.send_request(request.body(body).unwrap()).await;
+        let response = Response::from(response.map_err(|error| error.to_string())?.map(Body::wrap));
+        let is_success = response.status().is_success();
+        let text = response.text().await.map_err(|error| error.to_string())?;
+        if is_success { Ok(serde_json::from_str(&text).unwrap_or_default()) } else { Err(text) }
+    }
+
     /// Sends a request on a new connection. No fault is active at this point, so it must get a
     /// response.
     async fn send(

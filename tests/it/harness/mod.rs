@@ -303,6 +303,12 @@ impl Cluster {
         eventually("the node exits", async || child.try_wait().unwrap()).await
     }
 
+    /// Returns whether a node has no process, which includes one that has just exited.
+    pub fn has_exited(&mut self, index: usize) -> bool {
+        self.nodes[index].child.take_if(|child| child.try_wait().unwrap().is_some());
+        !self.is_running(index)
+    }
+
     pub fn is_running(&self, index: usize) -> bool {
         self.nodes[index].child.is_some()
     }
@@ -328,6 +334,24 @@ impl Cluster {
     /// Returns a client for one node that has the credentials of `client`.
     pub fn http_as(&self, index: usize, client: &reqwest::Client) -> http::Client {
         http::Client::with_base(client.clone(), self.url(index, ""))
+    }
+
+    /// Sends a request such as `GET /v1/topics`. Returns the body of a successful response.
+    pub async fn try_send(
+        &self,
+        index: usize,
+        line: &str,
+        idempotency_key: Option<&str>,
+        body: &Value,
+    ) -> Result<Value, String> {
+        let mut request = self.http(index).line(line, body);
+        if let Some(key) = idempotency_key {
+            request = request.header("idempotency-key", key);
+        }
+        let response = request.send().await.map_err(|error| error.to_string())?;
+        let is_success = response.status().is_success();
+        let text = response.text().await.map_err(|error| error.to_string())?;
+        if is_success { Ok(serde_json::from_str(&text).unwrap_or_default()) } else { Err(text) }
     }
 
     pub async fn get(&self, index: usize, path: &str) -> Option<Value> {

@@ -1,13 +1,9 @@
 //! Runs the [crossings](crate::scenario) on the simulated cluster.
 
 use super::Cluster;
-use crate::member::http_of;
 use crate::scenario::Stage;
-use hyper::client::conn::http1::handshake;
-use hyper_util::rt::TokioIo;
 use protocol::TopicName;
 use raft::NodeId;
-use reqwest::{Body, Response};
 use serde_json::Value;
 use simulation::Termination;
 use std::time::Duration;
@@ -24,25 +20,7 @@ impl Stage for Cluster {
         idempotency_key: Option<&str>,
         body: &Value,
     ) -> Result<Value, String> {
-        let address = http_of(NodeId(node)).to_string();
-        let stream = self.clients().dial(&address).await.map_err(|error| error.to_string())?;
-        let (mut sender, connection) = handshake(TokioIo::new(stream)).await.unwrap();
-        self.tasks.spawn(connection);
-        let (method, path) = line.split_once(' ').unwrap();
-        let mut request = hyper::Request::builder()
-            .method(method)
-            .uri(path)
-            .header("host", address)
-            .header("content-type", "application/json");
-        if let Some(key) = idempotency_key {
-            request = request.header("idempotency-key", key);
-        }
-        let body = Body::from(if body.is_null() { String::new() } else { body.to_string() });
-        let response = sender.send_request(request.body(body).unwrap()).await;
-        let response = Response::from(response.map_err(|error| error.to_string())?.map(Body::wrap));
-        let is_success = response.status().is_success();
-        let text = response.text().await.map_err(|error| error.to_string())?;
-        if is_success { Ok(serde_json::from_str(&text).unwrap_or_default()) } else { Err(text) }
+        self.outside.try_send(NodeId(node), line, idempotency_key, body).await
     }
 
     fn kill(&mut self, node: u64) {

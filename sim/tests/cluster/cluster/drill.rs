@@ -3,6 +3,7 @@
 
 use super::{CHANGE_TIMEOUT, Cluster, selected_drills};
 use crate::faults::State;
+use crate::matrix::files::{intact_entries, segments};
 use crate::member::Member;
 use crate::outside::AttackPorts;
 use jepsen::fault::{attempt_unauthorized, send_forged_requests};
@@ -55,7 +56,7 @@ pub enum Drill {
     Descriptors,
     /// A record that is corrupted on the leader's disk is not served.
     BitRot,
-    /// Scrubbing detects a corrupted record on a follower's disk, which no client reads.
+    /// Scrubbing heals a corrupted record on a follower's disk, which no client reads.
     Scrub,
     /// Records that a disk falsely reported as flushed, and lost in a power cut, are restored from
     /// the other replicas.
@@ -343,13 +344,21 @@ impl Cluster {
     async fn scrub(&mut self, node: NodeId, topic: &TopicName) {
         self.damage(node, topic, 1).await;
         self.set_scrubbing(node, Some(DETECTION_TIME)).await;
-        let deadline = Instant::now() + 6 * DETECTION_TIME;
-        let is_damaged = |reason: &String| reason.starts_with(&format!("{topic}-0 on node"));
-        while !self.broker(node).cluster().health().await.broken.iter().any(is_damaged) {
-            assert!(Instant::now() < deadline, "scrubbing did not find the corrupted record");
-            sleep(Duration::from_secs(1)).await;
-        }
+        self.await_healing(node, topic, "scrubbing did not find the corrupted record").await;
         self.set_scrubbing(node, None).await;
+    }
+
+    /// Waits until the sealed segments of all replicas are intact.
+    async fn await_healing(&self, node: NodeId, topic: &TopicName, failure: &str) {
+        let deadline = Instant::now() + 6 * DETECTION_TIME;
+        let (group, replicas) = self.placement(node, topic);
+        for machine in replicas.iter().map(|replica| &self.members[replica].machine) {
+            let log = machine.segments_of(group);
+            while let Err(damage) = intact_entries(&segments(&machine.disk, &log)) {
+                assert!(Instant::now() < deadline, "{failure}: {damage}");
+                sleep(Duration::from_secs(1)).await;
+            }
+        }
     }
 
     async fn set_scrubbing(&self, node: NodeId, interval: Option<Duration>) {

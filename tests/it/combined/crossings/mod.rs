@@ -30,14 +30,7 @@ impl Stage for Processes {
         idempotency_key: Option<&str>,
         body: &Value,
     ) -> Result<Value, String> {
-        let mut request = self.cluster.http(index_of(node)).line(line, body);
-        if let Some(key) = idempotency_key {
-            request = request.header("idempotency-key", key);
-        }
-        let response = request.send().await.map_err(|error| error.to_string())?;
-        let is_success = response.status().is_success();
-        let text = response.text().await.map_err(|error| error.to_string())?;
-        if is_success { Ok(serde_json::from_str(&text).unwrap_or_default()) } else { Err(text) }
+        self.cluster.try_send(index_of(node), line, idempotency_key, body).await
     }
 
     fn kill(&mut self, node: u64) {

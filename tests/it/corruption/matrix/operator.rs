@@ -1,0 +1,171 @@
+//! An operator who runs the commands that the cluster names, but accepts no avoidable loss.
+
+use super::case::{Stop, Subject};
+use super::files::number_after;
+use super::loss::Loss;
+use super::model::{Model, PARTITION, TOPIC};
+use super::stage::Stage;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+pub struct Operator {
+    pub cluster_id: String,
+    /// The most that the operator accepts.
+    pub loss: Loss,
+    /// The commands that have succeeded.
+    pub commands: BTreeSet<&'static str>,
+}
+
+impl Operator {
+    /// Follows the advice of the nodes that have exited. Fails if there are any.
+    pub async fn attend_to_exits(
+        &mut self,
+        stage: &mut impl Stage,
+        model: &mut Model,
+        may_replace: bool,
+    ) -> Result<(), String> {
+        let nodes = stage.nodes();
+        let exit = |node| Some((node, stage.exit_message(node)?));
+        let exits: Vec<(u64, String)> = nodes.into_iter().filter_map(exit).collect();
+        for (node, message) in &exits {
+            tracing::warn!("matrix: node {node} has exited: {message}");
+            if may_replace && message.contains("ottla broker replace") {
+                self.replace(stage, *node).await;
+            } else if message.contains("ottla recover node") {
+                self.run_offline(stage, *node, &["recover", "node"]);
+                self.commands.insert("recover node");
+                if self.loss == Loss::AnyLog {
+                    model.give_up_everything();
+                }
+            } else if message.contains("ottla recover metadata") && self.may_lose_metadata() {
+                // The command needs the stores of all nodes.
+                if !exits.iter().any(|(_, it)| it.contains("ottla recover node")) {
+                    self.recover_metadata(stage, model).await;
+                    break;
+                }
+            } else {
+                panic!("node {node} exits without a remedy that keeps the intact data: {message}");
+            }
+        }
+        stage.start(&stage.nodes()).await;
+        exits.first().map_or(Ok(()), |(node, message)| Err(format!("node {node}: {message}")))
+    }
+
+    /// Follows the advice in a health report or an error.
+    pub async fn follow(
+        &mut self,
+        stage: &mut impl Stage,
+        model: &mut Model,
+        advice: &str,
+    ) -> Result<(), String> {
+        let may_lose_coordinator = matches!(self.loss, Loss::Coordinator | Loss::AnyLog);
+        let offset = number_after(advice, "ottla topic discard t -p 0 --offset ");
+        // The message about an object has no command.
+        let offset =
+            offset.or_else(|| number_after(advice, "tiered storage: cannot read offsets "));
+        if advice.contains("ottla recover metadata") && self.may_lose_metadata() {
+            self.recover_metadata(stage, model).await;
+        } else if let Some(offset) = offset.filter(|_| self.loss.includes_records()) {
+            self.discard(stage, model, offset).await?;
+        } else if advice.contains("ottla recover") && may_lose_coordinator {
+            self.recreate_coordinator(stage, model).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates the topic anew if an accepted loss of metadata has removed it.
+    pub async fn redeclare(&self, stage: &impl Stage, model: &mut Model) {
+        let is_accepted = ["recover metadata", "recover node"].map(|it| self.commands.contains(it));
+        if self.loss == Loss::AnyLog && is_accepted.contains(&true) {
+            if stage.get(TOPIC).await.is_err() {
+                model.give_up_everything();
+            }
+            model.may_redeliver = true;
+            model.declare(stage).await;
+        }
+    }
+
+    fn may_lose_metadata(&self) -> bool {
+        matches!(self.loss, Loss::Metadata { .. } | Loss::AnyLog)
+    }
+
+    async fn discard(
+        &mut self,
+        stage: &impl Stage,
+        model: &mut Model,
+        offset: u64,
+    ) -> Result<(), String> {
+        let line = format!("POST {PARTITION}/discard");
+        let mut response = stage.try_call(&line, &json!({ "offset": offset })).await;
+        let lacks_outcome = response.as_ref().is_err_and(|it| it.contains("the outcome of"));
+        if lacks_outcome && self.loss.includes_outcomes() {
+            response = stage.try_call(&line, &json!({ "offset": offset, "force": true })).await;
+        }
+        let response = response?;
+        tracing::warn!("matrix: discarded {response}");
+        for range in response["offsets"].as_array().unwrap() {
+            let [first, last] = ["first", "last"].map(|it| &range[format!("{it}_offset")]);
+            let (first, last) = (first.as_u64().unwrap(), last.as_u64().unwrap());
+            let intact = (first..=last.min(model.end)).find(|it| !self.loss.includes_offset(*it));
+            assert!(intact.is_none(), "{response} discards more than {:?}", self.loss);
+            model.give_up_records(first, last);
+        }
+        for note in response["notes"].as_array().into_iter().flatten() {
+            if let Some((_, range)) = note.as_str().unwrap().split_once("records among offsets") {
+                let [first, last] = [" ", " to "].map(|it| number_after(range, it).unwrap());
+                model.give_up_records(first, last);
+            }
+        }
+        model.may_redeliver |= self.loss.includes_outcomes();
+        self.commands.insert("topic discard");
+        Ok(())
+    }
+
+    async fn recreate_coordinator(
+        &mut self,
+        stage: &impl Stage,
+        model: &mut Model,
+    ) -> Result<(), String> {
+        let body =
+            json!({ "lost": [], "cluster_id": self.cluster_id, "recreate_coordinators": true });
+        let report = stage.try_call("POST /v1/cluster/recovery", &body).await?;
+        if report["recreated"][0].is_null() {
+            return Err(report.to_string());
+        }
+        model.give_up_changes(Subject::Coordinator, 0);
+        self.commands.insert("recover apply");
+        Ok(())
+    }
+
+    async fn recover_metadata(&mut self, stage: &mut impl Stage, model: &mut Model) {
+        let nodes = stage.nodes();
+        for node in &nodes {
+            stage.stop(*node, Stop::Clean).await;
+        }
+        let damaged = if nodes.len() > 1 { &["--damaged", "2,3"][..] } else { &[] };
+        let report = self.run_offline(stage, 1, &[&["recover", "metadata"], damaged].concat());
+        assert!(report["damage"].is_string(), "the recovery names no damage: {report}");
+        for node in &nodes[1..] {
+            let number = report["recovery"].to_string();
+            self.run_offline(stage, *node, &["recover", "metadata", "--rejoin", &number]);
+        }
+        stage.start(&nodes).await;
+        let from = if let Loss::Metadata { from } = self.loss { from } else { 0 };
+        model.give_up_changes(Subject::Metadata, from);
+        self.commands.insert("recover metadata");
+    }
+
+    fn run_offline(&self, stage: &mut impl Stage, node: u64, command: &[&str]) -> Value {
+        let result = stage.run_offline(node, &[command, &["--cluster", &self.cluster_id]].concat());
+        tracing::warn!("matrix: {command:?} on node {node}: {result:?}");
+        result.unwrap_or_else(|error| panic!("{command:?} fails on node {node}: {error}"))
+    }
+
+    async fn replace(&mut self, stage: &mut impl Stage, node: u64) {
+        let successor = stage.start_successor(node).await;
+        let change = json!({ "state": "leaving", "successor": successor });
+        stage.call(&format!("PATCH /v1/brokers/{node}"), change).await;
+        stage.poll("/v1/cluster", |it| it["brokers"].as_array().unwrap().len() == 3).await;
+        self.commands.insert("broker replace");
+    }
+}
