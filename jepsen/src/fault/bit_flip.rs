@@ -1,7 +1,7 @@
 //! Flips a bit on the disk of a stopped node, well before the end of a log.
 //!
-//! The node must detect the corruption and not serve the data. The bit is restored once the node
-//! has logged an error. Measured effect: bits flipped and errors logged.
+//! The node must not serve the damaged data, and must heal its log without help. Measured effect:
+//! bits flipped.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -11,10 +11,8 @@ use std::path::Path;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::injection::RECOVERY_TIMEOUT;
 use super::torn::last_segments;
 use super::{Effect, FaultInjection, InjectionError};
-use crate::timeouts::ScaledDeadline;
 
 /// The minimum log size. A shorter log may consist entirely of frames that are not yet known to be
 /// durable.
@@ -40,39 +38,10 @@ pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, Injecti
     fault.record_start(&[node], &[]);
     fault.cluster().kill(node).await?;
     flip(&segment, position, bit)?;
-    let log_len = fault.cluster().log_text(node).len();
     fault.cluster().start(node).await?;
     fault.hold().await;
-    let errors = wait_error_or_ready(fault, node, log_len).await;
-    let effect = Effect::default().with("bits_flipped", 1).with("errors_told", errors);
-    if errors == 0 {
-        // The node reported no error, so leave the bit flipped: if it matters, the final checks
-        // detect it.
-        fault.wait_in_sync().await?;
-        return Ok(effect);
-    }
-    fault.cluster().kill(node).await?;
-    flip(&segment, position, bit)?;
-    fault.restart(&[node]).await?;
-    Ok(effect)
-}
-
-/// Waits until a node logs an error or becomes ready. Returns the number of error lines after byte
-/// `since` of its log.
-async fn wait_error_or_ready(fault: &FaultInjection, node: u8, since: usize) -> u64 {
-    let errors = || {
-        let text = fault.cluster().log_text(node);
-        let lines = text.get(since..).unwrap_or_default().lines();
-        u64::try_from(lines.filter(|line| line.contains("ERROR")).count()).unwrap_or(u64::MAX)
-    };
-    let mut deadline = ScaledDeadline::after(RECOVERY_TIMEOUT);
-    let settled = deadline.until(async || match errors() {
-        0 => fault.cluster().admin.ready(node).await,
-        _ => Ok(()),
-    });
-    // Ignore a timeout: a node that never becomes ready fails the recovery check later.
-    settled.await.ok();
-    errors()
+    fault.wait_in_sync().await?;
+    Ok(Effect::default().with("bits_flipped", 1))
 }
 
 fn flip(file: &Path, position: usize, bit: u8) -> io::Result<()> {
