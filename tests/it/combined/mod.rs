@@ -18,6 +18,7 @@ mod consumers;
 mod copier;
 mod copies;
 mod crossings;
+mod damage;
 mod disasters;
 mod model;
 mod operations;
@@ -63,9 +64,10 @@ enum Feature {
     Migrations,
     Tiering,
     Pacing,
+    Damage,
 }
 
-const FEATURES: [Feature; 20] = [
+const FEATURES: [Feature; 21] = [
     Feature::Transactions,
     Feature::Idempotence,
     Feature::Groups,
@@ -86,6 +88,7 @@ const FEATURES: [Feature; 20] = [
     Feature::Migrations,
     Feature::Tiering,
     Feature::Pacing,
+    Feature::Damage,
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -111,6 +114,7 @@ enum Step {
     Recreate,
     Move,
     Restart,
+    Damage,
     BackUp,
     Mirror,
     Migrate,
@@ -142,6 +146,7 @@ const STEPS: &[(Step, u32, &[Feature])] = &[
     (Step::Recreate, 1, &[Feature::RecreatedTopics]),
     (Step::Move, 3, &[Feature::Moves]),
     (Step::Restart, 3, &[Feature::Restarts]),
+    (Step::Damage, 1, &[Feature::Damage]),
     (Step::BackUp, 3, &[Feature::Backups]),
     (Step::Mirror, 3, &[Feature::Mirrors]),
     (Step::Migrate, 3, &[Feature::Migrations]),
@@ -219,6 +224,7 @@ impl World {
             Step::Recreate => self.recreate().await,
             Step::Move => self.move_replica().await,
             Step::Restart => self.restart().await,
+            Step::Damage => self.damage().await,
             Step::BackUp => self.back_up_and_restore().await,
             Step::Mirror => self.mirror().await,
             Step::Migrate => self.migrate().await,
