@@ -93,6 +93,10 @@ impl Simulation {
             trace: OnceLock::new(),
         });
         std::panic::set_hook(Box::new(|panic| {
+            // sled panics at some damage to its files. The store catches that, or else fails.
+            if panic.location().is_some_and(|location| location.file().contains("/sled-")) {
+                return;
+            }
             let message = panic.payload_as_str().unwrap_or("a panic without a message");
             current.fail(message, panic.location().map(ToString::to_string).unwrap_or_default());
         }));

@@ -6,15 +6,11 @@
 pub use crate::fault::offsets_of;
 pub use crate::hole::{Damage, Hole, LostTail, Outline};
 
-use crate::disk::Disk;
-use crate::engine::repair::Found;
-use crate::engine::segment::FileSearch;
 use crate::log::{AnyLog, Filling};
 use crate::store::PinnedLog;
 use crate::{GroupId, Index, Position, Store, StoredEntry};
 use std::io;
 use std::ops::Range;
-use std::path::Path;
 
 /// The repair of one segment. It loses no intact entry, even if it is dropped or interrupted.
 pub struct Patch {
@@ -92,17 +88,4 @@ impl Store {
     pub fn cut_damaged(&self, group: GroupId, from: Index, floor: Position) -> io::Result<()> {
         self.pin(group).with(|log| log.cut(from, floor))
     }
-}
-
-/// Returns every intact entry of a segment file, without any other part of its data directory.
-pub fn read_file(
-    disk: &dyn Disk,
-    path: &Path,
-) -> io::Result<impl Iterator<Item = io::Result<StoredEntry>> + use<>> {
-    let first = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).ok_or_else(|| {
-        let message = format!("{}: not the name of a segment file", path.display());
-        io::Error::new(io::ErrorKind::InvalidInput, message)
-    })?;
-    let frames = FileSearch::open(disk.open(path)?, None, Index::new(first))?.into_iter().flatten();
-    Ok(frames.filter_map(|found| found.map(Found::into_entry).transpose()))
 }

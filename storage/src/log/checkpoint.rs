@@ -123,14 +123,6 @@ pub(crate) fn checkpoint_keys(group: GroupId, indexes: Range<Index>) -> Range<Ve
     checkpoint_prefix(group, indexes.start)..checkpoint_prefix(group, indexes.end)
 }
 
-pub(super) fn read_checkpoint(
-    state: &State,
-    group: GroupId,
-    index: Index,
-) -> io::Result<Option<(Position, Vec<u8>)>> {
-    Ok(assemble(index, state.scan(Table::Checkpoints, &checkpoint_prefix(group, index))?))
-}
-
 fn assemble(index: Index, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Option<(Position, Vec<u8>)> {
     let mut rows = rows.into_iter().map(|(_, row)| row);
     let header: CheckpointHeader = codec::decode(&rows.next()?).ok()?;

@@ -72,6 +72,7 @@ impl Serve<SettleLoss> for Losses {
         let replica = self.replicas.local_replica(target.group);
         let replica = replica.filter(|_| self.is_running(target.group));
         let replica = replica.ok_or_else(NotServed::no_leader)?;
-        self.router.check_appended(target, replica.settle_loss(&offsets, deadline).await).map(drop)
+        self.router.check_appended(target, replica.settle_loss(&offsets, deadline).await)?;
+        Ok(Box::pin(self.replicas.reload_schemas(target.group, deadline)).await?)
     }
 }

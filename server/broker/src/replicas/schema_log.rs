@@ -181,7 +181,11 @@ impl Replicas {
     /// Makes every node replay the registry again, if `group` is its log. A catalog that kept
     /// discarded schemas would hand out their ids, and acknowledge their import without a record.
     #[doc(hidden)]
-    pub async fn reload_schemas(&self, group: GroupId, deadline: Instant) -> Result<(), Error> {
+    pub(crate) async fn reload_schemas(
+        &self,
+        group: GroupId,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         let image = self.router.image();
         let Some((_, _, topic, placement)) = image.group(group) else { return Ok(()) };
         // The offsets of a mirror belong to its source.

@@ -43,7 +43,6 @@ mod writeback;
 pub use barrier::{Barrier, plan_barrier};
 pub use frame::frame_bytes;
 pub use header::HEADER_BYTES;
-pub(crate) use search::FileSearch;
 pub(crate) use spares::{HelperThreadMode, discard_leftovers};
 
 use super::batches::{BatchRead, ReadPlan};
@@ -64,6 +63,7 @@ use rebuild::FileRebuild;
 use recovery::{HeaderlessContents, HeaderlessFileDecision, TailRecoveryDecision};
 use replacement::Replacement;
 use sealed::{SealedFileCache, SealedSegmentHandle, expect_header};
+use search::FileSearch;
 use spares::Spares;
 use std::collections::BTreeMap;
 use std::io;
@@ -674,7 +674,7 @@ impl Engine for SegmentEngine {
     }
 
     fn search(self: Arc<Self>, segment: SegmentId, from: Index) -> io::Result<Search> {
-        let open = |file| FileSearch::open(file, Some(segment.group), segment.first);
+        let open = |file| FileSearch::open(file, segment);
         let search = match self.open_if_present(segment)? {
             Some(file) => open(file)?,
             // A deleted file keeps its contents for as long as it is open.
@@ -709,7 +709,7 @@ impl Engine for SegmentEngine {
     fn has_lost_end(&self, segment: SegmentId) -> io::Result<bool> {
         let Some(file) = self.open_if_present(segment)? else { return Ok(true) };
         let is_short = file.len()? < self.segment_bytes;
-        match FileSearch::open(file, Some(segment.group), segment.first)? {
+        match FileSearch::open(file, segment)? {
             Some(search) => Ok(is_short && search.ends_within_frame()?),
             None => Ok(true),
         }

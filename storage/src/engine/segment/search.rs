@@ -17,8 +17,9 @@ use super::frame::{
 };
 use super::header::{FileHeader, FileHeaderOutcome, HEADER_BYTES};
 use crate::disk::DiskFile;
+use crate::engine::SegmentId;
 use crate::engine::repair::{Condition, Found};
-use crate::{EntryKind, GroupId, Header, Index, Offset, Position};
+use crate::{EntryKind, Header, Index, Offset, Position};
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
 use std::io;
@@ -32,7 +33,7 @@ const UNVERIFIED_BYTES_MAX: u32 = 64 << 20;
 const BATCH_PREFIX_BYTES: u32 = 12;
 
 /// A search through one file.
-pub(crate) struct FileSearch {
+pub(super) struct FileSearch {
     file: Arc<dyn DiskFile>,
     len: u64,
     seed: ChecksumSeed,
@@ -48,17 +49,12 @@ pub(crate) struct FileSearch {
 impl FileSearch {
     /// Starts at the file's first frame. Returns `None` if no frame can be verified, or if the file
     /// belongs to another segment.
-    pub(crate) fn open(
-        file: Arc<dyn DiskFile>,
-        group: Option<GroupId>,
-        first: Index,
-    ) -> io::Result<Option<Self>> {
+    pub(super) fn open(file: Arc<dyn DiskFile>, segment: SegmentId) -> io::Result<Option<Self>> {
         let outcome = FileHeader::read(&*file)?;
-        let mut search = Self::with_seed(file, ChecksumSeed::from_raw(0), first)?;
+        let mut search = Self::with_seed(file, ChecksumSeed::from_raw(0), segment.first)?;
         if let FileHeaderOutcome::Header(FileHeader { id, salt, .. }) = outcome {
             search.seed = ChecksumSeed::from_salt(salt);
-            let is_own = id.first == first && group.is_none_or(|group| group == id.group);
-            return Ok(is_own.then_some(search));
+            return Ok((id == segment).then_some(search));
         }
         let found = search.find(HEADER_BYTES, |position, bytes| search.seed_at(position, bytes))?;
         Ok(found.map(|(position, seed)| {

@@ -479,7 +479,7 @@ fn seed_of(file: &Arc<dyn DiskFile>, segment: SegmentId) -> io::Result<Option<Ch
     if let Some(header) = FileHeader::read_corrected(&**file)? {
         return Ok((header.id == segment).then(|| ChecksumSeed::from_salt(header.salt)));
     }
-    let search = FileSearch::open(Arc::clone(file), Some(segment.group), segment.first)?;
+    let search = FileSearch::open(Arc::clone(file), segment)?;
     Ok(search.as_ref().map(FileSearch::seed))
 }
 
