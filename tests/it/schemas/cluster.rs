@@ -4,8 +4,11 @@ use super::{ORDER, assert_ids_skip, refusal, register, variant};
 use crate::copies::site::Site;
 use crate::harness::eventually;
 use crate::harness::http::send;
+use crate::tiering::files_in;
 use futures::future::join_all;
 use serde_json::{Value, json};
+use std::fs;
+use std::os::unix::fs::FileExt;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_nodes_agree_on_ids_and_serve_known_ones_without_a_quorum() {
@@ -88,4 +91,26 @@ async fn a_registry_that_the_metadata_has_lost_does_not_begin_at_the_same_id() {
     assert_eq!(register(&site, "lost", ORDER).await, 1);
     site.recover().await;
     assert_ids_skip(&site, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_node_forgets_a_discarded_schema_and_skips_its_id() {
+    const LOST: &str = "discarded-subject";
+    let mut site = Site::start(1, &[]).await;
+    register(&site, "kept", &variant(1)).await;
+    register(&site, LOST, &variant(2)).await;
+    // After a clean stop, the journal has no copy of the record.
+    site.cluster.terminate(0).await;
+    site.cluster.start_node(0);
+    assert_eq!(site.get("/subjects").await, json!([LOST, "kept"]));
+    for path in files_in(&site.cluster.nodes[0].data.join("segments")) {
+        let bytes = fs::read(&path).unwrap_or_default();
+        if let Some(at) = bytes.windows(LOST.len()).position(|it| it == LOST.as_bytes()) {
+            let file = fs::File::options().write(true).open(&path).unwrap();
+            file.write_all_at(b"X", u64::try_from(at).unwrap()).unwrap();
+        }
+    }
+    site.run_ok("topic discard _schemas -p 0 --offset 1 --yes").await;
+    assert_eq!(site.get("/subjects").await, json!(["kept"]));
+    assert_ids_skip(&site, 1).await;
 }
