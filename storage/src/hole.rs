@@ -30,6 +30,21 @@ pub struct Hole {
 }
 
 impl Hole {
+    /// Returns the first hole of each adjacent run, with the entries and offsets of the whole run.
+    pub(crate) fn join(holes: &[Self]) -> Vec<Self> {
+        let mut runs: Vec<Self> = Vec::new();
+        for hole in holes {
+            match runs.last_mut() {
+                Some(last) if last.entries.end == hole.entries.start => {
+                    last.entries.end = hole.entries.end;
+                    last.offsets.end = hole.offsets.end;
+                }
+                Some(_) | None => runs.push(hole.clone()),
+            }
+        }
+        runs
+    }
+
     /// Returns an entry without content that can take the place of the one at `index`. The first
     /// stand-ins are emptied batches that span the offsets, and the others are blank.
     pub fn stand_in(&self, index: Index) -> StoredEntry {
@@ -105,16 +120,7 @@ impl Damage {
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut ranges: Vec<Hole> = Vec::new();
-        for hole in &self.holes {
-            match ranges.last_mut() {
-                Some(last) if last.entries.end == hole.entries.start => {
-                    last.entries.end = hole.entries.end;
-                    last.offsets.end = hole.offsets.end;
-                }
-                Some(_) | None => ranges.push(hole.clone()),
-            }
-        }
+        let ranges = Hole::join(&self.holes);
         let mut parts: Vec<String> =
             ranges.iter().take(DESCRIBED_MAX).map(Hole::to_string).collect();
         if ranges.len() > DESCRIBED_MAX {

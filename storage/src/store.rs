@@ -424,7 +424,10 @@ impl Store {
         let waits: Vec<_> = cores.iter().map(|core| core.push_and_wait(OpKind::Sync)).collect();
         let mut outcome = Ok(());
         for (core, waits) in cores.iter().zip(waits) {
-            let result = waits().and_then(|()| core.record_closed());
+            let result = waits().and_then(|()| {
+                core.restore_deleted();
+                core.record_closed()
+            });
             outcome = outcome.and(result);
         }
         self.inner.shut_down();

@@ -191,7 +191,10 @@ impl LogCore {
     pub(super) fn record_holes(&self, first: Index, holes: Vec<Hole>) {
         let mut unreadable = self.unreadable();
         if !holes.is_empty() && unreadable.is_none() {
-            let reason = format!("log of {}: the segment that begins at index {first}", self.name);
+            let reason = format!(
+                "log of {}: the segment that begins at index {first} is incomplete",
+                self.name
+            );
             *unreadable = Some(UnreadableEntries { first, reason, fault: Fault::Damaged });
             self.shared.totals.record_fault(Fault::Damaged);
         }

@@ -89,7 +89,7 @@ impl LogCore {
     }
 
     /// Fails if a segment was deleted or cut short. Reads of a deleted file succeed while it is open.
-    fn check_present(&self, first: Index) -> io::Result<()> {
+    pub(super) fn check_present(&self, first: Index) -> io::Result<()> {
         if !self.shared.engine.has_lost_end(SegmentId { group: self.group(), first })? {
             return Ok(());
         }

@@ -228,3 +228,18 @@ fn a_tail_that_is_lost_after_a_crash_is_cut_or_skipped_but_never_ignored() {
         }
     }
 }
+
+#[test]
+fn a_segment_that_is_deleted_while_it_is_open_is_restored() {
+    let dir = tempfile::tempdir().unwrap();
+    let (model, segments) = write_log(dir.path(), EngineKind::Segment);
+    let store = open(dir.path(), EngineKind::Segment);
+    model.check(&store.log(GROUP).unwrap());
+    // Scrubbing finds the first deletion, and the shutdown finds the second.
+    fs::remove_file(segment_path(dir.path(), &segments[0])).unwrap();
+    assert_eq!(find_damage(&store), Damage::default());
+    fs::remove_file(segment_path(dir.path(), segments.last().unwrap())).unwrap();
+    store.close().unwrap();
+    drop(store);
+    model.check(&open(dir.path(), EngineKind::Segment).log(GROUP).unwrap());
+}

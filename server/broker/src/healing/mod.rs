@@ -186,6 +186,10 @@ impl Healer {
 fn explain(image: &Image, group: GroupId, verdict: &Verdict) -> String {
     let damage = match verdict {
         Verdict::Intact => return "the log is intact".to_owned(),
+        Verdict::Waiting { damage, silent } if damage.tail.is_some() => {
+            let wait = describe_wait(damage, silent);
+            return format!("{wait}; if every node runs and this lasts, see `ottla recover plan`");
+        }
         Verdict::Waiting { damage, silent } => return describe_wait(damage, silent),
         Verdict::Lost(damage) => damage,
     };

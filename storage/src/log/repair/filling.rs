@@ -12,6 +12,9 @@ use std::sync::Arc;
 /// The new contents of a segment while they are written.
 pub(crate) struct Filling {
     pub(super) survey: Survey,
+    /// The adjacent holes, joined. A replica that knows fewer of their headers may have distributed
+    /// the offsets differently among its stand-ins.
+    runs: Vec<Hole>,
     present: Peekable<Search>,
     rebuild: Box<dyn Rebuild>,
     /// The index and the offset after the last entry of the new contents.
@@ -28,6 +31,7 @@ impl Filling {
             rebuild: Arc::clone(engine).rebuild(bounds.id, bounds.base_offset)?,
             next: (bounds.id.first, bounds.base_offset),
             end: survey.next().0,
+            runs: Hole::join(&survey.holes),
             survey,
         })
     }
@@ -57,7 +61,8 @@ impl Filling {
         let header = entry.header;
         let index = header.position.index;
         self.keep_below(index)?;
-        let Some(hole) = self.hole_at(index) else { return Ok(()) };
+        let run = self.runs.get(self.runs.partition_point(|run| run.entries.end <= index));
+        let Some(hole) = run.filter(|run| run.entries.start <= index) else { return Ok(()) };
         let (next, offset) = self.next;
         let fits = next <= index
             && offset <= header.base_offset

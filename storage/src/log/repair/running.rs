@@ -57,6 +57,16 @@ impl LogCore {
         Ok(self.lock().damage.damage())
     }
 
+    /// Rewrites the active segment if it was deleted, before closing its file loses the contents.
+    pub(crate) fn restore_deleted(self: &Arc<Self>) {
+        let Some(first) = self.lock().catalogue.active.as_ref().map(|it| it.first) else { return };
+        if let Err(error) = self.check_present(first) {
+            self.record_read_failure(first, &error);
+            // After a failure, the next start finds the segment missing.
+            drop(self.examine());
+        }
+    }
+
     /// Repeats a read that has met unknown damage, once the holes are known. It then either avoids
     /// them or names their offsets.
     pub(in crate::log) fn read_around_damage(
