@@ -48,6 +48,7 @@ impl LogCore {
         core.restore_damage()?;
         core.drop_checkpoints_beyond_the_log()?;
         core.truncate_record_counts(core.state().next_offset)?;
+        core.truncate_aborts(core.state().next_offset)?;
         core.restore_packs()?;
         store_note::<Marker>(&shared.state, group, Note::ClosedAt, None)?;
         Ok(core)

@@ -10,7 +10,7 @@ use crate::engine::segment::frame_bytes;
 use crate::state::group_key;
 use crate::{EntryKind, GroupId, Index, Marker, Offset, SealedEnd, State, Table, codec};
 use std::io;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 /// The rows that have a segment's size and the size of its data entries, by its first index.
 const BATCH_BYTES: &[u8] = b"batch-bytes/";
@@ -85,6 +85,24 @@ impl LogCore {
         let first = key(RECORD_COUNTS, self.group(), end.get() + 1);
         let last = key(RECORD_COUNTS, self.group(), u64::MAX);
         self.shared.state.delete_range(Table::Node, first.as_slice()..last.as_slice())
+    }
+
+    /// Durably removes the aborts whose markers were at or above `end`. Other entries will take
+    /// those offsets, and a discard relies on the rows as evidence.
+    pub(super) fn truncate_aborts(&self, end: Offset) -> io::Result<()> {
+        let state = &self.shared.state;
+        let first = key(&[], self.group(), end.get());
+        let last = key(&[], self.group(), u64::MAX);
+        let mut has_rows = false;
+        state.visit(Table::Aborts, first.as_slice()..last.as_slice(), |_, _| {
+            has_rows = true;
+            Ok(ControlFlow::Break(()))
+        })?;
+        if !has_rows {
+            return Ok(());
+        }
+        state.delete_range(Table::Aborts, first.as_slice()..last.as_slice())?;
+        state.durable_flush()
     }
 
     pub(super) fn put_record_count(&self, offsets: Range<Offset>, count: u64) -> io::Result<()> {

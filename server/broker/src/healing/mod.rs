@@ -85,11 +85,23 @@ impl Healer {
 
     /// Makes one attempt to heal the local replica of a group, and reopens it if that may help.
     pub(crate) async fn heal(&self, group: GroupId) -> io::Result<Verdict> {
+        self.attempt(group, !self.live.current().repair_after.is_zero()).await
+    }
+
+    /// Heals for an operator's command, which uses the other replicas even if repair is off.
+    pub(crate) async fn heal_on_request(&self, group: GroupId) -> io::Result<Verdict> {
+        self.attempt(group, true).await
+    }
+
+    async fn attempt(&self, group: GroupId, uses_peers: bool) -> io::Result<Verdict> {
         let _only_patch = self.lock().await;
         let store = self.replicas.store().clone();
         let found = blocking(move || store.damage(group)).await??;
-        let verdict =
-            if found.is_empty() { Verdict::Intact } else { self.repair(group, &found).await? };
+        let verdict = if found.is_empty() {
+            Verdict::Intact
+        } else {
+            self.repair(group, &found, uses_peers).await?
+        };
         let name = self.router.name_of(group);
         if verdict == Verdict::Intact {
             self.verdicts.lock().remove(&group);
@@ -112,14 +124,19 @@ impl Healer {
 
     /// Repairs a log, and restarts its compaction if it may have received entries. Those can have
     /// records that this replica had already removed.
-    async fn repair(&self, group: GroupId, found: &Damage) -> io::Result<Verdict> {
+    async fn repair(
+        &self,
+        group: GroupId,
+        found: &Damage,
+        uses_peers: bool,
+    ) -> io::Result<Verdict> {
         let (Some(replica), Some(state)) =
             (self.router.node().group(group), self.replicas.replicated(group))
         else {
-            return self.copy_entries(group, found).await;
+            return self.copy_entries(group, found, uses_peers).await;
         };
         let mut repairs = state.repairs.lock().await;
-        let verdict = self.copy_entries(group, found).await;
+        let verdict = self.copy_entries(group, found, uses_peers).await;
         if verdict.is_err() || replica.log().known_damage() != *found {
             *repairs += 1;
             state.counts.forget_all();
@@ -131,7 +148,12 @@ impl Healer {
         verdict
     }
 
-    async fn copy_entries(&self, group: GroupId, found: &Damage) -> io::Result<Verdict> {
+    async fn copy_entries(
+        &self,
+        group: GroupId,
+        found: &Damage,
+        uses_peers: bool,
+    ) -> io::Result<Verdict> {
         let image = self.router.image();
         let mut peers: Vec<NodeId> = if group == METADATA_GROUP {
             image.brokers().map(|broker| broker.id).collect()
@@ -139,7 +161,7 @@ impl Healer {
             image.placement(group).map(Placement::candidates).unwrap_or_default()
         };
         peers.retain(|node| *node != self.router.id() && image.broker(*node).is_some());
-        if self.live.current().repair_after.is_zero() && !peers.is_empty() {
+        if !uses_peers && !peers.is_empty() {
             return Ok(Verdict::Waiting { damage: found.clone(), silent: peers });
         }
         let has_records = group != METADATA_GROUP && !image.is_coordinator(group);
@@ -177,7 +199,11 @@ impl Healer {
         let verdicts = self.verdicts.lock();
         for (group, reason) in reasons {
             if let Some(verdict) = verdicts.get(group) {
-                *reason = format!("{reason}; {}", explain(&self.router.image(), *group, verdict));
+                // A lost pack has records, although its entry takes no offsets.
+                let may_be_pack = matches!(verdict, Verdict::Lost(damage) if damage.holes.first().is_some_and(|hole| hole.offsets.is_empty()));
+                let named = self.router.describe_loss(*group, None).filter(|_| may_be_pack);
+                let text = named.unwrap_or_else(|| explain(&self.router.image(), *group, verdict));
+                *reason = format!("{reason}; {text}");
             }
         }
     }

@@ -2,11 +2,11 @@
 //! repeated request gets the first result, and a discard is settled even after a crash.
 
 use super::calls::AcceptedLoss;
-use raft::GroupId;
+use raft::{GroupId, Index};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Range;
-use storage::{State, Table, codec};
+use storage::{State, Store, Table, codec};
 
 const PREFIX: &[u8] = b"discards/";
 /// The number of settled receipts that a node keeps. The oldest are removed.
@@ -18,6 +18,8 @@ const RECEIPT_BYTES_MAX: usize = State::ROW_BYTES_MAX - 64;
 pub(super) struct Receipt {
     number: u64,
     pub(super) group: GroupId,
+    /// The first discarded entry.
+    first: Index,
     /// The offset of the request.
     offset: u64,
     pub(super) loss: AcceptedLoss,
@@ -41,6 +43,7 @@ impl Receipt {
     pub(super) fn create(
         state: &State,
         group: GroupId,
+        first: Index,
         offset: u64,
         loss: AcceptedLoss,
         unsettled: Vec<Range<u64>>,
@@ -50,7 +53,7 @@ impl Receipt {
             old.remove(state)?;
         }
         let number = all.last().map_or(0, |last| last.number + 1);
-        let receipt = Self { number, group, offset, loss, unsettled: Some(unsettled) };
+        let receipt = Self { number, group, first, offset, loss, unsettled: Some(unsettled) };
         receipt.clone().store(state)?;
         Ok(receipt)
     }
@@ -62,6 +65,16 @@ impl Receipt {
         }
         state.put(Table::Node, &self.key(), &codec::encode(&self))?;
         state.durable_flush()
+    }
+
+    /// Removes the receipt if its discard has not changed the log, and returns whether it did.
+    pub(super) fn remove_if_void(&self, store: &Store) -> io::Result<bool> {
+        let is_void =
+            store.damage(self.group)?.holes.iter().any(|it| it.entries.contains(&self.first));
+        if is_void {
+            self.remove(store.state())?;
+        }
+        Ok(is_void)
     }
 
     fn remove(&self, state: &State) -> io::Result<()> {

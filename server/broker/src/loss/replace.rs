@@ -6,7 +6,7 @@ use super::receipts::Receipt;
 use crate::healing::Verdict;
 use crate::routing::{NotServed, Serve, Target, outcome_unknown};
 use futures::future::join_all;
-use raft::{EntryKind, GroupId, Offset};
+use raft::{EntryKind, GroupId, Index, Offset};
 use server_core::loss::{SKIPPED_OFFSETS, merged};
 use server_core::partition::stand_ins::{DamagedReplica, LostRun, Planned};
 use server_core::tasks::blocking;
@@ -74,7 +74,7 @@ impl Losses {
         if let Some(replica) = self.router.node().group(group) {
             drop(replica.read(Offset::new(offset), 1).await);
         }
-        self.healer.heal(group).await
+        Box::pin(self.healer.heal_on_request(group)).await
     }
 
     async fn discard_here(&self, group: GroupId, call: DiscardEntries) -> io::Result<Discard> {
@@ -152,7 +152,7 @@ impl Losses {
         if let Some(replicated) = self.replicas.replicated(group) {
             replicated.counts.forget_all();
         }
-        let is_intact = matches!(self.healer.heal(group).await?, Verdict::Intact);
+        let is_intact = matches!(Box::pin(self.healer.heal(group)).await?, Verdict::Intact);
         self.healer.reopen(group);
         let deadline = Instant::now() + SETTLE_WAIT;
         let mut peers = self.target(group).map(|it| it.candidates).unwrap_or_default();
@@ -279,13 +279,26 @@ fn write(
         planned = replica.plan(|first| firsts.contains(&first))?;
     }
     let (loss, used) = consequences(&planned, tier.map_or(0, |tier| tier.evicted));
-    let receipt = Receipt::create(store.state(), group, offset, loss, used)?;
+    let first = Index::new(planned.first().map_or(0, |it| it.filling.entries.start));
+    let receipt = Receipt::create(store.state(), group, first, offset, loss, used)?;
+    if let Err(error) = fill_holes(&replica, &planned, tier) {
+        receipt.remove_if_void(&store)?;
+        return Err(error);
+    }
+    Ok(receipt)
+}
+
+fn fill_holes(
+    replica: &DamagedReplica,
+    planned: &[Planned],
+    tier: Option<&Tier>,
+) -> io::Result<()> {
     for hole in &replica.damage.holes {
         let mut fillings = planned.iter().map(|it| &it.filling);
         let Some(filling) = fillings.find(|it| it.entries.start == hole.entries.start.get()) else {
             continue;
         };
-        let mut patch = store.patch(group, hole.segment)?;
+        let mut patch = replica.store.patch(replica.group, hole.segment)?;
         let mut stand_ins =
             filling.stand_ins(|index| hole.stand_in(index).header.position, tier).peekable();
         while stand_ins.peek().is_some() {
@@ -293,5 +306,5 @@ fn write(
         }
         patch.finish()?;
     }
-    Ok(receipt)
+    Ok(())
 }

@@ -9,6 +9,7 @@ use server_core::tasks::blocking;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::Store;
 use tokio::time::{Instant, sleep};
 
 /// The interval between searches for unfinished discards, and the timeout for finishing one.
@@ -37,8 +38,11 @@ impl Losses {
                 leader.settle_loss(&[], deadline()).await;
             }
         }
-        let state = self.replicas.store().state().clone();
-        for receipt in blocking(move || Receipt::all(&state)).await?? {
+        let store = self.replicas.store().clone();
+        let no_discard = self.reviewed.lock().await;
+        let receipts = blocking(move || unsettled(&store)).await??;
+        drop(no_discard);
+        for receipt in receipts {
             drop(self.settle(receipt, deadline()).await);
         }
         Ok(())
@@ -59,6 +63,16 @@ impl Losses {
         let image = self.router.image();
         Some(Target::from_placement(image.name_of(group), image.placement(group)?))
     }
+}
+
+fn unsettled(store: &Store) -> io::Result<Vec<Receipt>> {
+    let mut receipts = Vec::new();
+    for receipt in Receipt::all(store.state())? {
+        if receipt.unsettled.is_some() && !receipt.remove_if_void(store)? {
+            receipts.push(receipt);
+        }
+    }
+    Ok(receipts)
 }
 
 impl Serve<SettleLoss> for Losses {

@@ -89,10 +89,11 @@ async fn produce(site: &Site, batches: usize) {
     }
 }
 
-/// Appends two records, after which a checkpoint covers the earlier ones.
+/// Appends two records, after which a checkpoint covers the earlier ones. Their segment is too full
+/// to be repacked for a queue.
 async fn seal(site: &Site) {
-    site.produce("t", 0, &format!("filler={}", "v".repeat(70_000))).await;
-    site.produce("t", 0, &format!("filler={}", "v".repeat(100))).await;
+    site.produce("t", 0, &format!("filler={}", "v".repeat(40_000))).await;
+    site.produce("t", 0, &format!("filler={}", "v".repeat(40_000))).await;
 }
 
 /// Damages `t-0` on all nodes while they are stopped.

@@ -31,11 +31,12 @@ async fn every_reader_stops_at_lost_offsets_until_they_are_discarded() {
     assert_eq!(code, ErrorCode::CORRUPT_MESSAGE);
     assert_eq!(receive(&site, 10).await, [0, 1]);
     let (_dir, backups) = backup_dir();
+    let create = format!("backup create {backups}");
+    site.run_failing(&create, 1, "offsets 2 to 3").await;
     // The second backup must not complete the first.
-    for _ in 0..2 {
-        site.run_failing(&format!("backup create {backups}"), 1, "offsets 2 to 3").await;
-    }
-    target.run_ok(&format!("backup restore {backups} --allow-incomplete")).await;
+    let stderr = site.run_failing(&create, 1, "offsets 2 to 3").await.stderr;
+    let name = stderr.split_once(" is incomplete").unwrap().0.rsplit(' ').next().unwrap();
+    target.run_ok(&format!("backup restore {backups} --snapshot {name} --allow-incomplete")).await;
     assert_eq!(offsets(&target).await, intact);
 
     site.run_failing("topic discard t -p 0 --offset 4 --force", 5, "is not damaged").await;
@@ -68,19 +69,17 @@ async fn a_lost_batch_in_the_active_segment_stops_neither_writes_nor_other_reads
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_offset_of_a_lost_tail_is_reused() {
-    let mut site = start(1, "").await;
+    // With this policy, the journal has no copy of the entries.
+    let mut site = start(1, "-c flush.policy=os").await;
     produce(&site, 3).await;
-    // The restart empties the journal, which would repair the segment.
-    damage(&mut site, |_| {}).await;
-    site.cluster.wait_until_healthy().await;
     site.cluster.kill(0);
     let frames = frames(&site, 0);
-    data_at(&frames, 2).file().set_len(data_at(&frames, 2).at as u64).unwrap();
+    data_at(&frames, 2).file().set_len(data_at(&frames, 2).at as u64 + 70).unwrap();
     site.cluster.start_node(0);
     let result = site.run_ok(&await_loss(&site, 0, "offsets from 2 on").await).await;
-    assert!(result.stderr.contains("gets offset 100000002"), "{result:?}");
+    assert!(result.stderr.contains("gets offset 100000004"), "{result:?}");
     produce(&site, 1).await;
-    assert_eq!(offsets(&site).await, [0, 1, 100_000_002, 100_000_003]);
+    assert_eq!(offsets(&site).await, [0, 1, 100_000_004, 100_000_005]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -89,6 +88,7 @@ async fn a_lost_index_of_packs_is_rebuilt_and_a_lost_pack_is_named_by_its_offset
         let mut site = start(1, "").await;
         produce(&site, 1).await;
         seal(&site).await;
+        site.produce("t", 0, "filler=small").await;
         site.run_ok(&format!("topic alter t {COMPACTED}")).await;
         site.wait_for_compaction("t", 0).await;
         eventually("only a pack has the first records", async || {
@@ -148,4 +148,6 @@ async fn a_follower_serves_the_records_of_a_damaged_leader_while_repair_is_off()
     })
     .await;
     assert!(offsets(&site).await.into_iter().eq(0..8));
+    site.cluster.wait_until_in_sync("t").await;
+    site.run_failing("topic discard t -p 0 --offset 2 --force", 5, "is not damaged").await;
 }
