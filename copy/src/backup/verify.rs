@@ -318,7 +318,10 @@ async fn newest_complete(
         let snapshot = Snapshot::read(storage, name).await.map_err(add_hint)?;
         let has_topics = topics.iter().all(|topic| snapshot.topics.contains_key(topic.as_str()));
         if !snapshot.is_complete {
-            reporter.warn(&format!("skipped the newer backup {name}, which is incomplete"));
+            reporter.warn(&format!(
+                "skipped the newer backup {name}, which is incomplete; to restore it, add \
+                 --snapshot {name} --allow-incomplete"
+            ));
         } else if snapshot.selection.is_none() || (has_topics && !topics.is_empty()) {
             return Ok(snapshot);
         } else {

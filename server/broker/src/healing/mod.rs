@@ -200,7 +200,8 @@ impl Healer {
         for (group, reason) in reasons {
             if let Some(verdict) = verdicts.get(group) {
                 // A lost pack has records, although its entry takes no offsets.
-                let may_be_pack = matches!(verdict, Verdict::Lost(damage) if damage.holes.first().is_some_and(|hole| hole.offsets.is_empty()));
+                let may_be_pack = matches!(verdict, Verdict::Lost(damage)
+                    if damage.holes.first().is_some_and(|hole| hole.offsets.is_empty()));
                 let named = self.router.describe_loss(*group, None).filter(|_| may_be_pack);
                 let text = named.unwrap_or_else(|| explain(&self.router.image(), *group, verdict));
                 *reason = format!("{reason}; {text}");

@@ -61,6 +61,7 @@ impl Losses {
             Some(open) => (open.capture().await, open.log().packs()),
             None => (None, None),
         };
+        let topic = image.group(group).map(|(_, _, topic, _)| topic);
         DamagedReplica {
             store: self.replicas.store().clone(),
             group,
@@ -69,6 +70,11 @@ impl Losses {
             packs,
             membership: voters.voters_payload(),
             is_moving: image.move_of(group).is_some(),
+            has_queues: topic.is_none_or(|topic| {
+                image.queues().any(|queue| queue.topics.contains_key(&topic.id))
+            }),
+            is_rewritten: topic
+                .is_none_or(|it| it.settings.is_tiered() || it.settings.cleaning().is_some()),
         }
     }
 }

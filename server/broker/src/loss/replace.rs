@@ -234,7 +234,11 @@ fn loses_commands(planned: &Planned) -> bool {
 }
 
 /// Returns the consequences of a discard, and the offsets that are known to have been in use.
-fn consequences(planned: &[Planned], evicted: u64) -> (AcceptedLoss, Vec<Range<u64>>) {
+fn consequences(
+    planned: &[Planned],
+    evicted: u64,
+    has_queues: bool,
+) -> (AcceptedLoss, Vec<Range<u64>>) {
     let holes = || planned.iter().map(|it| &it.filling);
     let own = holes().filter(|it| !it.is_tail()).map(|it| it.offsets.clone());
     let used = merged(
@@ -247,16 +251,19 @@ fn consequences(planned: &[Planned], evicted: u64) -> (AcceptedLoss, Vec<Range<u
              record gets offset {end}"
         )
     }));
-    if planned.iter().any(loses_commands) {
+    if has_queues && planned.iter().any(loses_commands) {
         notes.push(
             "commands may be lost: queues return to their progress before the damage, and deliver \
              later jobs again"
                 .to_owned(),
         );
     }
-    let loses_trim = |it: &Planned| !it.was_applied && it.filling.may_have(EntryKind::Trim);
+    // Even a running replica may have passed over it.
+    let loses_trim = |it: &Planned| it.filling.may_have(EntryKind::Trim);
     if tail.is_some() || planned.iter().any(loses_trim) {
-        notes.push("a trim may be lost: if you have trimmed the partition, repeat that".to_owned());
+        notes.push(
+            "if you have trimmed the partition, check that its start has not moved back".to_owned(),
+        );
     }
     notes.extend(doubts(planned));
     (AcceptedLoss { offsets: merged(used.iter().cloned().chain(tail)), notes }, used)
@@ -278,7 +285,8 @@ fn write(
         replica.damage = store.damage(group)?;
         planned = replica.plan(|first| firsts.contains(&first))?;
     }
-    let (loss, used) = consequences(&planned, tier.map_or(0, |tier| tier.evicted));
+    let (loss, used) =
+        consequences(&planned, tier.map_or(0, |tier| tier.evicted), replica.has_queues);
     let first = Index::new(planned.first().map_or(0, |it| it.filling.entries.start));
     let receipt = Receipt::create(store.state(), group, first, offset, loss, used)?;
     if let Err(error) = fill_holes(&replica, &planned, tier) {

@@ -68,6 +68,21 @@ async fn a_lost_batch_in_the_active_segment_stops_neither_writes_nor_other_reads
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_plain_topic_stays_readable_without_its_last_segment() {
+    let mut site = start(1, "").await;
+    produce(&site, 1).await;
+    seal(&site).await;
+    produce(&site, 2).await;
+    damage(&mut site, |frames| std::fs::remove_file(&data_at(frames, 4).path).unwrap()).await;
+    let discard = await_loss(&site, 3, "offsets 3 to 7").await;
+    let page = site.get("/v1/topics/t/partitions/0/records?offset=0").await;
+    assert_eq!(crate::harness::http::offsets(&page), [0, 1, 2]);
+    produce(&site, 1).await;
+    site.run_ok(&discard).await;
+    assert_eq!(offsets(&site).await, [0, 1, 2, 8, 9]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_offset_of_a_lost_tail_is_reused() {
     // With this policy, the journal has no copy of the entries.
     let mut site = start(1, "-c flush.policy=os").await;

@@ -47,6 +47,9 @@ pub struct DamagedReplica {
     pub membership: Bytes,
     /// Whether a move is in progress, so that the log may rightly have another membership.
     pub is_moving: bool,
+    pub has_queues: bool,
+    /// Whether the topic is tiered or compacted, which commands in its log control.
+    pub is_rewritten: bool,
 }
 
 /// Adjacent holes, which are discarded together.
@@ -112,14 +115,18 @@ impl DamagedReplica {
         Ok(planned)
     }
 
-    /// Returns whether the replica can run without its lost entries, and report nothing wrongly.
+    /// Returns whether the replica can run without its lost entries.
     pub fn can_pass_over(&self) -> io::Result<bool> {
         let applied = self.states_around(&(u64::MAX..u64::MAX))?.0.next_index.get();
+        let needs_commands = self.has_queues || self.is_rewritten;
         let has_index =
             |hole: &Filling| hole.fixed.values().any(|(kind, it)| pack::is_index(*kind, it));
         Ok(!self.holes_with_packs()?.iter().any(has_index)
             && self.damage.tail.is_none()
-            && self.plan(|first| first >= applied)?.iter().all(|it| is_harmless(&it.filling)))
+            && self
+                .plan(|first| first >= applied)?
+                .iter()
+                .all(|it| is_harmless(&it.filling, needs_commands)))
     }
 
     /// Returns the holes, with the stand-ins for the active packs and their index.
@@ -203,13 +210,13 @@ fn holes_of(damage: &Damage) -> Vec<Filling> {
     holes.chain(tail).collect()
 }
 
-/// Returns whether a hole is known to have had only records, so that no state depends on it.
-fn is_harmless(hole: &Filling) -> bool {
-    let others = [EntryKind::Command, EntryKind::Trim, EntryKind::Membership];
+/// Returns whether no state depends on a hole, except perhaps the log start offset.
+fn is_harmless(hole: &Filling, needs_commands: bool) -> bool {
     hole.markers.is_empty()
         && hole.doubts.is_empty()
         && !hole.is_overfull
         && !hole.is_tail()
         && hole.fixed.values().all(|(kind, payload)| pack::is_pack(*kind, payload))
-        && !others.into_iter().any(|kind| hole.may_have(kind))
+        && hole.opened.is_empty()
+        && !(needs_commands && hole.may_have(EntryKind::Command))
 }
