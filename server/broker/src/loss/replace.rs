@@ -6,7 +6,7 @@ use super::receipts::Receipt;
 use crate::healing::Verdict;
 use crate::routing::{NotServed, Serve, Target, outcome_unknown};
 use futures::future::join_all;
-use raft::{EntryKind, GroupId, Offset};
+use raft::{EntryKind, GroupId, Index, Offset};
 use server_core::loss::{SKIPPED_OFFSETS, merged};
 use server_core::partition::stand_ins::{DamagedReplica, LostRun, Planned};
 use server_core::tasks::blocking;
@@ -74,7 +74,7 @@ impl Losses {
         if let Some(replica) = self.router.node().group(group) {
             drop(replica.read(Offset::new(offset), 1).await);
         }
-        self.healer.heal(group).await
+        Box::pin(self.healer.heal_on_request(group)).await
     }
 
     async fn discard_here(&self, group: GroupId, call: DiscardEntries) -> io::Result<Discard> {
@@ -152,7 +152,7 @@ impl Losses {
         if let Some(replicated) = self.replicas.replicated(group) {
             replicated.counts.forget_all();
         }
-        let is_intact = matches!(self.healer.heal(group).await?, Verdict::Intact);
+        let is_intact = matches!(Box::pin(self.healer.heal(group)).await?, Verdict::Intact);
         self.healer.reopen(group);
         let deadline = Instant::now() + SETTLE_WAIT;
         let mut peers = self.target(group).map(|it| it.candidates).unwrap_or_default();
@@ -234,7 +234,11 @@ fn loses_commands(planned: &Planned) -> bool {
 }
 
 /// Returns the consequences of a discard, and the offsets that are known to have been in use.
-fn consequences(planned: &[Planned], evicted: u64) -> (AcceptedLoss, Vec<Range<u64>>) {
+fn consequences(
+    planned: &[Planned],
+    evicted: u64,
+    has_queues: bool,
+) -> (AcceptedLoss, Vec<Range<u64>>) {
     let holes = || planned.iter().map(|it| &it.filling);
     let own = holes().filter(|it| !it.is_tail()).map(|it| it.offsets.clone());
     let used = merged(
@@ -247,16 +251,19 @@ fn consequences(planned: &[Planned], evicted: u64) -> (AcceptedLoss, Vec<Range<u
              record gets offset {end}"
         )
     }));
-    if planned.iter().any(loses_commands) {
+    if has_queues && planned.iter().any(loses_commands) {
         notes.push(
             "commands may be lost: queues return to their progress before the damage, and deliver \
              later jobs again"
                 .to_owned(),
         );
     }
-    let loses_trim = |it: &Planned| !it.was_applied && it.filling.may_have(EntryKind::Trim);
+    // Even a running replica may have passed over it.
+    let loses_trim = |it: &Planned| it.filling.may_have(EntryKind::Trim);
     if tail.is_some() || planned.iter().any(loses_trim) {
-        notes.push("a trim may be lost: if you have trimmed the partition, repeat that".to_owned());
+        notes.push(
+            "if you have trimmed the partition, check that its start has not moved back".to_owned(),
+        );
     }
     notes.extend(doubts(planned));
     (AcceptedLoss { offsets: merged(used.iter().cloned().chain(tail)), notes }, used)
@@ -278,14 +285,28 @@ fn write(
         replica.damage = store.damage(group)?;
         planned = replica.plan(|first| firsts.contains(&first))?;
     }
-    let (loss, used) = consequences(&planned, tier.map_or(0, |tier| tier.evicted));
-    let receipt = Receipt::create(store.state(), group, offset, loss, used)?;
+    let (loss, used) =
+        consequences(&planned, tier.map_or(0, |tier| tier.evicted), replica.has_queues);
+    let first = Index::new(planned.first().map_or(0, |it| it.filling.entries.start));
+    let receipt = Receipt::create(store.state(), group, first, offset, loss, used)?;
+    if let Err(error) = fill_holes(&replica, &planned, tier) {
+        receipt.remove_if_void(&store)?;
+        return Err(error);
+    }
+    Ok(receipt)
+}
+
+fn fill_holes(
+    replica: &DamagedReplica,
+    planned: &[Planned],
+    tier: Option<&Tier>,
+) -> io::Result<()> {
     for hole in &replica.damage.holes {
         let mut fillings = planned.iter().map(|it| &it.filling);
         let Some(filling) = fillings.find(|it| it.entries.start == hole.entries.start.get()) else {
             continue;
         };
-        let mut patch = store.patch(group, hole.segment)?;
+        let mut patch = replica.store.patch(replica.group, hole.segment)?;
         let mut stand_ins =
             filling.stand_ins(|index| hole.stand_in(index).header.position, tier).peekable();
         while stand_ins.peek().is_some() {
@@ -293,5 +314,5 @@ fn write(
         }
         patch.finish()?;
     }
-    Ok(receipt)
+    Ok(())
 }
