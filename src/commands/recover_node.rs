@@ -95,7 +95,7 @@ fn format_node(view: &NodeView) -> String {
         table.row([log.log.clone(), log.end.to_string(), log.missing.join(", ")]);
     }
     let next = if view.recovered {
-        format!("Node {node} can start now.")
+        format!("The loss is accepted. Start node {node}; it reports any log that needs more.")
     } else if view.has_other_brokers {
         format!(
             "Nothing was changed. If the other brokers form a quorum, use `ottla broker replace \

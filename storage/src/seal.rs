@@ -83,10 +83,23 @@ pub(crate) fn judge(
         return Err(format!("it went back from write {durable} to write {writes}"));
     }
     // An earlier release changes rows without stamping them.
-    if seal == Seal::Intact && !matches_stamp {
+    if seal != Seal::Broken && !matches_stamp {
         return Err("its rows do not match their checksum".to_owned());
     }
     Ok(())
+}
+
+/// Fails if it is unknown whether an earlier release has opened a database that seems damaged.
+pub(crate) fn require_known(dir: &Path, seal: Seal, reason: &str) -> io::Result<()> {
+    if seal != Seal::Lifted {
+        return Ok(());
+    }
+    let dir = dir.display();
+    Err(crate::finding::damaged(format!(
+        "the database in {dir} seems damaged ({reason}), and an earlier start was interrupted. If \
+         a release before 0.6 has run here since, delete the file {dir}/{LIFTED_FILE}. Otherwise, \
+         rename it to {dir}/{FILE}. Then start the node again"
+    )))
 }
 
 #[cfg(test)]
@@ -100,7 +113,8 @@ mod tests {
             (Seal::Intact, 6, true, true),
             (Seal::Intact, 4, true, false),
             (Seal::Intact, 6, false, false),
-            (Seal::Lifted, 5, false, true),
+            (Seal::Lifted, 5, true, true),
+            (Seal::Lifted, 5, false, false),
             (Seal::Broken, 5, false, true),
             (Seal::Broken, 4, true, false),
         ] {

@@ -51,7 +51,7 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
 
     let source = file.as_ref().filter(|file| is_copy_intact && file.header.has_rows);
     let mut finding = None;
-    if source.is_none() && sled_file::correct_bits(dir)? {
+    if source.is_none() && sled_file::correct_bits(dir)?.is_corrected {
         finding = Some("state/db has a flipped bit; it is corrected at startup".to_owned());
     }
     let verified = match open_tables().and_then(|tables| Ok((tables.verify()?, tables))) {
@@ -64,6 +64,7 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
     let (tables, mut summary) = match verified {
         Ok(verified) => verified,
         Err(reason) => {
+            seal::require_known(dir, seal, &reason)?;
             let damage = format!("the database in state/ is damaged ({reason})");
             let source = source.ok_or_else(|| {
                 lost_state(&format!("{damage}, and state/rows is damaged, missing or outdated"))
@@ -73,8 +74,10 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
             rebuild(open_tables()?, source)?
         }
     };
-    if seal != Seal::Broken && !is_copy_intact {
-        let damage = "state/rows is damaged, incomplete or missing";
+    // A power cut during a flush can persist the header without the end of the body.
+    let may_be_torn = durable > sealed_writes;
+    if seal != Seal::Broken && !is_copy_intact && !may_be_torn {
+        let damage = "state/rows is damaged or missing";
         finding = Some(format!("{damage}; it is rebuilt from the database at startup"));
     }
     if seal != Seal::Intact {

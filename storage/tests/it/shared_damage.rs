@@ -195,6 +195,18 @@ fn a_copy_that_an_earlier_release_has_left_stale_never_wins() {
     assert!(error.to_string().contains("state is lost"), "{error}");
 }
 
+#[test]
+fn an_interrupted_start_lets_neither_copy_win_unchecked() {
+    let (files, expected) = used_state();
+    let dir = files.harmed("db", Harm::Remove, 0).write();
+    let (seal, lifted) = (dir.path().join(format!("blobs/{}", i64::MAX)), dir.path().join("seal"));
+    fs::rename(&seal, &lifted).unwrap();
+    let error = State::open(dir.path()).err().unwrap().to_string();
+    assert!(error.contains(&format!("rename it to {}", seal.display())), "{error}");
+    fs::rename(lifted, seal).unwrap();
+    assert!(rows(&State::open(dir.path()).unwrap()) == expected);
+}
+
 fn store_options(dir: &TempDir, engine: EngineKind) -> StoreOptions {
     StoreOptions { segment_bytes: 512 << 10, ..options(dir.path(), engine, Arc::new(RealDisk)) }
 }

@@ -4,14 +4,18 @@
 //! database. The damaged one is kept, because it may hold the last copy of some records.
 
 use super::counted::{CountedDatabase, Counts, ENTRIES, SEGMENTS, TREES};
+use crate::Fault;
 use crate::database::{DATA_FILE, Database, catching, from_sled, remove_dir_if_present};
 use crate::finding::{Finding, LastStop, Restart};
 use crate::seal::{self, Seal};
+use crate::sled_file::{self, Checked, Write};
 use crate::tables::Tables;
-use crate::{Fault, sled_file};
 use std::fs;
 use std::io;
 use std::path::Path;
+
+/// A copy of the data file from before sled erased the messages after a gap.
+const ORIGINAL_FILE: &str = "db.original";
 
 /// The readable part of a damaged database.
 #[derive(Debug, Clone, Copy, Default)]
@@ -42,7 +46,17 @@ pub(super) fn open(
     }
     let counts = Counts::read(dir)?;
     let durable = counts.map_or(u64::from(restart.last_stop != LastStop::Unknown), |it| it.durable);
-    let is_corrected = sled_file::correct_bits(dir)?;
+    let Checked { is_corrected, has_gap } = sled_file::correct_bits(dir)?;
+    let original = dir.join(ORIGINAL_FILE);
+    if has_gap && !original.exists() {
+        let partial = original.with_extension("partial");
+        let copied = fs::copy(dir.join(DATA_FILE), &partial);
+        // A power cut leaves gaps too, so a lack of space must not prevent the start.
+        if let Err(error) = copied.and_then(|_| fs::rename(&partial, &original)) {
+            tracing::warn!(%error, "cannot copy entries/db before its recovery");
+            drop(fs::remove_file(partial));
+        }
+    }
     let (seal, _) = seal::read(dir)?;
     // Without the seal, the counts are only lower bounds.
     let counts = counts.filter(|_| seal == Seal::Intact);
@@ -50,6 +64,9 @@ pub(super) fn open(
     let (source, reason) = match opened.map(|tables| (tables.verify(), tables)) {
         Ok((Ok((summary, matches)), tables)) => {
             let Err(reason) = seal::judge(seal, summary.writes, matches, durable) else {
+                if original.exists() {
+                    fs::remove_file(original)?;
+                }
                 let unknown = if summary.bytes == 0 { 0 } else { summary.writes + 1 };
                 let last_rewrite = counts.map_or(unknown, |it| it.last_rewrite);
                 let database = CountedDatabase::new(dir, tables, summary, last_rewrite)?;
@@ -66,6 +83,9 @@ pub(super) fn open(
         Ok((Err(error), _)) | Err(error) => return Err(error),
     };
 
+    if !restart.accepts_loss {
+        seal::require_known(dir, seal, &reason)?;
+    }
     let damage = format!("the database in entries/ is damaged ({reason})");
     remove_dir_if_present(&new)?;
     let finding = salvage(source, dir, &new, cache_bytes).and_then(|salvaged| {
@@ -106,6 +126,7 @@ fn salvage(
     let open = |dir| Tables::new(Database::open(dir, cache_bytes)?, &TREES);
     let target = open(new)?;
     let scratch = new.join("source");
+    let original = Some(dir.join(ORIGINAL_FILE)).filter(|path| path.exists());
     if source.is_none() {
         // sled derives its other files from the data file, but erases all that follows damage.
         fs::create_dir(&scratch)?;
@@ -113,13 +134,20 @@ fn salvage(
         source = unless_damaged(|| open(&scratch))?;
     }
     let mut writes = 0;
-    if let Some(source) = source {
-        if let Some((summary, true)) = unless_damaged(|| source.verify())? {
-            writes = summary.writes;
-        }
+    if let Some(source) = source
+        && let Some((summary, true)) = unless_damaged(|| source.verify())?
+        && (original.is_none() || Counts::read(dir)?.is_some_and(|it| summary.writes >= it.durable))
+    {
+        writes = summary.writes;
         for tree in [ENTRIES, SEGMENTS] {
-            copy_tree(source.tree(tree), target.tree(tree))?;
+            for row in source.tree(tree) {
+                let (key, value) = row.map_err(from_sled)?;
+                target.set(tree, &key, Some(&value))?;
+            }
         }
+    } else {
+        let path = original.unwrap_or_else(|| dir.join(DATA_FILE));
+        sled_file::replay(&path, |write| apply(&target, write))?;
     }
     remove_dir_if_present(&scratch)?;
     let (summary, _) = target.verify()?;
@@ -128,47 +156,35 @@ fn salvage(
     Ok(Salvaged { writes, has_rows: summary.bytes > 0 })
 }
 
-fn copy_tree(from: &sled::Tree, to: &sled::Tree) -> io::Result<()> {
-    let read =
-        |rows: &mut sled::Iter| unless_damaged(|| rows.next().transpose().map_err(from_sled));
-    let rows_from = |entry: u128| from.range(entry.to_be_bytes()..);
-    let mut entry = 0;
-    let mut rows = rows_from(entry);
-    loop {
-        match read(&mut rows)? {
-            Some(Some((key, value))) => {
-                entry = key.first_chunk().map_or(entry, |prefix| u128::from_be_bytes(*prefix));
-                to.insert(key, value).map_err(from_sled)?;
-            }
-            Some(None) => return Ok(()),
-            None => {
-                let is_readable = |entry| Ok(read(&mut rows_from(entry))?.is_some());
-                let Some(next) = first_after(entry, is_readable)? else { return Ok(()) };
-                entry = next;
-                rows = rows_from(entry);
-            }
-        }
+/// Recognizes the tree of a row by its shape.
+fn tree_of(key: &[u8], value: Option<&[u8]>) -> Option<u8> {
+    match (key.len(), value.map(<[u8]>::len)) {
+        (20, _) => Some(ENTRIES),
+        (16, None | Some(8)) => Some(SEGMENTS),
+        _ => None,
     }
 }
 
-/// Finds the end of the unreadable range that follows `low`, by doubling and then halving a step.
-fn first_after(
-    mut low: u128,
-    is_readable: impl Fn(u128) -> io::Result<bool>,
-) -> io::Result<Option<u128>> {
-    let mut high = low.saturating_add(1);
-    while low < high && !is_readable(high)? {
-        (low, high) = (high, high.saturating_add((high - low).saturating_mul(2)));
-    }
-    while high - low > 1 {
-        let middle = low.midpoint(high);
-        if is_readable(middle)? {
-            high = middle;
-        } else {
-            low = middle;
+fn apply(target: &Tables, write: Write<'_>) -> io::Result<()> {
+    match write {
+        Write::Row(key, value) => {
+            tree_of(&key, value).map_or(Ok(()), |tree| target.set(tree, &key, value))
+        }
+        Write::Leaf { low, high, rows } => {
+            let tree = rows.first().and_then(|(key, value)| tree_of(key, Some(value)));
+            let Some(tree) = tree else { return Ok(()) };
+            for key in target.tree(tree).range(low..).keys() {
+                let key = key.map_err(from_sled)?;
+                if !high.is_empty() && *key >= *high {
+                    break;
+                }
+                if rows.iter().all(|(kept, _)| **kept != *key) {
+                    target.set(tree, &key, None)?;
+                }
+            }
+            rows.iter().try_for_each(|(key, value)| target.set(tree, key, Some(value)))
         }
     }
-    Ok((low < high).then_some(high))
 }
 
 #[cfg(test)]
@@ -191,10 +207,29 @@ mod tests {
     }
 
     #[test]
-    fn the_search_finds_the_first_readable_key() {
-        for first in [8, 9, 1000, 3 << 64, u128::MAX] {
-            assert_eq!(first_after(7, |key| Ok(key >= first)).unwrap(), Some(first));
+    fn damage_costs_only_the_rows_that_it_has_hit() {
+        let restart = Restart { last_stop: LastStop::Clean, accepts_loss: false };
+        let key = |row: u128| [&row.to_be_bytes()[..], &[0; 4]].concat();
+        for eighth in 0..8 {
+            let root = tempfile::tempdir().unwrap();
+            let dir = root.path().join("entries");
+            for rows in [0..100, 100..200] {
+                let (database, _) = open(&dir, 1 << 20, Restart::default()).unwrap();
+                for row in rows {
+                    database.set(ENTRIES, &key(row), Some(&key(row).repeat(100))).unwrap();
+                }
+                database.durable_flush().unwrap();
+            }
+            let mut bytes = fs::read(dir.join(DATA_FILE)).unwrap();
+            let at = bytes.iter().rposition(|byte| *byte != 0).unwrap() / 8 * eighth;
+            bytes[at..][..4096].fill(0);
+            fs::write(dir.join(DATA_FILE), bytes).unwrap();
+
+            let (database, _) = open(&dir, 1 << 20, restart).unwrap();
+            let rows = database.tables.tree(ENTRIES);
+            assert!(rows.iter().map(Result::unwrap).all(|(key, value)| value == key.repeat(100)));
+            // The damage can touch two leaves of sixteen rows.
+            assert!(rows.len() >= 200 - 32, "{} rows after damage at byte {at}", rows.len());
         }
-        assert_eq!(first_after(7, |_| Ok(false)).unwrap(), None);
     }
 }
