@@ -131,12 +131,7 @@ impl DataArgs {
     fn open_with(&self, open: fn(StoreOptions) -> io::Result<Store>) -> Result<Store, Failure> {
         self.check()?;
         let opened = open(self.options(&self.dir));
-        // Repairs create files, which the node's user must be able to write.
-        if let Ok(owner) = self.dir.join("lock").metadata() {
-            for name in [STATE_DIR, "journal", "entries"] {
-                drop(restore_owner(&self.dir.join(name), &owner));
-            }
-        }
+        self.restore_ownership();
         opened.map_err(|error| {
             let failure = Failure::file(&self.dir, &error);
             if error.kind() == io::ErrorKind::ResourceBusy {
@@ -144,6 +139,31 @@ impl DataArgs {
             }
             failure
         })
+    }
+
+    /// Closes a store that was opened in place.
+    pub(crate) fn close(&self, store: Store) -> io::Result<()> {
+        let closed = store.close();
+        drop(store);
+        self.restore_ownership();
+        closed
+    }
+
+    /// Repairs and recoveries create files, which the node's user must be able to write.
+    fn restore_ownership(&self) {
+        let Ok(owner) = self.dir.join("lock").metadata() else { return };
+        for name in [
+            STATE_DIR,
+            "journal",
+            "entries",
+            "segments",
+            "indexes",
+            "spare",
+            "trash",
+            "recovered.jsonl",
+        ] {
+            drop(restore_owner(&self.dir.join(name), &owner));
+        }
     }
 
     fn check(&self) -> Result<(), Failure> {

@@ -60,7 +60,7 @@ pub(crate) fn run(args: &NodeArgs, output: &mut Output) -> Result<(), Failure> {
             return Err(Failure::new(Exit::Conflict, message));
         }
         if !view.damage.is_empty() {
-            args.data.open_accepting_loss()?.close().map_err(to_failure)?;
+            args.data.close(args.data.open_accepting_loss()?).map_err(to_failure)?;
             view.recovered = true;
         }
     }

@@ -58,7 +58,7 @@ pub(super) fn run(args: &MetadataArgs, output: &mut Output) -> Result<(), Failur
         _ if args.delete_unknown_logs => delete_unknown_logs(&store, args).map_err(to_failure),
         _ => recover(&store, args).map_err(to_failure),
     };
-    let closed = store.close();
+    let closed = args.data.close(store);
     let (value, mut lines) = result?;
     closed.map_err(to_failure)?;
     if args.cluster.is_none() {
