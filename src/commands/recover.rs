@@ -125,7 +125,7 @@ pub(crate) struct ApplyArgs {
     reuse_offsets: bool,
     /// Recreate the coordinators that have no usable replica; their groups lose their offsets, and
     /// their unfinished transactions are aborted
-    #[arg(long, conflicts_with = "from")]
+    #[arg(long, conflicts_with = "partition")]
     recreate_coordinators: bool,
 }
 
@@ -250,9 +250,9 @@ fn format_plan(Report { findings, stored }: &Report, is_applied: bool) -> String
     }
     lines.extend(format_list("These survivors may be incomplete:", warnings));
     let heading = if is_applied {
-        "The deleted replicas went further than the survivor:"
+        "The deleted replicas had entries that the survivor lacks:"
     } else {
-        "Other replicas go further. Save their records with ottla log dump; apply needs --reuse-offsets:"
+        "Other replicas have entries that the survivor lacks. Save their records with ottla log dump; apply needs --reuse-offsets:"
     };
     lines.extend(format_list(heading, dropped));
     lines.extend(format_list(

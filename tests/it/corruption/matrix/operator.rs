@@ -126,9 +126,17 @@ impl Operator {
         stage: &impl Stage,
         model: &mut Model,
     ) -> Result<(), String> {
-        let body =
+        let mut body =
             json!({ "lost": [], "cluster_id": self.cluster_id, "recreate_coordinators": true });
-        let report = stage.try_call("POST /v1/cluster/recovery", &body).await?;
+        let mut report = stage.try_call("POST /v1/cluster/recovery", &body).await?;
+        // A coordinator that still has a leader is emptied only by name.
+        if let Some(reason) = report["blocked"][0].as_str()
+            && let Some((name, _)) = reason.split_once(": it still serves its groups")
+        {
+            body["partition"] = json!(name);
+            body["from"] = json!(number_after(reason, "--from "));
+            report = stage.try_call("POST /v1/cluster/recovery", &body).await?;
+        }
         if report["recreated"][0].is_null() {
             return Err(report.to_string());
         }

@@ -27,6 +27,8 @@ pub(crate) struct Inspection {
     pub(super) holes: Vec<Range<u64>>,
     /// The first entry that is not known to be purged.
     pub(super) first_index: u64,
+    /// The retained offsets that an incomplete replica lacks.
+    pub(super) missing: Range<u64>,
 }
 
 /// A replica on a broker that is not lost.
@@ -69,7 +71,7 @@ pub(super) struct Source {
     pub(super) node: NodeId,
     pub(super) end: ReplicaEnd,
     pub(super) warnings: Vec<String>,
-    /// The entries after the source's end that other replicas have or had.
+    /// The entries that the source lacks, and that other replicas have or had.
     pub(super) dropped: Vec<String>,
 }
 
@@ -101,7 +103,8 @@ impl Case {
     /// Returns whether the choice depends on damage that only reading the logs would show.
     pub(super) fn needs_verification(&self) -> bool {
         (self.named.is_some() || !self.has_intact_quorum())
-            && (self.replicas.len() > 1 || self.replicas.iter().any(|it| !it.found.is_running))
+            && (self.replicas.len() > 1
+                || self.replicas.iter().any(|it| !it.found.is_running || it.found.fault.is_some()))
     }
 
     pub(super) fn choose(&self) -> Choice {
@@ -134,10 +137,22 @@ impl Case {
             ));
         }
         if source.found.fault.is_some() && self.is_coordinator {
-            return match self.named {
-                Some(_) => blocked("a coordinator cannot continue from a damaged replica"),
-                None => Choice::NothingLeft,
+            if let Some(other) = others().find(|it| it.found.fault.is_none() && !it.is_joining) {
+                return blocked(&format!("the replica on broker {} is intact", other.node));
+            }
+            // Only proven damage in a stopped coordinator shows that its state is out of reach.
+            let has_holes = self.replicas.iter().all(|it| !it.found.holes.is_empty());
+            let remedy = match (has_brokers && self.has_leader, has_holes) {
+                _ if self.named.is_some() => return Choice::NothingLeft,
+                (false, true) => return Choice::NothingLeft,
+                (true, _) => "it still serves its groups, so save their offsets",
+                (false, false) => "its state may be intact, so correct the fault and restart",
             };
+            return blocked(&format!(
+                "{remedy}; to empty it, add --coordinator with its number and --from {} to \
+                 --recreate-coordinators",
+                source.node
+            ));
         }
         if source.found.fault.is_some() && has_brokers && self.named.is_none() {
             return blocked("no replica is intact; accept a loss with `ottla topic discard`");
@@ -153,8 +168,18 @@ impl Case {
         let Replica { node, found, .. } = source;
         // A running source may have dropped its own end. A discard skips that of a stopped one.
         let others = self.replicas.iter().filter(|it| it.node != *node || found.is_running);
-        let dropped: Vec<String> =
+        let mut dropped: Vec<String> =
             others.filter_map(|it| self.describe_excess(it, found)).collect();
+        for other in self.replicas.iter().filter(|it| it.node != *node) {
+            let first = found.missing.start.max(other.found.end.log_start);
+            let end = found.missing.end.min(other.found.end.end);
+            if first < end {
+                let (last, other) = (end - 1, other.node);
+                dropped.push(format!(
+                    "offsets {first} to {last} are lost with the replica on broker {other}"
+                ));
+            }
+        }
         let mut warnings = Vec::new();
         if self.replicas.len() > 1 && !found.is_verified {
             warnings.push(format!(
@@ -220,6 +245,7 @@ mod tests {
             is_verified: true,
             holes: Vec::new(),
             first_index: 0,
+            missing: 0..0,
         };
         Replica { node: NodeId(node), is_joining: false, is_distrusted: false, found }
     }
@@ -251,6 +277,9 @@ mod tests {
         unchecked.found.is_verified = false;
         let mut incomplete = intact(1, 9);
         incomplete.found.end.log_start = 4;
+        incomplete.found.missing = 0..4;
+        let mut stopped = damaged(1, 9, 3..4);
+        stopped.found.holes.clear();
         let behind = [intact(1, 7), damaged(2, 9, 3..4)];
         let same_hole = [damaged(1, 9, 3..4), damaged(2, 9, 2..5)];
         let other_holes = [damaged(1, 9, 3..6), damaged(2, 9, 2..5)];
@@ -259,6 +288,14 @@ mod tests {
             (case(3, &[intact(1, 9), intact(2, 9)]), "no leader yet"),
             (case(3, &[]), "NothingLeft"),
             (case(5, &[intact(1, 8), intact(2, 9)]), "from 2 [] []"),
+            (case(5, &[incomplete.clone(), intact(2, 8)]), "Blocked(\"offsets 0 to 3 are lost"),
+            (coordinator(case(1, &[stopped])), "its state may be intact"),
+            (led(coordinator(case(3, &same_hole))), "it still serves its groups"),
+            (named(led(coordinator(case(3, &same_hole)))), "NothingLeft"),
+            (
+                named(coordinator(case(3, &[damaged(1, 9, 8..9), intact(2, 5)]))),
+                "broker 2 is intact",
+            ),
             (case(5, &[incomplete, intact(2, 9)]), "from 2 [] []"),
             (case(5, &[unchecked, intact(2, 8)]), "Blocked(\"the replica on broker 1 was not"),
             (case(3, &[damaged(1, 9, 3..4), intact(2, 9)]), "from 2 [] []"),

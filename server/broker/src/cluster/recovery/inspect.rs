@@ -144,7 +144,9 @@ impl Cluster {
             let group = node.group(id);
             let end = group.as_ref().map(|group| self.log_end(group));
             let is_cut = group.as_ref().is_some_and(|group| is_below_floor(group.log()));
+            let retained_from = group.as_ref().map_or(0, |group| group.watermark().log_start.get());
             let mut found = Inspection {
+                missing: retained_from..end.map_or(0, |end| end.log_start),
                 is_running: group.is_some_and(|group| group.health() == GroupHealth::Running),
                 is_transient: transient.contains(&id),
                 ..unverified(id, end, faults.get(&id).cloned())
@@ -187,6 +189,7 @@ fn unverified(group: GroupId, end: Option<ReplicaEnd>, fault: Option<String>) ->
         is_verified: false,
         holes: Vec::new(),
         first_index: 0,
+        missing: 0..0,
     }
 }
 
@@ -207,7 +210,9 @@ fn verify(store: &Store, mut found: Inspection, deadline: Instant) -> io::Result
             store.read_intact(group, last..end, 1)?.pop().map(|it| it.header.next_offset());
         let ends = damage.holes.iter().map(|hole| hole.offsets.end).chain(intact);
         found.end.last = (outline.last().map_or(0, |last| last.term.get()), last.get());
-        found.end.log_start = start.get();
+        // Packs hold records from before the purge point.
+        let has_packs = Remains::of(store.state(), group).pack_index()?.is_some();
+        found.end.log_start = if has_packs { 0 } else { start.get() };
         found.end.end = ends.fold(start, Offset::max).get();
         found.has_known_end = damage.tail.is_none();
     }

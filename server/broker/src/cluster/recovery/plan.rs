@@ -84,7 +84,9 @@ pub(super) fn plan(
             }
         }
     }
-    if let Some((group, _)) = scope.named.filter(|_| survivors.is_empty()) {
+    let is_idle =
+        survivors.is_empty() && recreated.is_empty() && report.lost_coordinators.is_empty();
+    if let Some((group, _)) = scope.named.filter(|_| is_idle) {
         let healthy = || {
             format!("{} has a leader and a quorum, so it needs no recovery", image.name_of(group))
         };
