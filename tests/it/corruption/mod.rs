@@ -132,7 +132,7 @@ async fn a_single_node_continues_without_exactly_the_damaged_records() {
 async fn each_kind_of_file_heals() {
     for (name, stop) in [
         ("segment/compacted/sealed/frame-header/zeroed/two", Stop::Running),
-        ("segment/transactional/active/anywhere/missing/two", Stop::Kill),
+        ("segment/transactional/active/anywhere/missing/two", Stop::Clean),
         ("segment/metadata/active/payload/flipped/all-different", Stop::Clean),
         ("segment/tiered/sealed/anywhere/missing/single", Stop::Clean),
         ("segment/tiered/uploaded-object/anywhere/truncated/single", Stop::Kill),

@@ -53,7 +53,8 @@ pub async fn run<S: Stage>(stage: &mut S, case: Case, seed: u64) -> BTreeSet<&'s
     stage.poll("/v1/cluster/health", |it| it["healthy"] == true).await;
     let cluster = stage.call("GET /v1/cluster", Value::Null).await;
     let cluster_id = cluster["cluster_id"].as_str().unwrap().to_owned();
-    let operator = Operator { cluster_id, loss: Loss::Nothing, commands: BTreeSet::new() };
+    let operator =
+        Operator { cluster_id, loss: Loss::Nothing, survivor: None, commands: BTreeSet::new() };
     // Groups are numbered in the order of their creation.
     let group = [Subject::Metadata, Subject::Plain, Subject::Coordinator];
     let group = group.iter().position(|it| *it == case.subject).unwrap_or(1);
@@ -142,6 +143,10 @@ impl<S: Stage> Trial<'_, S> {
         } else {
             let first = usize::try_from(seed / 12).unwrap() % nodes.len();
             nodes.rotate_left(first);
+        }
+        let has_crashed = matches!(self.case.stop(seed), Stop::Kill | Stop::PowerCut);
+        if self.case.spread == Spread::Two && has_crashed {
+            self.operator.survivor = Some(nodes[2]);
         }
         let damaged = &nodes[..self.case.spread.damaged_nodes()];
         self.operator.loss = damage::inflict(self.stage, self.case, seed, damaged, &self.log).await;

@@ -8,10 +8,16 @@ use super::stage::Stage;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
+/// The advice of a replica that has lost its end, and cannot tell whether another has all of it.
+const UNCERTAIN_TAIL: &str = "on are damaged, and node";
+
 pub struct Operator {
     pub cluster_id: String,
     /// The most that the operator accepts.
     pub loss: Loss,
+    /// The intact node, if the others were damaged after a crash. Only an operator can know that
+    /// it has every committed entry.
+    pub survivor: Option<u64>,
     /// The commands that have succeeded.
     pub commands: BTreeSet<&'static str>,
 }
@@ -37,7 +43,9 @@ impl Operator {
                 if self.loss == Loss::AnyLog {
                     model.give_up_everything();
                 }
-            } else if message.contains("ottla recover metadata") && self.may_lose_metadata() {
+            } else if message.contains("ottla recover metadata")
+                && (self.may_lose_metadata() || self.survivor_for(message).is_some())
+            {
                 // The command needs the stores of all nodes.
                 if !exits.iter().any(|(_, it)| it.contains("ottla recover node")) {
                     self.recover_metadata(stage, model).await;
@@ -69,6 +77,12 @@ impl Operator {
             self.discard(stage, model, offset).await?;
         } else if advice.contains("ottla recover") && may_lose_coordinator {
             self.recreate_coordinator(stage, model).await?;
+        } else if let Some(survivor) = self.survivor_for(advice) {
+            let log = if advice.contains("t-0 on node") { "t-0" } else { "coordinator 0" };
+            let id = &self.cluster_id;
+            let body = json!({ "lost": [], "cluster_id": id, "partition": log, "from": survivor });
+            stage.try_call("POST /v1/cluster/recovery", &body).await?;
+            self.commands.insert("recover apply");
         }
         Ok(())
     }
@@ -83,6 +97,10 @@ impl Operator {
             model.may_redeliver = true;
             model.declare(stage).await;
         }
+    }
+
+    fn survivor_for(&self, advice: &str) -> Option<u64> {
+        self.survivor.filter(|_| advice.contains(UNCERTAIN_TAIL))
     }
 
     fn may_lose_metadata(&self) -> bool {
@@ -142,16 +160,24 @@ impl Operator {
         for node in &nodes {
             stage.stop(*node, Stop::Clean).await;
         }
-        let damaged = if nodes.len() > 1 { &["--damaged", "2,3"][..] } else { &[] };
-        let report = self.run_offline(stage, 1, &[&["recover", "metadata"], damaged].concat());
-        assert!(report["damage"].is_string(), "the recovery names no damage: {report}");
-        for node in &nodes[1..] {
+        let source = self.survivor.unwrap_or(1);
+        let others = || nodes.iter().filter(|node| **node != source);
+        let list = others().map(u64::to_string).collect::<Vec<_>>().join(",");
+        let mut command = vec!["recover", "metadata"];
+        if !list.is_empty() {
+            command.extend(["--damaged", list.as_str()]);
+        }
+        let report = self.run_offline(stage, source, &command);
+        assert_eq!(report["damage"].is_string(), self.survivor.is_none(), "{report}");
+        for node in others() {
             let number = report["recovery"].to_string();
             self.run_offline(stage, *node, &["recover", "metadata", "--rejoin", &number]);
         }
         stage.start(&nodes).await;
         let from = if let Loss::Metadata { from } = self.loss { from } else { 0 };
-        model.give_up_changes(Subject::Metadata, from);
+        if self.may_lose_metadata() {
+            model.give_up_changes(Subject::Metadata, from);
+        }
         self.commands.insert("recover metadata");
     }
 
