@@ -54,7 +54,7 @@ pub async fn run<S: Stage>(stage: &mut S, case: Case, seed: u64) -> BTreeSet<&'s
     let cluster = stage.call("GET /v1/cluster", Value::Null).await;
     let cluster_id = cluster["cluster_id"].as_str().unwrap().to_owned();
     let operator =
-        Operator { cluster_id, loss: Loss::Nothing, survivor: None, commands: BTreeSet::new() };
+        Operator { cluster_id, loss: Loss::Nothing, has_crashed: false, commands: BTreeSet::new() };
     // Groups are numbered in the order of their creation.
     let group = [Subject::Metadata, Subject::Plain, Subject::Coordinator];
     let group = group.iter().position(|it| *it == case.subject).unwrap_or(1);
@@ -144,10 +144,7 @@ impl<S: Stage> Trial<'_, S> {
             let first = usize::try_from(seed / 12).unwrap() % nodes.len();
             nodes.rotate_left(first);
         }
-        let has_crashed = matches!(self.case.stop(seed), Stop::Kill | Stop::PowerCut);
-        if self.case.spread == Spread::Two && has_crashed {
-            self.operator.survivor = Some(nodes[2]);
-        }
+        self.operator.has_crashed = matches!(self.case.stop(seed), Stop::Kill | Stop::PowerCut);
         let damaged = &nodes[..self.case.spread.damaged_nodes()];
         self.operator.loss = damage::inflict(self.stage, self.case, seed, damaged, &self.log).await;
         if has_stale_replica {

@@ -15,9 +15,8 @@ pub struct Operator {
     pub cluster_id: String,
     /// The most that the operator accepts.
     pub loss: Loss,
-    /// The intact node, if the others were damaged after a crash. Only an operator can know that
-    /// it has every committed entry.
-    pub survivor: Option<u64>,
+    /// Whether the damage followed a crash, after which the end of a log may be unknown.
+    pub has_crashed: bool,
     /// The commands that have succeeded.
     pub commands: BTreeSet<&'static str>,
 }
@@ -33,6 +32,9 @@ impl Operator {
         let nodes = stage.nodes();
         let exit = |node| Some((node, stage.exit_message(node)?));
         let exits: Vec<(u64, String)> = nodes.into_iter().filter_map(exit).collect();
+        let is_uncertain =
+            |node: u64| exits.iter().any(|it| it.0 == node && it.1.contains(UNCERTAIN_TAIL));
+        let survivor = self.survivor(is_uncertain).filter(|_| exits.len() == 2);
         for (node, message) in &exits {
             tracing::warn!("matrix: node {node} has exited: {message}");
             if may_replace && message.contains("ottla broker replace") {
@@ -44,11 +46,11 @@ impl Operator {
                     model.give_up_everything();
                 }
             } else if message.contains("ottla recover metadata")
-                && (self.may_lose_metadata() || self.survivor_for(message).is_some())
+                && (self.may_lose_metadata() || survivor.is_some())
             {
                 // The command needs the stores of all nodes.
                 if !exits.iter().any(|(_, it)| it.contains("ottla recover node")) {
-                    self.recover_metadata(stage, model).await;
+                    self.recover_metadata(stage, model, survivor).await;
                     break;
                 }
             } else {
@@ -66,18 +68,21 @@ impl Operator {
         model: &mut Model,
         advice: &str,
     ) -> Result<(), String> {
+        let is_broken = |node: u64| advice.contains(&format!(" on node {node}: "));
         let may_lose_coordinator = matches!(self.loss, Loss::Coordinator | Loss::AnyLog);
         let offset = number_after(advice, "ottla topic discard t -p 0 --offset ");
         // The message about an object has no command.
         let offset =
             offset.or_else(|| number_after(advice, "tiered storage: cannot read offsets "));
         if advice.contains("ottla recover metadata") && self.may_lose_metadata() {
-            self.recover_metadata(stage, model).await;
+            self.recover_metadata(stage, model, None).await;
         } else if let Some(offset) = offset.filter(|_| self.loss.includes_records()) {
             self.discard(stage, model, offset).await?;
-        } else if advice.contains("ottla recover") && may_lose_coordinator {
+        } else if advice.contains("ottla recover plan") && may_lose_coordinator {
             self.recreate_coordinator(stage, model).await?;
-        } else if let Some(survivor) = self.survivor_for(advice) {
+        } else if let Some(survivor) =
+            self.survivor(is_broken).filter(|_| advice.contains(UNCERTAIN_TAIL))
+        {
             let log = if advice.contains("t-0 on node") { "t-0" } else { "coordinator 0" };
             let id = &self.cluster_id;
             let body = json!({ "lost": [], "cluster_id": id, "partition": log, "from": survivor });
@@ -99,8 +104,10 @@ impl Operator {
         }
     }
 
-    fn survivor_for(&self, advice: &str) -> Option<u64> {
-        self.survivor.filter(|_| advice.contains(UNCERTAIN_TAIL))
+    /// Returns the only one of three nodes that has the end of its log.
+    fn survivor(&self, is_damaged: impl Fn(u64) -> bool) -> Option<u64> {
+        let intact: Vec<u64> = (1..=3).filter(|node| !is_damaged(*node)).collect();
+        intact.first().copied().filter(|_| self.has_crashed && intact.len() == 1)
     }
 
     fn may_lose_metadata(&self) -> bool {
@@ -155,12 +162,17 @@ impl Operator {
         Ok(())
     }
 
-    async fn recover_metadata(&mut self, stage: &mut impl Stage, model: &mut Model) {
+    async fn recover_metadata(
+        &mut self,
+        stage: &mut impl Stage,
+        model: &mut Model,
+        survivor: Option<u64>,
+    ) {
         let nodes = stage.nodes();
         for node in &nodes {
             stage.stop(*node, Stop::Clean).await;
         }
-        let source = self.survivor.unwrap_or(1);
+        let source = survivor.unwrap_or(1);
         let others = || nodes.iter().filter(|node| **node != source);
         let list = others().map(u64::to_string).collect::<Vec<_>>().join(",");
         let mut command = vec!["recover", "metadata"];
@@ -168,7 +180,7 @@ impl Operator {
             command.extend(["--damaged", list.as_str()]);
         }
         let report = self.run_offline(stage, source, &command);
-        assert_eq!(report["damage"].is_string(), self.survivor.is_none(), "{report}");
+        assert_eq!(report["damage"].is_string(), survivor.is_none(), "{report}");
         for node in others() {
             let number = report["recovery"].to_string();
             self.run_offline(stage, *node, &["recover", "metadata", "--rejoin", &number]);
