@@ -33,5 +33,8 @@ pub fn engine(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> io::Result
         segment_bytes,
         HelperThreadMode::None,
         crate::StoreMemory::MAX,
+        crate::finding::Restart::default(),
+        |_| Ok(None),
     )
+    .map(|(engine, _)| engine)
 }

@@ -10,7 +10,7 @@ use crate::engine::{Engine, OnCorruption};
 use crate::finding::{Finding, LastStop, Restart, lost_state};
 use crate::log::{
     AnyLog, LogCore, OpKind, RunPending, SharedLogResources, UnopenedLog, interrupted_removals,
-    remove_group,
+    listed_segment, remove_group,
 };
 use crate::memory::StoreMemory;
 use crate::progress::{CommitProgress, probe};
@@ -514,8 +514,16 @@ fn open_shared(
             let helpers =
                 if is_stepped { HelperThreadMode::None } else { HelperThreadMode::Threads };
             let bytes = options.segment_bytes;
-            let (engine, finding) =
-                SegmentEngine::open_with(disk, &options.dir, bytes, helpers, memory, restart)?;
+            let listed = |segment| listed_segment(&state, segment);
+            let (engine, finding) = SegmentEngine::open_with(
+                disk,
+                &options.dir,
+                bytes,
+                helpers,
+                memory,
+                restart,
+                listed,
+            )?;
             if !engine.has_journal() {
                 next_stop = LastStop::Unknown;
             }

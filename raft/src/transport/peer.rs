@@ -1,8 +1,7 @@
 //! The local state for each peer: its addresses, pending calls and liveness.
 
 use super::calls::PendingCalls;
-use super::handshake::HandshakeRejection;
-use super::handshake::Hello;
+use super::handshake::{HandshakeRejection, Hello};
 use super::lane::{ConnectionClass, PerClass};
 use super::local::{LocalNodeContext, PeerEvent};
 use super::node_id::NodeId;

@@ -57,6 +57,13 @@ pub struct KnownSegmentState {
     pub durable: Option<Index>,
 }
 
+/// A segment that must exist according to its log's catalogue.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ListedSegment {
+    pub(crate) base_offset: Offset,
+    pub(crate) is_sealed: bool,
+}
+
 /// What opening a log does if durable entries of its last segment are corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnCorruption {

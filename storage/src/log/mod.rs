@@ -41,7 +41,7 @@ pub(crate) use checkpoint::{checkpoint_keys, checkpoint_sizes, read_checkpoint};
 pub use notes::Note;
 pub use op::CompletionCallback;
 pub(crate) use op::{AppendStep, Completion, Op, OpKind};
-pub(crate) use open::{interrupted_removals, remove_group};
+pub(crate) use open::{interrupted_removals, listed_segment, remove_group};
 pub(crate) use queue::DrainResult;
 pub use remains::Remains;
 pub(crate) use repair::{AnyLog, Filling, UnopenedLog};

@@ -24,7 +24,9 @@ use super::summaries::{load_batch_bytes, remove_summaries};
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
-use crate::engine::{Engine, KnownSegmentState, OnCorruption, RecoverError, SegmentId};
+use crate::engine::{
+    Engine, KnownSegmentState, ListedSegment, OnCorruption, RecoverError, SegmentId,
+};
 use crate::fault::with_log_name;
 use crate::state::group_key;
 use crate::{FlushPolicy, GroupId, Index, Marker, Offset, Roll, State, Table, codec};
@@ -305,6 +307,28 @@ pub(crate) fn remove_group(engine: &dyn Engine, state: &State, group: GroupId) -
     // Delete the marker row last. sled preserves the order of writes.
     state.delete(Table::Node, &removal_key(group))?;
     state.durable_flush()
+}
+
+/// Returns the row of a segment, unless a purge, a truncation or a removal may have deleted it.
+pub(crate) fn listed_segment(
+    state: &State,
+    SegmentId { group, first }: SegmentId,
+) -> io::Result<Option<ListedSegment>> {
+    if load_purged(state, group)?.is_some_and(|purged| first <= purged.position.index)
+        || state.get(Table::Node, &removal_key(group))?.is_some()
+    {
+        return Ok(None);
+    }
+    let row = state.get(Table::Catalogue, &row_key(group, first))?;
+    Ok(match row.map(|row| codec::decode(&row)).transpose()? {
+        Some(SegmentRow::Created { base_offset }) => {
+            Some(ListedSegment { base_offset, is_sealed: false })
+        }
+        Some(SegmentRow::Sealed(sealed)) => {
+            Some(ListedSegment { base_offset: sealed.base_offset, is_sealed: true })
+        }
+        Some(SegmentRow::Leaving { .. }) | None => None,
+    })
 }
 
 /// Returns the groups whose removal a crash interrupted.

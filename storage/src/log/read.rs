@@ -8,12 +8,13 @@
 use super::core::LogCore;
 use super::tail_cache::CachedEntry;
 use crate::engine::SegmentId;
-use crate::engine::repair::intact_prefix;
+use crate::engine::repair::{Condition, intact_prefix};
 use crate::waiting::wait_for_disk;
 use crate::{EntryKind, Header, Index, Offset, StoredEntry, pack};
 use protocol::batch::HEADER_BYTES;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The number of headers read at a time during a search.
 const SEARCH_HEADERS: usize = 1024;
@@ -88,12 +89,18 @@ impl LogCore {
         Ok(read.last().map(|last| last.header.position.index.next()))
     }
 
-    /// Fails if a segment was deleted or cut short. Reads of a deleted file succeed while it is open.
+    /// Fails if a segment was deleted or cut short, or if its header is damaged. Reads notice none
+    /// of that while the file is open.
     pub(super) fn check_present(&self, first: Index) -> io::Result<()> {
-        if !self.shared.engine.has_lost_end(SegmentId { group: self.group(), first })? {
+        let engine = &self.shared.engine;
+        let segment = SegmentId { group: self.group(), first };
+        let found = Arc::clone(engine).search(segment, first)?.next().transpose()?;
+        if found.is_none_or(|it| it.condition == Condition::Intact)
+            && !engine.has_lost_end(segment)?
+        {
             return Ok(());
         }
-        let message = format!("the segment that begins at index {first} is gone or cut short");
+        let message = format!("the segment that begins at index {first} is gone or damaged");
         Err(io::Error::new(io::ErrorKind::InvalidData, message))
     }
 

@@ -243,3 +243,24 @@ fn a_segment_that_is_deleted_while_it_is_open_is_restored() {
     drop(store);
     model.check(&open(dir.path(), EngineKind::Segment).log(GROUP).unwrap());
 }
+
+#[test]
+fn the_journal_restores_its_entries_to_a_destroyed_file_whose_end_stays_in_doubt() {
+    for len in [None, Some(0), Some(HEADER_BYTES + 100)] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(dir.path(), EngineKind::Segment);
+        let entries = (0..5).map(|index| data(1, index, batch(2, 100, index))).collect();
+        append(&store.log(GROUP).unwrap(), entries);
+        store.state().durable_flush().unwrap();
+        drop(store);
+        let path = segment_path(dir.path(), &(Index::ZERO..Index::new(5)));
+        match len {
+            Some(len) => fs::File::options().write(true).open(path).unwrap().set_len(len).unwrap(),
+            None => fs::remove_file(path).unwrap(),
+        }
+
+        let store = open(dir.path(), EngineKind::Segment);
+        assert_eq!(find_damage(&store).to_string(), "offsets from 10 on are damaged", "{len:?}");
+        assert_eq!(intact_indexes(&store), [0, 1, 2, 3, 4]);
+    }
+}

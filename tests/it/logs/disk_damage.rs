@@ -213,7 +213,7 @@ async fn a_replica_without_files_is_healed_from_two_damaged_ones() {
     cluster.kill(2);
     std::fs::remove_dir_all(first_segment(&cluster, 2).parent().unwrap()).unwrap();
     cluster.start_node(2);
-    wait_for_log(&cluster, 2, "offsets from 36 on are damaged").await;
+    wait_for_log(&cluster, 2, "t-0 was healed on node 3").await;
     cluster.wait_until_healthy().await;
     assert_complete_alone(&cluster, 2).await;
 }

@@ -11,8 +11,9 @@ use super::aborts::{AbortCursor, AbortIndex};
 use super::copied::CopiedTransactions;
 use crate::compaction::AbortLookup;
 use crate::invariants::{CheckResult, ensure};
-use crate::transaction::AbortedTransaction;
-use crate::transaction::{Admitted, Gate, GateChange, ProducerEpoch, Ticket, TransactionalId};
+use crate::transaction::{
+    AbortedTransaction, Admitted, Gate, GateChange, ProducerEpoch, Ticket, TransactionalId,
+};
 use parking_lot::Mutex;
 use protocol::api::TransactionHistory;
 use protocol::batch::{Decision, Sequenced};

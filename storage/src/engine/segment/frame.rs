@@ -78,6 +78,11 @@ impl ChecksumSeed {
         Self(!register)
     }
 
+    /// Returns a salt that yields this seed. The first four bytes of a message act like a seed.
+    pub(super) fn to_salt(self) -> u64 {
+        u64::from(Self::of_header(&[self.0.to_le_bytes(), [0; 4], [0; 4]].concat()).0)
+    }
+
     pub(super) fn get(self) -> u32 {
         self.0
     }

@@ -32,6 +32,7 @@ mod journal;
 mod rebuild;
 mod recovery;
 mod replacement;
+mod replay_target;
 mod scan;
 mod sealed;
 mod search;
@@ -47,7 +48,10 @@ pub(crate) use spares::{HelperThreadMode, discard_leftovers};
 
 use super::batches::{BatchRead, ReadPlan};
 use super::repair::{Rebuild, Search};
-use super::{Engine, Frame, KnownSegmentState, NextFrames, OnCorruption, RecoverError, SegmentId};
+use super::{
+    Engine, Frame, KnownSegmentState, ListedSegment, NextFrames, OnCorruption, RecoverError,
+    SegmentId,
+};
 use crate::disk::{Disk, DiskFile};
 use crate::finding::{Finding, Restart};
 use crate::{Fault, GroupId, Header, Index, MemoryPart, Offset, StoreMemory, StoredEntry};
@@ -62,6 +66,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rebuild::FileRebuild;
 use recovery::{HeaderlessContents, HeaderlessFileDecision, TailRecoveryDecision};
 use replacement::Replacement;
+use replay_target::ReplayTarget;
 use sealed::{SealedFileCache, SealedSegmentHandle, expect_header};
 use search::FileSearch;
 use spares::Spares;
@@ -123,7 +128,10 @@ impl SegmentEngine {
     /// Opens the engine in a data directory. New segment files are `segment_bytes` long.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> io::Result<Self> {
         let (helpers, memory) = (HelperThreadMode::Threads, StoreMemory::MAX);
-        Ok(Self::open_with(disk, dir, segment_bytes, helpers, memory, Restart::default())?.0)
+        Ok(Self::open_with(disk, dir, segment_bytes, helpers, memory, Restart::default(), |_| {
+            Ok(None)
+        })?
+        .0)
     }
 
     /// Opens the engine in a data directory. `helpers` specifies whether background threads do the
@@ -135,13 +143,16 @@ impl SegmentEngine {
         helpers: HelperThreadMode,
         memory: StoreMemory,
         restart: Restart,
+        listed: impl Fn(SegmentId) -> io::Result<Option<ListedSegment>>,
     ) -> io::Result<(Self, Option<Finding>)> {
         let segments_dir = dir.join("segments");
         disk.create_dir(&segments_dir)?;
         let segment_bytes = segment_bytes.max(HEADER_BYTES);
         let path_of = |id| path(&segments_dir, id);
+        let prepare =
+            |target: ReplayTarget| target.prepare(&*disk, segment_bytes, listed(target.id)?);
         let (journal, finding) =
-            Journal::open(Arc::clone(&disk), dir, segment_bytes, path_of, restart)?;
+            Journal::open(Arc::clone(&disk), dir, segment_bytes, path_of, prepare, restart)?;
         let spares = Spares::start(Arc::clone(&disk), dir, segment_bytes, helpers)?;
         disk.sync_dir(dir)?;
         // A killed process may have left the entries of group directories only in the page cache.

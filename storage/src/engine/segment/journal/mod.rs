@@ -22,8 +22,9 @@ mod lap;
 mod record;
 
 use super::file::SegmentFile;
-use super::frame::{ChecksumSeed, to_usize};
+use super::frame::{ChecksumSeed, to_u64, to_usize};
 use super::header::{FileHeader, FileHeaderOutcome};
+use super::replay_target::ReplayTarget;
 use super::scan::scan;
 use super::search::FileSearch;
 use crate::disk::{Disk, DiskFile};
@@ -105,12 +106,13 @@ impl Journal {
         dir: &Path,
         segment_bytes: u64,
         path_of: impl Fn(SegmentId) -> PathBuf,
+        prepare: impl Fn(ReplayTarget) -> io::Result<()>,
         restart: Restart,
     ) -> io::Result<(Self, Option<Finding>)> {
         let bytes = segment_bytes.clamp(BYTES_MIN, BYTES_MAX);
         let journal = Self { disk, dir: dir.to_owned(), capacity: bytes, state: Mutex::default() };
         let finding =
-            journal.replay(path_of, restart).map_err(|error| journal.with_path(&error))?;
+            journal.replay(path_of, prepare, restart).map_err(|error| journal.with_path(&error))?;
         journal.ensure_file(&mut journal.state.lock());
         Ok((journal, finding))
     }
@@ -126,6 +128,7 @@ impl Journal {
     fn replay(
         &self,
         path_of: impl Fn(SegmentId) -> PathBuf,
+        prepare: impl Fn(ReplayTarget) -> io::Result<()>,
         restart: Restart,
     ) -> io::Result<Option<Finding>> {
         let file = self.open_if_present(&self.path())?;
@@ -156,6 +159,10 @@ impl Journal {
             lap.records.clear();
         }
         for (segment, mut writes) in unsettled_writes(lap) {
+            if let Some((seed, position, data)) = writes.last() {
+                let end = position + to_u64(data.len());
+                prepare(ReplayTarget { id: segment, path: path_of(segment), seed: *seed, end })?;
+            }
             // The segment may have been removed after the record was written.
             if let Some(file) = self.open_if_present(&path_of(segment))?
                 && let Some(seed) = seed_of(&file, segment)?
