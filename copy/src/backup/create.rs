@@ -22,7 +22,6 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use protocol::api::Inventory;
 use serde::Serialize;
-use server_core::loss::LostPart;
 use server_core::registry;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -466,10 +465,10 @@ impl<'a> Backup<'a> {
     fn omit_lost_offsets(&mut self) {
         let mut omissions = Vec::new();
         for job in self.topics.values().flat_map(|(_, jobs)| jobs) {
-            let (topic, partition) = job.log.topic_partition();
             for offsets in job.lost.lock().drain(..) {
-                let loss = LostPart { offsets }.describe(topic.as_str(), partition.0);
-                omissions.push(format!("{}: {loss}", job.log.name()));
+                let (name, first, last) = (job.log.name(), offsets.start, offsets.end - 1);
+                omissions
+                    .push(format!("{name}: offsets {first} to {last} were damaged in the source"));
             }
         }
         for omission in omissions {

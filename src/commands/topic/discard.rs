@@ -75,8 +75,12 @@ pub(super) async fn run(
         json!({ "offset": offset })
     };
     let call = Call::new(Method::POST, path).json(&body).repeatable();
-    let discarded: Discarded =
-        output.with_spinner("discarding", client.call(&call)).await?.json()?;
+    let discarded: Discarded = match output.with_spinner("discarding", client.call(&call)).await {
+        Err(error) if error.to_string().contains("force the discard") => {
+            return Err(Failure::from(error).hint("to force it, add --force"));
+        }
+        response => response?.json()?,
+    };
     output.done(&discarded, |Discarded { all, offsets, .. }| {
         let ranges = offsets.as_deref().unwrap_or(std::slice::from_ref(all)).iter();
         let ranges: Vec<_> =

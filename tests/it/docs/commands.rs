@@ -325,6 +325,15 @@ fn the_benchmark_examples_work() {
     assert!(output.contains("idle connections use"), "{output}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_discard_example_accepts_a_loss() {
+    let site = crate::logs::loss::with_lost_batch().await;
+    for command in commands(&read("docs/operate/data-loss.md")) {
+        let line = command.replace("ottla ", "").replace("orders", "t").replace("300", "2");
+        assert_eq!(site.run_ok(&line).await.result["last_offset"], 3);
+    }
+}
+
 #[test]
 fn every_page_with_commands_has_a_test() {
     for (path, page) in pages() {

@@ -5,7 +5,7 @@ pub mod comparison;
 pub mod disk_damage;
 pub mod disk_full;
 pub mod disk_low;
-mod loss;
+pub mod loss;
 mod node_state;
 mod reads;
 pub mod retention;

@@ -92,7 +92,7 @@ impl Losses {
         let patching = self.healer.lock().await;
         let replica = self.damaged_replica(group, damage).await;
         let (planned, replica) = blocking(move || (plan_at(&replica, offset), replica)).await?;
-        let planned = planned?;
+        let mut planned = planned?;
         if planned.is_empty() {
             return self.earlier_discard(group, offset).await;
         }
@@ -107,12 +107,25 @@ impl Losses {
                 Err(reason) => return Ok(Discard::Refused(format!("{reason}; {FORCE}"))),
             },
         };
+        // Without the other holes, the replica can open and read these from the tier.
+        let uploaded_end = tier.as_ref().map_or(0, |tier| tier.end);
+        let stays = |it: &Planned| {
+            let offsets = &it.filling.offsets;
+            !offsets.is_empty()
+                && offsets.end <= uploaded_end
+                && it.filling.markers.is_empty()
+                && !loses_commands(it)
+        };
+        if !planned.iter().all(stays) {
+            planned.retain(|it| !stays(it));
+        }
         if let Some(uploaded) = protect_uploaded(&mut tier, &planned)
             && !call.ignores_silence
         {
             let (first, last) = (uploaded.start, uploaded.end - 1);
             return Ok(Discard::Refused(format!(
-                "the tier has offsets {first} to {last}, and a discard would hide them; {FORCE}"
+                "the tier has offsets {first} to {last}, and a discard would hide them; they are \
+                 readable once the partition runs, so discard its other damaged offsets; {FORCE}"
             )));
         }
         let write = move || {
@@ -210,7 +223,7 @@ fn protect_uploaded(tier: &mut Option<Arc<Tier>>, planned: &[Planned]) -> Option
     let has_bridge = |it: &Planned| !it.was_applied && it.filling.may_have(EntryKind::Command);
     // A list that ends inside a hole would not end at a batch.
     if !planned.iter().any(has_bridge)
-        || ranges.iter().any(|it| it.start < list.end && list.end < it.end)
+        || holes().any(|it| it.offsets.start < list.end && list.end < it.offsets.end)
     {
         return uploaded;
     }

@@ -120,6 +120,15 @@ async fn await_loss(site: &Site, offset: u64, subject: &str) -> String {
     message.split_once("`ottla ").unwrap().1.trim_end_matches('`').to_owned()
 }
 
+/// Returns a node that has lost offsets 2 and 3 of `t-0`.
+pub async fn with_lost_batch() -> Site {
+    let mut site = start(1, "").await;
+    produce(&site, 3).await;
+    damage(&mut site, |frames| data_at(frames, 2).damage_payload()).await;
+    await_loss(&site, 2, "offsets 2 to 3").await;
+    site
+}
+
 async fn offsets(site: &Site) -> Vec<u64> {
     let records = site.partition("t", 0).await.records;
     records.iter().map(|it| it["offset"].as_u64().unwrap()).collect()
