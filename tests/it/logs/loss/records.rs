@@ -163,6 +163,11 @@ async fn a_follower_serves_the_records_of_a_damaged_leader_while_repair_is_off()
     })
     .await;
     assert!(offsets(&site).await.into_iter().eq(0..8));
-    site.cluster.wait_until_in_sync("t").await;
+    // A node with a damaged log is not ready, so only the replicas are checked.
+    eventually("all replicas run", async || {
+        let topic = site.cluster.describe("t").await?;
+        (topic["partitions"][0]["in_sync"].as_array()?.len() == 3).then_some(())
+    })
+    .await;
     site.run_failing("topic discard t -p 0 --offset 2 --force", 5, "is not damaged").await;
 }
