@@ -111,7 +111,7 @@ fn inspect_log(copy: &DirectoryCopy, image: &Image, group: GroupId) -> LogView {
     };
     let error = match copy.log(group).map(|log| fill_view(&mut view, &log?)) {
         Some(Ok(())) => return view,
-        Some(Err(error)) => error.to_string(),
+        Some(Err(error)) => copy.describe(&error),
         None => "its end cannot be verified".to_owned(),
     };
     let mut damage = Vec::new();

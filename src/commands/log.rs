@@ -129,7 +129,7 @@ pub(crate) fn run(command: LogCommand, output: &mut Output) -> Result<Exit, Fail
         let (view, contents) = match read_log(&copy, group, &name) {
             Ok(read) => read,
             Err(error) => {
-                missing.push(format!("{name}: {error}"));
+                missing.push(format!("{name}: {}", copy.describe(&error)));
                 continue;
             }
         };

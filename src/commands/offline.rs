@@ -16,6 +16,7 @@ use std::time::SystemTime;
 use storage::disk::{RealDisk, next_data_range};
 use storage::{EngineKind, EntryKind, Finding, GroupId, Index, Log, Offset, Store, StoreOptions};
 use tempfile::TempDir;
+use tracing::subscriber::{DefaultGuard, NoSubscriber, set_default};
 
 /// The subdirectory that holds the catalogue of logs.
 const STATE_DIR: &str = "state";
@@ -40,10 +41,22 @@ pub(crate) struct DirectoryCopy {
     pub(crate) store: Store,
     /// The damage outside the logs.
     pub(crate) findings: Vec<Finding>,
-    _dir: TempDir,
+    dir: TempDir,
+    /// Log lines would name temporary files, and the commands report the same damage themselves.
+    _silence: DefaultGuard,
+}
+
+/// Makes the paths in a message relative to the data directory.
+fn without_dir(message: &str, dir: &TempDir) -> String {
+    message.replace(&format!("{}/", dir.path().display()), "")
 }
 
 impl DirectoryCopy {
+    /// Describes an error without the temporary path.
+    pub(crate) fn describe(&self, error: &io::Error) -> String {
+        without_dir(&error.to_string(), &self.dir)
+    }
+
     /// Describes the damage that may have cost any log some entries.
     pub(crate) fn losses(&self) -> Vec<String> {
         let losses = self.findings.iter().filter(|finding| finding.may_hide_loss);
@@ -102,7 +115,15 @@ impl DataArgs {
             let opened = Store::open_for_salvage(self.options(copy.path())).map(|store| {
                 let mut findings = store.findings().to_vec();
                 findings.retain(|finding| finding.may_hide_loss || !has_changed);
-                DirectoryCopy { store, findings, _dir: copy }
+                for finding in &mut findings {
+                    finding.message = without_dir(&finding.message, &copy);
+                }
+                DirectoryCopy {
+                    store,
+                    findings,
+                    dir: copy,
+                    _silence: set_default(NoSubscriber::new()),
+                }
             });
             let is_final = opened.as_ref().is_ok_and(|it| !has_changed || it.findings.is_empty());
             if is_final || attempts == COPY_ATTEMPTS_MAX {
