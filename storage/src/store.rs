@@ -17,8 +17,10 @@ use crate::progress::{CommitProgress, probe};
 use crate::restart::{last_stop, set_last_stop};
 use crate::shrink::shrink;
 use crate::space::{DiskSpaceMonitor, ReservedDisk};
+use crate::state::group_key;
 use crate::{
-    Clock, DiskSpace, DiskState, Fault, GroupId, Log, MemoryPart, SpaceOptions, State, Table,
+    Clock, DiskSpace, DiskState, Fault, GroupId, Log, MemoryPart, Position, SpaceOptions, State,
+    Table, codec,
 };
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeSet, HashMap};
@@ -180,7 +182,24 @@ impl Store {
 
     fn start_tool(options: StoreOptions, purpose: Purpose) -> io::Result<Self> {
         let space = SpaceOptions { reserve: Some(0), ..SpaceOptions::default() };
-        Self::start(options, space, StoreMemory::MAX, purpose)
+        let store = Self::start(options, space, StoreMemory::MAX, purpose)?;
+        if store.findings().iter().any(|finding| finding.may_hide_loss) {
+            store.expect_committed_entries()?;
+        }
+        Ok(store)
+    }
+
+    /// Gives each log that ends before its commit position a lost tail. That loss is certain, so
+    /// the log is repaired or skips offsets instead of reusing them.
+    fn expect_committed_entries(&self) -> io::Result<()> {
+        for group in self.groups()? {
+            if let Some(row) = self.state().get(Table::Committed, &group_key(group))? {
+                let committed: Position = codec::decode(&row)?;
+                let log = UnopenedLog { shared: &self.inner.shared, group };
+                log.expect_entries(committed.index.next())?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the damage that was found outside the logs when the store was opened.

@@ -1,7 +1,7 @@
 //! Damages the real files that all logs share: the state store, the journal, and the database of
 //! the sled engine.
 
-use crate::logs::{append, batch, data, done, options};
+use crate::logs::{append, batch, data, done, options, position};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
@@ -314,6 +314,21 @@ fn the_journal_is_replayed_into_a_segment_with_a_damaged_header() {
         let store = Store::open(store_options(&dir, EngineKind::Segment)).unwrap();
         assert_eq!(store.salvage(GROUP).unwrap().offsets.end.get(), ENTRIES);
     }
+}
+
+#[test]
+fn accepting_a_lost_journal_reuses_no_offset_that_is_known_to_be_committed() {
+    let dir = used_store(EngineKind::Segment, false).write();
+    let store = Store::open(store_options(&dir, EngineKind::Segment)).unwrap();
+    let log = store.log(GROUP).unwrap();
+    log.save_committed(Some(position(1, ENTRIES))).unwrap();
+    store.state().durable_flush().unwrap();
+    drop((log, store));
+    fs::remove_file(dir.path().join("journal")).unwrap();
+    assert!(open_or_accept(&dir, EngineKind::Segment).is_none());
+    let store = Store::open(store_options(&dir, EngineKind::Segment)).unwrap();
+    assert!(store.log(GROUP).is_err());
+    assert_eq!(store.damage(GROUP).unwrap().tail.unwrap().offset.get(), ENTRIES);
 }
 
 fn check_entries(seeds: u64) {
