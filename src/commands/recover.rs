@@ -250,9 +250,9 @@ fn format_plan(Report { findings, stored }: &Report, is_applied: bool) -> String
     }
     lines.extend(format_list("These survivors may be incomplete:", warnings));
     let heading = if is_applied {
-        "The deleted replicas had entries that the survivor lacks:"
+        "The deleted replicas may have had entries that the survivor lacks:"
     } else {
-        "Other replicas have entries that the survivor lacks. Save their records with ottla log dump; apply needs --reuse-offsets:"
+        "Other replicas may have entries that the survivor lacks. Save their records with ottla log dump; apply needs --reuse-offsets:"
     };
     lines.extend(format_list(heading, dropped));
     lines.extend(format_list(

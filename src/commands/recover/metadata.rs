@@ -78,7 +78,8 @@ fn recover(store: &Store, args: &MetadataArgs) -> io::Result<Outcome> {
         if args.cluster.is_some() { recovery.apply(store)? } else { recovery.report().clone() };
     let mut lines = describe_losses(&report, args);
     if let Some(number) = report.recovery {
-        lines.push("This node is now the only metadata voter. Start it, then run `ottla recover plan` for the partitions.".to_owned());
+        lines.push("This node is now the only metadata voter. Start it, then run `ottla recover plan` for the partitions, \
+             and `ottla recover tier` if topics are tiered.".to_owned());
         if !args.damaged.is_empty() {
             lines.push(format!(
                 "On brokers {}, run `ottla recover metadata --data DIR --rejoin {number}` before you start them.",

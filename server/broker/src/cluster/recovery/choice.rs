@@ -45,6 +45,7 @@ pub(super) struct Replica {
 /// The facts about one group.
 #[derive(Debug, Clone)]
 pub(super) struct Case {
+    pub(super) name: String,
     pub(super) is_coordinator: bool,
     /// The number of replicas that the metadata lists, without the joining ones.
     pub(super) voters: usize,
@@ -114,7 +115,10 @@ impl Case {
             return Choice::Leave;
         }
         if self.has_intact_quorum() && self.named.is_none() {
-            return blocked("it has no leader yet; if that lasts, name a replica with --from");
+            return blocked(&format!(
+                "it has no leader yet; if that lasts, run `{} BROKER`",
+                self.command()
+            ));
         }
         if self.replicas.iter().any(|it| it.found.is_transient) {
             return blocked("a replica lacks disk space or file descriptors; provide them first");
@@ -149,8 +153,8 @@ impl Case {
                 (false, false) => "its state may be intact, so correct the fault and restart",
             };
             return blocked(&format!(
-                "{remedy}; to empty it, add --coordinator with its number and --from {} to \
-                 --recreate-coordinators",
+                "{remedy}; to empty it, run `{} {} --recreate-coordinators`",
+                self.command(),
                 source.node
             ));
         }
@@ -188,8 +192,10 @@ impl Case {
             ));
         }
         if let (None, Some(risk)) = (self.named, warnings.first().or(dropped.first())) {
+            let consent = if dropped.is_empty() { "" } else { " --reuse-offsets" };
             return Choice::Blocked(format!(
-                "{risk}; to accept that, recover it with --from {node}"
+                "{risk}; to accept that, run `{} {node}{consent}`",
+                self.command()
             ));
         }
         if source.is_distrusted {
@@ -220,6 +226,13 @@ impl Case {
         };
         let remark = if other.is_distrusted { ", which is known to differ" } else { "" };
         Some(format!("{subject} are lost with the replica on broker {node}{remark}"))
+    }
+
+    /// Returns the command that recovers only this group, up to the id of the source.
+    fn command(&self) -> String {
+        // The name of a coordinator begins with its flag.
+        let flag = if self.is_coordinator { "--" } else { "--partition " };
+        format!("ottla recover apply --cluster ID {flag}{} --from", self.name)
     }
 
     fn describe_faults(&self) -> String {
@@ -265,7 +278,14 @@ mod tests {
 
     fn case(voters: usize, replicas: &[Replica]) -> Case {
         let replicas = replicas.to_vec();
-        Case { is_coordinator: false, voters, has_leader: false, named: None, replicas }
+        Case {
+            name: "t-0".to_owned(),
+            is_coordinator: false,
+            voters,
+            has_leader: false,
+            named: None,
+            replicas,
+        }
     }
 
     #[test]
@@ -301,6 +321,7 @@ mod tests {
             (case(3, &[damaged(1, 9, 3..4), intact(2, 9)]), "from 2 [] []"),
             (case(3, &behind), "Blocked(\"offsets 7 to 8 are lost"),
             (named(case(3, &behind)), "from 1 [] [\"offsets 7 to 8 are lost"),
+            (case(3, &behind), "--partition t-0 --from 1 --reuse-offsets`"),
             (named(led(case(3, &behind))), "still has a leader"),
             (case(3, &[intact(1, 9), damaged(2, 4, 5..u64::MAX)]), "Blocked(\"any offsets from 9"),
             (case(3, &same_hole), "no replica is intact"),

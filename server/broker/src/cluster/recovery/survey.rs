@@ -93,6 +93,7 @@ impl Cluster {
         let mut findings = Findings::default();
         for placement in scope.troubled(&status) {
             let case = Case {
+                name: image.name_of(placement.group),
                 is_coordinator: image.is_coordinator(placement.group),
                 voters: placement.replicas.len(),
                 has_leader: has_leader(&status, placement.group),
