@@ -230,7 +230,10 @@ impl<S: Stage> Trial<'_, S> {
     async fn check_health(&self) -> Result<(), String> {
         let health = self.stage.get("/v1/cluster/health").await?;
         if health["healthy"] != true {
-            return Err(format!("health: {} {}", health["broken"], health["reasons"]));
+            return Err(format!(
+                "health: {} {} {}",
+                health["broken"], health["lost"], health["reasons"]
+            ));
         }
         for node in self.stage.nodes() {
             self.stage.send(node, "GET /readyz", None, &Value::Null).await?;

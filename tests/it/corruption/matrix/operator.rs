@@ -78,7 +78,7 @@ impl Operator {
             self.recover_metadata(stage, model, None).await;
         } else if let Some(offset) = offset.filter(|_| self.loss.includes_records()) {
             self.discard(stage, model, offset).await?;
-        } else if advice.contains("ottla recover plan") && may_lose_coordinator {
+        } else if advice.contains("has them; see `ottla recover plan`") && may_lose_coordinator {
             self.recreate_coordinator(stage, model).await?;
         } else if let Some(survivor) =
             self.survivor(is_broken).filter(|_| advice.contains(UNCERTAIN_TAIL))
@@ -88,11 +88,13 @@ impl Operator {
             let body = json!({ "lost": [], "cluster_id": id, "partition": log, "from": survivor });
             stage.try_call("POST /v1/cluster/recovery", &body).await?;
             self.commands.insert("recover apply");
+        } else if advice.contains("ottla recover tier") && self.loss == Loss::AnyLog {
+            self.recover_tier(stage).await;
         }
         Ok(())
     }
 
-    /// Creates the topic anew if an accepted loss of metadata has removed it.
+    /// Restores the topic and the use of the tier after an accepted loss of metadata.
     pub async fn redeclare(&self, stage: &impl Stage, model: &mut Model) {
         let is_accepted = ["recover metadata", "recover node"].map(|it| self.commands.contains(it));
         if self.loss == Loss::AnyLog && is_accepted.contains(&true) {
@@ -100,8 +102,16 @@ impl Operator {
                 model.give_up_everything();
             }
             model.may_redeliver = true;
+            if stage.call("GET /v1/tiering", Value::Null).await["has_location"] == true {
+                self.recover_tier(stage).await;
+            }
             model.declare(stage).await;
         }
+    }
+
+    async fn recover_tier(&self, stage: &impl Stage) {
+        let body = json!({ "cluster_id": self.cluster_id });
+        stage.call("POST /v1/cluster/tier-takeover", body).await;
     }
 
     /// Returns the only one of three nodes that has the end of its log.
