@@ -173,7 +173,10 @@ fn damage_segment(
     let after = edit.applied_to(bytes).unwrap_or_default();
     let is_changed = |range: &Range<usize>| after.get(range.clone()) != bytes.get(range.clone());
     // A batch has its own length and checksum, and one wrong bit of a header can be found.
-    let needs_header = |it: &Frame| it.offsets.is_empty() && case.harm != Harm::Flipped;
+    // Both need the position of the header, which damage to the frames before it can hide.
+    let needs_header = |it: &Frame| {
+        (it.offsets.is_empty() || case.place != Place::FrameHeader) && case.harm != Harm::Flipped
+    };
     let is_destroyed =
         |it: &&Frame| is_changed(&it.payload) || (needs_header(it) && is_changed(&it.header));
     let destroyed: Vec<Frame> = frames.iter().filter(is_destroyed).cloned().collect();
