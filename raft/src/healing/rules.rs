@@ -10,7 +10,7 @@
 //! | one does not respond, or is not running yet | wait |
 //! | every quorum has a voter with its whole tail | the floor is the most recent of their logs |
 //! | an operator has accepted the loss on the most complete one | the floor is its last entry |
-//! | one has more entries than this one | wait, because an operator continues from that one |
+//! | one has more entries, or as many and its whole tail | wait, because an operator continues from that one |
 //! | otherwise | the tail is lost |
 
 use crate::transport::NodeId;
@@ -108,14 +108,15 @@ pub(super) fn plan_tail(own: &Outline, voted: Term, reports: &Reports) -> TailPl
     }
     if let Some((floor, voters, has_accepted_loss)) = whole.iter().copied().max() {
         let meets_every_quorum = 2 * whole.len() >= voters;
-        // Lost tails may have been longer than any replica knows, so only consent replaces a quorum.
+        // Lost tails may be longer than any replica knows, so only consent replaces a quorum.
         let is_accepted =
             has_accepted_loss && Some(floor) >= newest && floor.index.next() >= durable;
         if meets_every_quorum || is_accepted {
             return TailPlan::Drop { floor };
         }
     }
-    let ahead = silent_or(&|report| report.outline.last() > own.last());
+    let rank = |log: &Outline| (log.last(), log.tail.is_none());
+    let ahead = silent_or(&|report| rank(&report.outline) > rank(own));
     if ahead.is_empty() { TailPlan::Lost { durable } } else { TailPlan::Wait(ahead) }
 }
 
@@ -182,6 +183,7 @@ mod tests {
                 wait_for(2),
             ),
             (vec![runs(12, Running { voters: None, ..voter })], wait_for(2)),
+            (vec![runs(5, voter), stopped(cut(3, 11))], wait_for(2)),
             (vec![stopped(cut(5, 6)), stopped(cut(3, 11))], lost(11)),
         ] {
             let reports: Vec<_> = (2..).map(NodeId).zip(others).collect();

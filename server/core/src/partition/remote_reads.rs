@@ -134,8 +134,8 @@ impl Partition {
         Ok(stored)
     }
 
-    /// Returns the uploaded batches of a range of offsets, evicted or not. Returns `None` unless all
-    /// of them can be read now, and fit in `bytes_max`.
+    /// Returns the uploaded batches of a range of offsets, evicted or not. Returns `None` unless
+    /// all of them can be read now, and fit in `bytes_max`.
     #[doc(hidden)]
     pub async fn uploaded_batches(
         &self,

@@ -1,7 +1,7 @@
 //! Examines and repairs a log that cannot be opened. The caller excludes its opening and removal.
 //!
-//! Invariant: a repair never erases the evidence of damage that remains. Before a file is rewritten,
-//! the durable mark takes over the claims of its frames, and the log's note lists its holes.
+//! Invariant: a repair never erases the evidence of damage that remains. Before a file is
+//! rewritten, the durable mark takes over the claims of its frames, and a note lists its holes.
 
 use super::filling::Filling;
 use super::layout::Layout;
