@@ -85,7 +85,11 @@ impl Operator {
         {
             let log = if advice.contains("t-0 on node") { "t-0" } else { "coordinator 0" };
             let id = &self.cluster_id;
-            let body = json!({ "lost": [], "cluster_id": id, "partition": log, "from": survivor });
+            // The model still fails the case if an offset is in fact reused.
+            let body = json!({
+                "cluster_id": id, "lost": [], "partition": log, "from": survivor,
+                "reuse_offsets": true,
+            });
             stage.try_call("POST /v1/cluster/recovery", &body).await?;
             self.commands.insert("recover apply");
         } else if advice.contains("ottla recover tier") && self.loss == Loss::AnyLog {
