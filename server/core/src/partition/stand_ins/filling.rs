@@ -31,7 +31,7 @@ pub struct Filling {
     pub(super) header: Option<Header>,
     /// The packs, their index and the membership, by index.
     pub(super) fixed: BTreeMap<u64, (EntryKind, Bytes)>,
-    pub(super) markers: Vec<(ProducerEpoch, Decision)>,
+    pub markers: Vec<(ProducerEpoch, Decision)>,
     pub(super) opened: Vec<OpenTransaction>,
 }
 
