@@ -353,8 +353,7 @@ mod tests {
         file.set_len(64 << 20).unwrap();
         copy_file(&from, &to).unwrap();
         assert!(fs::read(&from).unwrap() == fs::read(&to).unwrap());
-        let blocks =
-            |path: &Path| std::os::unix::fs::MetadataExt::blocks(&fs::metadata(path).unwrap());
+        let blocks = |path: &Path| fs::metadata(path).unwrap().blocks();
         assert!(blocks(&to) < 1 << 12, "{} blocks", blocks(&to));
     }
 }

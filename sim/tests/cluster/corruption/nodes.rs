@@ -75,7 +75,8 @@ impl Nodes {
 }
 
 impl Stage for Nodes {
-    const TIMEOUT: Duration = Duration::from_mins(1);
+    /// One case can need four commands in turn, the first after a start has waited for 30 seconds.
+    const TIMEOUT: Duration = Duration::from_mins(3);
 
     fn nodes(&self) -> Vec<u64> {
         self.topology.nodes.iter().map(|node| node.0).collect()
