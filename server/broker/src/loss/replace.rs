@@ -99,7 +99,12 @@ impl Losses {
         if let Err(reason) = self.check_level().and_then(|()| check(&planned, is_lost, call)) {
             return Ok(Discard::Refused(reason));
         }
-        let mut tier = match &running {
+        // Until it applies an entry of the current leader, a replica may not know of every upload.
+        let current = running.filter(|partition| {
+            let group = partition.raft_group();
+            group.leader().is_some() && group.watermark().term == group.role().term()
+        });
+        let mut tier = match &current {
             Some(partition) => Some(partition.tier().snapshot()),
             None => match Box::pin(self.tiering.stored_list(group)).await {
                 Ok(tier) => tier,
