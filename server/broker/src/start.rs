@@ -362,7 +362,7 @@ impl BrokerComponents {
         tasks.spawn("tiering", Arc::clone(&self.tiering).run());
         tasks.spawn("losses", Arc::clone(&self.losses).watch());
         tasks.spawn("unsettled discards", Arc::clone(&self.losses).keep_settling());
-        tasks.spawn("scrub", scrubber.run());
+        tasks.spawn("scrub", scrubber.run(Arc::clone(&self.cluster.healer)));
         tasks.spawn("compare", Arc::clone(&self.comparisons).run(live.clone()));
         tasks.spawn("repair differences", Arc::clone(&self.comparisons).run_repairs());
         tasks.spawn("count records", count_records(replicas()));

@@ -16,12 +16,12 @@ use server_core::compaction::Progress;
 use server_core::config::LiveConfig;
 use server_core::metadata::{Image, METADATA_GROUP, Placement};
 use server_core::tasks::blocking;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::damage::Damage;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio::time::{Instant, sleep};
 
 /// The interval between checks for damaged logs, and the first pause between attempts on one.
@@ -37,6 +37,9 @@ pub(crate) struct Healer {
     replicas: Arc<Replicas>,
     live: LiveConfig,
     patching: Mutex<()>,
+    /// The healed logs whose other segments are not verified yet.
+    healed: parking_lot::Mutex<BTreeSet<GroupId>>,
+    has_healed: Notify,
     verdicts: parking_lot::Mutex<BTreeMap<GroupId, Verdict>>,
 }
 
@@ -47,6 +50,8 @@ impl Healer {
             replicas,
             live,
             patching: Mutex::default(),
+            healed: parking_lot::Mutex::default(),
+            has_healed: Notify::new(),
             verdicts: parking_lot::Mutex::default(),
         }
     }
@@ -112,6 +117,8 @@ impl Healer {
                 );
                 tracing::warn!("{text}");
                 self.replicas.remote_tier().add_event("replica-healed", text);
+                self.healed.lock().insert(group);
+                self.has_healed.notify_one();
             }
             self.reopen(group);
         } else if self.verdicts.lock().insert(group, verdict.clone()).as_ref() != Some(&verdict) {
@@ -170,6 +177,28 @@ impl Healer {
         match self.replicas.local_replica(group) {
             Some(partition) if tier::fill(self.replicas.store(), &partition).await? => heal().await,
             Some(_) | None => Ok(verdict),
+        }
+    }
+
+    /// Waits until a healed replica runs again, and returns its group.
+    pub(crate) async fn next_healed(&self) -> GroupId {
+        loop {
+            let image = self.router.image();
+            let is_hosted = |group: &GroupId| {
+                *group == METADATA_GROUP
+                    || image.placement(*group).is_some_and(|it| it.is_on(self.router.id()))
+            };
+            self.healed.lock().retain(is_hosted);
+            let healed = self.healed.lock().clone();
+            if let Some(group) = healed.iter().find(|group| self.is_running(**group)) {
+                self.healed.lock().remove(group);
+                return *group;
+            }
+            if healed.is_empty() {
+                self.has_healed.notified().await;
+            } else {
+                sleep(CHECK_INTERVAL).await;
+            }
         }
     }
 

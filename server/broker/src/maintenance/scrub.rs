@@ -4,6 +4,7 @@
 //! Nothing else reads a follower's old segments. A failed read marks the log as damaged, just like
 //! a failed consumer read. The [healer](crate::healing) then repairs it.
 
+use crate::healing::Healer;
 use crate::periodic::is_due;
 use crate::replicas::Replicas;
 use crate::routing::Router;
@@ -32,7 +33,22 @@ pub(crate) struct Scrubber {
 
 impl Scrubber {
     /// Scrubs segments for the lifetime of the broker.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self, healer: Arc<Healer>) {
+        futures::future::join(self.scrub_on_schedule(), self.scrub_healed(&healer)).await;
+    }
+
+    /// Scrubs each healed log at once, because the cause of its damage may have hit other segments.
+    async fn scrub_healed(&self, healer: &Healer) {
+        loop {
+            let id = healer.next_healed().await;
+            let segments = self.router.node().group(id).map(|it| it.log().segment_ranges());
+            for entries in segments.unwrap_or_default() {
+                scrub(&self.router, id, entries).await;
+            }
+        }
+    }
+
+    async fn scrub_on_schedule(&self) {
         let now_ms = || u64::try_from(self.replicas.now_ms()).unwrap_or(0);
         let mut window = 0..now_ms();
         loop {
