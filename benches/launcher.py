@@ -74,7 +74,9 @@ def demo(binary: str, *flags: str, nodes: int, env: Mapping[str, str] | None = N
     with tempfile.TemporaryDirectory() as work:
         data = Path(work, "demo")
         command = [binary, "demo", "--nodes", str(nodes), "--any-port", "--data", str(data), "--format", "json", *flags]
-        with running(*DIE_WITH_PARENT, *command, stdout=subprocess.PIPE, env={**os.environ, **(env or {})}) as process:
+        # No proxy may run between the nodes. Earlier releases have none, and would reject the flag.
+        variables = {**os.environ, "OTTLA_DEMO_DIRECT": "true", **(env or {})}
+        with running(*DIE_WITH_PARENT, *command, stdout=subprocess.PIPE, env=variables) as process:
             assert process.stdout
             # The demo exits if the cluster is not healthy in time, which bounds this read.
             if not (started := process.stdout.readline()):

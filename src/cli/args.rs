@@ -38,8 +38,9 @@ pub(crate) fn parse() -> Result<Cli, ExitCode> {
 /// subcommand.
 pub(crate) fn command() -> Command {
     fn with_exit_codes(command: Command) -> Command {
-        if command.has_subcommands() {
-            return command.mut_subcommands(with_exit_codes);
+        let command = command.mut_subcommands(with_exit_codes);
+        if command.is_subcommand_required_set() {
+            return command;
         }
         let help = command.get_after_help().map(|help| format!("{help}\n\n")).unwrap_or_default();
         command.after_help(format!("{help}{EXIT_CODES}"))

@@ -2,10 +2,11 @@
 //! variables, which take precedence over the current context.
 
 use super::context::{Context, Contexts};
+use super::demo;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::{probe, wait};
+use crate::cli::{hint, probe, wait};
 use clap::Args;
 use client::{Client, Security, address};
 use std::path::{Path, PathBuf};
@@ -112,7 +113,9 @@ impl ConnectionArgs {
 
     /// Returns these flags with missing values filled in from the context. An explicit `--server`
     /// disables the current context, but not one selected with `--context`.
-    pub(crate) fn resolved(&self) -> Result<Self, Failure> {
+    ///
+    /// If the default address belongs to a running demo, its stable address is used instead.
+    pub(crate) async fn resolved(&self) -> Result<Self, Failure> {
         let saved = match &self.context {
             Some(name) => Contexts::read()?.lookup(name)?.clone(),
             None if self.server.is_empty() => {
@@ -125,7 +128,8 @@ impl ConnectionArgs {
             server = saved.server;
         }
         if server.is_empty() {
-            server = vec![DEFAULT_SERVER.to_owned()];
+            let stable = demo::stable_address(DEFAULT_SERVER).await;
+            server = vec![stable.unwrap_or_else(|| DEFAULT_SERVER.to_owned())];
         }
         Ok(Self {
             server,
@@ -155,10 +159,14 @@ impl ConnectionArgs {
         client: &Client,
         result: Result<Exit, Failure>,
     ) -> Result<Exit, Failure> {
-        match wait::finish(result) {
-            Ok(exit) => Ok(exit),
-            Err(failure) => Err(probe::explain(failure, client, "--server").await),
+        let mut failure = match wait::finish(result) {
+            Ok(exit) => return Ok(exit),
+            Err(failure) => probe::explain(failure, client, "--server").await,
+        };
+        if failure.hint.as_deref() == Some(hint::NO_BROKER) {
+            failure.hint = demo::fault_hint(client.bootstrap_servers()).await.or(failure.hint);
         }
+        Err(failure)
     }
 
     /// Returns the values of the flags and their environment variables, ignoring any context.

@@ -90,7 +90,7 @@ pub(crate) struct CancelArgs {
 
 /// A partition in the form that messages use, such as `orders-0`.
 #[derive(Debug, Clone)]
-pub(crate) struct Partition(TopicName, PartitionId);
+pub(crate) struct Partition(pub(super) TopicName, pub(super) PartitionId);
 
 impl FromStr for Partition {
     type Err = String;

@@ -4,7 +4,7 @@
 mod alias;
 mod allocator;
 
-use super::{kernel, systemd, tier_location};
+use super::{demo, kernel, systemd, tier_location};
 use crate::cli::args;
 use crate::cli::exit::Exit;
 use crate::cli::output::log::{JsonStderr, escaped_fields, private_target};
@@ -40,6 +40,7 @@ const LIBRARY_LOG_FILTER: &str = "openraft=off,sled=warn,hyper=warn,object_store
 
 /// Flags of `ottla server`.
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(crate) struct ServerArgs {
     #[command(flatten)]
     config: NodeConfig,
@@ -53,6 +54,9 @@ pub(crate) struct ServerArgs {
     /// Stop when standard input is closed, which happens when the parent process exits
     #[arg(long, hide = true)]
     exit_with_parent: bool,
+    /// Continue after SIGSTOP when the parent exits, so that --exit-with-parent takes effect
+    #[arg(long, hide = true)]
+    resume_without_parent: bool,
     /// Delay some rounds, so that small batches share them on an idle node; use it only in tests
     #[arg(long, hide = true)]
     force_pacing: bool,
@@ -63,6 +67,9 @@ pub(crate) struct ServerArgs {
 
 /// Runs `ottla server`.
 pub(crate) async fn run(args: ServerArgs) -> ExitCode {
+    if args.resume_without_parent {
+        resume_without_parent();
+    }
     let config = match configure(args.config, args.file.as_deref()) {
         Ok(config) => config,
         Err(reason) => return report_fatal(&reason, Exit::Usage),
@@ -101,10 +108,17 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
         Err(reason) => return report_fatal(&reason, Exit::Usage),
     };
     let level = config.log_level.clone();
+    let data = config.data.clone();
+    let explain = |error: &io::Error| match demo::start_command(&data) {
+        Some(command) if !args.exit_with_parent => {
+            format!("{error}; this node belongs to a demo, so start it with `{command}`")
+        }
+        Some(_) | None => error.to_string(),
+    };
     let server = match Box::pin(start(config, tier, args.file.as_deref())).await {
         Ok(server) => server,
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-            return report_fatal(&error.to_string(), Exit::Configuration);
+            return report_fatal(&explain(&error), Exit::Configuration);
         }
         Err(error) => {
             // `ResourceBusy` means that another process has locked the data directory.
@@ -113,7 +127,7 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
             } else {
                 fault::of_storage(&error).map_or(Exit::Failed, fault_exit)
             };
-            return report_fatal(&error.to_string(), exit);
+            return report_fatal(&explain(&error), exit);
         }
     };
     if args.force_pacing {
@@ -353,6 +367,14 @@ fn shutdown_signal() -> io::Result<impl Future<Output = &'static str>> {
             _ = interrupt.recv() => "SIGINT",
         }
     })
+}
+
+/// Requests SIGCONT for when the parent exits. POSIX sends it to an orphaned process group anyway,
+/// but a group is not orphaned if a process of its session adopts it, as in a Linux container.
+fn resume_without_parent() {
+    // This fails only for an invalid signal.
+    #[cfg(target_os = "linux")]
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::CONT)).ok();
 }
 
 /// Waits until standard input is closed.

@@ -1,19 +1,42 @@
 //! One node of a demo: a child process that runs `ottla server`.
 
 use super::plan::{self, NodePlan, Plan};
+use super::state::State;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use server::config::WebOrigin;
-use std::fs::{self, File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom};
-use std::path::Path;
-use std::process::Stdio;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::process::{ExitStatus, Stdio};
 use tokio::process::{ChildStdin, Command};
 
 /// The maximum number of lines, and of bytes, shown from the end of a dead node's log.
 const LOG_TAIL_LINES: usize = 8;
 const LOG_TAIL_BYTES: u64 = 8 * 1024;
+
+/// The settings that all nodes of a cluster share.
+#[derive(Debug)]
+pub(super) struct NodeOptions {
+    /// The path of this binary. It is looked up once, because that fails after a reinstallation.
+    pub(super) binary: PathBuf,
+    pub(super) data: PathBuf,
+    pub(super) engine: Option<String>,
+    pub(super) tier_location: Option<String>,
+    pub(super) cors_origins: Vec<WebOrigin>,
+}
+
+impl NodeOptions {
+    /// Returns the default settings for a cluster in `data`.
+    pub(super) fn new(data: &Path) -> Result<Self, Failure> {
+        let binary = std::env::current_exe().map_err(|error| {
+            Failure::new(Exit::Failed, format!("the path of this program is unknown: {error}"))
+        })?;
+        let data = data.to_owned();
+        Ok(Self { binary, data, engine: None, tier_location: None, cors_origins: Vec::new() })
+    }
+}
 
 /// A running node process, which is killed on drop.
 #[derive(Debug)]
@@ -46,23 +69,13 @@ pub(crate) enum NodeExitStatus {
 impl Child {
     /// Starts a node in its own process group, so that Ctrl-C reaches only the parent, which then
     /// stops the node.
-    pub(crate) fn start(
-        node: &NodePlan,
-        plan: &Plan,
-        data: &Path,
-        engine: Option<&str>,
-        tier_location: Option<&str>,
-        cors_origins: &[WebOrigin],
-    ) -> Result<Self, Failure> {
-        let to_failure = |error: std::io::Error| {
-            Failure::new(Exit::Failed, format!("node {} cannot be started: {error}", node.id))
-        };
-        fs::create_dir_all(data).map_err(to_failure)?;
+    pub(super) fn start(node: &NodePlan, plan: &Plan, options: &NodeOptions) -> io::Result<Self> {
+        let NodeOptions { binary, data, engine, tier_location, cors_origins } = options;
         let log = plan::log_path(data, node.id);
-        let log = OpenOptions::new().create(true).append(true).open(log).map_err(to_failure)?;
+        let log = OpenOptions::new().create(true).append(true).open(log)?;
         let security_dir = plan::security_dir(data).join(format!("node-{}", node.id));
         let secret = plan::secret_path(data);
-        let mut command = Command::new(std::env::current_exe().map_err(to_failure)?);
+        let mut command = Command::new(binary);
         command
             .arg("server")
             .args(["--node-id", &node.id.to_string(), "--http", &node.http])
@@ -71,10 +84,13 @@ impl Child {
             .args(node.proxied_peer.is_some().then(|| format!("--advertise-peer={}", node.peer)))
             .args(["--kafka", &node.kafka, "--auto-create-topics"])
             .args(["--initial", &plan.initial_members(), "--exit-with-parent"])
+            .arg("--resume-without-parent")
+            .args(node.advertised.iter().map(|it| format!("--advertise-http={}", it.http)))
+            .args(node.advertised.iter().map(|it| format!("--advertise-kafka={}", it.kafka)))
             .arg("--data")
             .arg(plan::node_dir(data, node.id))
-            .args(engine.map(|engine| format!("--engine={engine}")))
-            .args(tier_location.map(|location| format!("--tier-location={location}")))
+            .args(engine.iter().map(|engine| format!("--engine={engine}")))
+            .args(tier_location.iter().map(|location| format!("--tier-location={location}")))
             .args(cors_origins.iter().map(|origin| format!("--cors-origin={origin}")))
             .args(security_dir.exists().then(|| format!("--secure={}", security_dir.display())))
             .args(secret.exists().then(|| format!("--cluster-secret-file={}", secret.display())))
@@ -89,11 +105,11 @@ impl Child {
             .env_remove("OTTLA_ADDRESSES_FILE")
             .env("NO_COLOR", "1")
             .stdin(Stdio::piped())
-            .stdout(log.try_clone().map_err(to_failure)?)
+            .stdout(log.try_clone()?)
             .stderr(log)
             .process_group(0)
             .kill_on_drop(true);
-        let mut process = command.spawn().map_err(to_failure)?;
+        let mut process = command.spawn()?;
         // Take the pipe out of the process handle, because `wait` would close it.
         let pipe = process.stdin.take();
         Ok(Self { id: node.id, process, pipe })
@@ -106,27 +122,42 @@ impl Child {
 
     /// Waits for the process to exit.
     pub(crate) async fn wait(&mut self) -> ExitedNode {
-        let exit_status = match self.process.wait().await {
+        let status = self.process.wait().await;
+        self.exited(status)
+    }
+
+    /// Returns the exit of the process, if it has exited.
+    pub(super) fn try_wait(&mut self) -> Option<ExitedNode> {
+        let status = self.process.try_wait().transpose()?;
+        Some(self.exited(status))
+    }
+
+    /// Returns the new state, if a signal has paused or resumed the process since the last call.
+    pub(super) fn take_state_change(&self) -> Option<State> {
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::CONTINUED | WaitIdOptions::NOHANG;
+        let status = waitid(WaitId::Pid(self.raw_pid()?), options).ok()??;
+        Some(if status.stopped() { State::Paused } else { State::Running })
+    }
+
+    /// Sends a signal, unless the process has been reaped.
+    pub(super) fn signal(&self, signal: Signal) {
+        if let Some(pid) = self.raw_pid() {
+            // The process may have just exited on its own.
+            kill_process(pid, signal).ok();
+        }
+    }
+
+    fn raw_pid(&self) -> Option<Pid> {
+        Pid::from_raw(self.pid()?.cast_signed())
+    }
+
+    fn exited(&self, status: io::Result<ExitStatus>) -> ExitedNode {
+        let status = match status {
             Ok(status) if status.success() => NodeExitStatus::Success,
             Ok(status) => NodeExitStatus::Error(status.to_string()),
             Err(error) => NodeExitStatus::Error(error.to_string()),
         };
-        ExitedNode { id: self.id, status: exit_status }
-    }
-
-    /// Sends SIGTERM to request a graceful shutdown.
-    pub(crate) fn terminate(&mut self) {
-        let pid = self.process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-        if let Some(pid) = pid {
-            // The process may have just exited on its own.
-            kill_process(pid, Signal::TERM).ok();
-        }
-    }
-
-    /// Kills the process and waits for it to exit.
-    pub(crate) async fn kill(&mut self) {
-        // The process may have just exited on its own.
-        drop(self.process.kill().await);
+        ExitedNode { id: self.id, status }
     }
 }
 
@@ -145,7 +176,7 @@ impl ExitedNode {
     }
 }
 
-fn last_lines(log: &Path) -> std::io::Result<String> {
+fn last_lines(log: &Path) -> io::Result<String> {
     let mut file = File::open(log)?;
     let length = file.metadata()?.len();
     file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))?;
@@ -166,7 +197,7 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let log = plan::log_path(data.path(), 1);
         let lines: Vec<String> = (0..5000).map(|n| format!("line {n}")).collect();
-        fs::write(&log, lines.join("\n")).unwrap();
+        std::fs::write(&log, lines.join("\n")).unwrap();
         let exited =
             ExitedNode { id: 1, status: NodeExitStatus::Error("signal: 9 (SIGKILL)".to_owned()) };
         let message = exited.failure(data.path()).message;

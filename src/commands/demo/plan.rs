@@ -1,22 +1,27 @@
-//! The listen addresses of a demo cluster. They are saved in the data directory, because the nodes
-//! know each other by these addresses and a restart must reuse them.
+//! The listen addresses of a demo cluster. They are saved in the data directory, so that clients
+//! find a restarted demo at the same addresses.
 
+use super::ports::Reservations;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use serde::{Deserialize, Serialize};
-use server::free_port;
 use std::fs;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
+/// The default data directory of a demo.
+pub(crate) const DEFAULT_DATA_DIR: &str = "ottla-demo";
+/// The default HTTP address that survives any node.
+pub(crate) const STABLE_HTTP: &str = "127.0.0.1:7080";
+/// The name of the saved plan.
+const PLAN_FILE: &str = "demo.json";
 /// The default number of nodes.
 const NODES_DEFAULT: u16 = 3;
 /// The first node's ports; each further node has ports 1000 higher.
-const HTTP_PORT: u16 = 8080;
-const PEER_PORT: u16 = 7001;
-const KAFKA_PORT: u16 = 9092;
-const PORT_STEP: u16 = 1000;
+const HTTP_PORT: u64 = 8080;
+const PEER_PORT: u64 = 7001;
+const KAFKA_PORT: u64 = 9092;
+const PORT_STEP: u64 = 1000;
 /// The third node's address in that sequence. Browsers and `fetch` refuse its port (Fetch Standard,
 /// "port blocking").
 const BLOCKED_HTTP: &str = "127.0.0.1:10080";
@@ -24,24 +29,46 @@ const BLOCKED_HTTP: &str = "127.0.0.1:10080";
 /// programs rely on.
 const UNBLOCKED_HTTP: &str = "127.0.0.1:10081";
 
-/// The choice of ports for a new cluster.
+/// The choice of ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ports {
-    /// The documented default ports.
+    /// The saved ports, or the documented default ones for a new cluster.
     Default,
-    /// Any ports that are free.
+    /// The saved ports where they are free, and otherwise any free ones.
     Any,
 }
 
 /// All nodes of a demo.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Plan {
     /// The nodes, by id.
     pub(crate) nodes: Vec<NodePlan>,
+    /// The HTTP address that survives any node. An address is empty until it has been chosen, as
+    /// this one is in the plan of an earlier version.
+    #[serde(default)]
+    pub(crate) http: String,
+    /// A note for each address that was in use and has been replaced.
+    #[serde(skip)]
+    pub(crate) replacements: Vec<String>,
+}
+
+/// The addresses at which clients reach a node, as `host:port`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Advertised {
+    /// The HTTP address.
+    pub(crate) http: String,
+    /// The address of the Kafka listener.
+    pub(crate) kafka: String,
+}
+
+/// Returns the default client addresses of node `id` of a demo.
+pub(crate) fn default_addresses(id: u64) -> Advertised {
+    let NodePlan { http, kafka, .. } = NodePlan::with_default_ports(id);
+    Advertised { http, kafka }
 }
 
 /// One node of a demo.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodePlan {
     /// The id of the node, from 1.
     pub(crate) id: u64,
@@ -55,9 +82,32 @@ pub(crate) struct NodePlan {
     /// The address on which the node listens for peers, if a proxy listens on `peer`.
     #[serde(skip)]
     pub(crate) proxied_peer: Option<String>,
+    /// The addresses that the node advertises to clients, if they are not its own.
+    #[serde(skip)]
+    pub(crate) advertised: Option<Advertised>,
 }
 
 impl NodePlan {
+    pub(super) fn with_default_ports(id: u64) -> Self {
+        let [http, peer, kafka] = [HTTP_PORT, PEER_PORT, KAFKA_PORT]
+            .map(|first| format!("127.0.0.1:{}", first + (id - 1) * PORT_STEP));
+        let mut node = Self { id, http, peer, kafka, ..Self::default() };
+        node.avoid_blocked_port();
+        node
+    }
+
+    fn avoid_blocked_port(&mut self) {
+        if self.http == BLOCKED_HTTP {
+            UNBLOCKED_HTTP.clone_into(&mut self.http);
+        }
+    }
+
+    /// Returns the addresses on which the node and its proxy listen.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = &str> {
+        let own = [&self.http, &self.peer, &self.kafka].map(String::as_str);
+        own.into_iter().chain(self.proxied_peer.as_deref()).chain(self.http_alias())
+    }
+
     /// Returns a second address at which the node accepts HTTP connections, if it has one.
     pub(super) fn http_alias(&self) -> Option<&'static str> {
         (self.http == UNBLOCKED_HTTP).then_some(BLOCKED_HTTP)
@@ -71,6 +121,15 @@ fn no_listener() -> String {
 /// Returns the data directory of a node.
 pub(crate) fn node_dir(data: &Path, id: u64) -> PathBuf {
     data.join(format!("node-{id}"))
+}
+
+/// Returns the command that starts the node whose data is in `directory`, if it belongs to a demo.
+pub(crate) fn start_command(directory: &Path) -> Option<String> {
+    let directory = directory.canonicalize().ok()?;
+    let data = directory.parent()?;
+    let ids = Plan::load(data, None).ok()??.ids();
+    let id = ids.into_iter().find(|&id| node_dir(data, id) == directory)?;
+    Some(format!("ottla demo start {id} --data {}", data.display()))
 }
 
 /// Returns the directory with the certificates and credentials of a secured cluster.
@@ -91,43 +150,55 @@ pub(crate) fn log_path(data: &Path, id: u64) -> PathBuf {
 }
 
 impl Plan {
-    /// Loads the plan from `data`, or creates and saves a new one. Fails if any of its ports is in
-    /// use.
-    pub(crate) fn load_or_create(
+    /// Loads the plan from `data`, or creates and saves a new one, and reserves its ports.
+    pub(super) fn load_or_create(
         data: &Path,
         nodes: Option<u16>,
         ports: Ports,
-    ) -> Result<Self, Failure> {
-        let path = data.join("demo.json");
-        let plan = match fs::read(&path) {
-            Ok(bytes) => Self::parse(&path, &bytes, nodes)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let plan = Self::allocate(nodes.unwrap_or(NODES_DEFAULT), ports)?;
-                plan.check_ports_free()?;
-                fs::create_dir_all(data).map_err(|error| Failure::file(data, &error))?;
-                let json = serde_json::to_vec_pretty(&plan).expect("a plan always serializes");
-                fs::write(&path, json).map_err(|error| Failure::file(&path, &error))?;
-                return Ok(plan);
-            }
-            Err(error) => return Err(Failure::file(&path, &error)),
-        };
-        plan.check_ports_free()?;
-        Ok(plan)
+    ) -> Result<(Self, Reservations), Failure> {
+        if let Some(saved) = Self::load(data, nodes)? {
+            return saved.reserve(ports, false);
+        }
+        let new = Self::new(nodes.unwrap_or(NODES_DEFAULT), ports);
+        let (plan, reservations) = new.reserve(ports, true)?;
+        plan.save(data)?;
+        Ok((plan, reservations))
     }
 
-    /// Returns whether all ports that a demo in `data` would use are free.
+    /// Returns whether a demo in `data` could start without `--any-port`.
     pub(crate) fn are_ports_free(data: &Path) -> bool {
-        let path = data.join("demo.json");
-        let plan = match fs::read(&path) {
-            Ok(bytes) => Self::parse(&path, &bytes, None),
-            Err(_) => Self::allocate(NODES_DEFAULT, Ports::Default),
-        };
-        plan.is_ok_and(|plan| plan.check_ports_free().is_ok())
+        let Ok(saved) = Self::load(data, None) else { return false };
+        let is_new = saved.is_none();
+        let plan = saved.unwrap_or_else(|| Self::new(NODES_DEFAULT, Ports::Default));
+        plan.reserve(Ports::Default, is_new).is_ok()
+    }
+
+    /// Returns the saved plan, if there is one. Fails unless it has the requested number of nodes.
+    pub(super) fn load(data: &Path, nodes: Option<u16>) -> Result<Option<Self>, Failure> {
+        let path = data.join(PLAN_FILE);
+        match fs::read(&path) {
+            Ok(bytes) => Self::parse(&path, &bytes, nodes).map(Some),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(Failure::file(&path, &error)),
+        }
+    }
+
+    /// Replaces the saved plan atomically, if it differs.
+    pub(super) fn save(&self, data: &Path) -> Result<(), Failure> {
+        let path = data.join(PLAN_FILE);
+        let json = serde_json::to_vec_pretty(self).expect("a plan always serializes");
+        if fs::read(&path).is_ok_and(|saved| saved == json) {
+            return Ok(());
+        }
+        let unfinished = path.with_extension("unfinished");
+        let saved = fs::write(&unfinished, json).and_then(|()| fs::rename(&unfinished, &path));
+        saved.map_err(|error| Failure::file(&path, &error))
     }
 
     fn parse(path: &Path, bytes: &[u8], nodes: Option<u16>) -> Result<Self, Failure> {
-        let plan: Self = serde_json::from_slice(bytes)
+        let mut plan: Self = serde_json::from_slice(bytes)
             .map_err(|error| Failure::new(Exit::Failed, format!("{}: {error}", path.display())))?;
+        plan.nodes.iter_mut().for_each(NodePlan::avoid_blocked_port);
         let actual = plan.nodes.len();
         match nodes {
             Some(requested) if usize::from(requested) != actual => {
@@ -136,75 +207,77 @@ impl Plan {
                 Err(Failure::new(Exit::Conflict, message)
                     .hint("omit -n, or start a new cluster with --data DIR"))
             }
-            Some(_) | None => Ok(plan.without_blocked_port()),
+            Some(_) | None => Ok(plan),
         }
     }
 
-    fn allocate(nodes: u16, ports: Ports) -> Result<Self, Failure> {
-        // All listeners are held until every port is chosen, so that no port is chosen twice.
-        let mut listeners = Vec::new();
-        let mut address = |port: u16, ports: Ports| -> io::Result<String> {
-            if ports == Ports::Default {
-                return Ok(format!("127.0.0.1:{port}"));
-            }
-            let listener = free_port()?;
-            let address = listener.local_addr()?.to_string();
-            listeners.push(listener);
-            Ok(address)
+    fn new(nodes: u16, ports: Ports) -> Self {
+        let node = |id| match ports {
+            Ports::Default => NodePlan::with_default_ports(id),
+            Ports::Any => NodePlan { id, ..NodePlan::default() },
         };
-        let nodes = (0..nodes).map(|n| {
-            let id = u64::from(n) + 1;
-            let step = n * PORT_STEP;
-            let http = address(HTTP_PORT + step, ports)?;
-            let peer = address(PEER_PORT + step, ports)?;
-            // If the Kafka port is in use, for example by a local Kafka broker, use a free one. The
-            // demo prints its ports.
-            let is_in_use = ports == Ports::Default
-                && TcpListener::bind(("127.0.0.1", KAFKA_PORT + step)).is_err();
-            let kafka = address(KAFKA_PORT + step, if is_in_use { Ports::Any } else { ports })?;
-            Ok(NodePlan { id, http, peer, kafka, proxied_peer: None })
-        });
-        let nodes: io::Result<Vec<NodePlan>> = nodes.collect();
-        let to_failure = |error| Failure::new(Exit::Failed, format!("no free port: {error}"));
-        nodes.map(|nodes| Self { nodes }.without_blocked_port()).map_err(to_failure)
+        Self { nodes: (1..=u64::from(nodes)).map(node).collect(), ..Self::default() }
     }
 
-    fn without_blocked_port(mut self) -> Self {
-        for node in self.nodes.iter_mut().filter(|node| node.http == BLOCKED_HTTP) {
-            UNBLOCKED_HTTP.clone_into(&mut node.http);
+    /// Reserves all addresses, and chooses those that are missing or may be replaced.
+    fn reserve(mut self, ports: Ports, is_new: bool) -> Result<(Self, Reservations), Failure> {
+        let is_any = ports == Ports::Any;
+        if self.http.is_empty() && self.http_addresses().contains(&default_addresses(1).http) {
+            STABLE_HTTP.clone_into(&mut self.http);
         }
-        self
-    }
-
-    fn check_ports_free(&self) -> Result<(), Failure> {
-        for node in &self.nodes {
-            let addresses = [&node.http, &node.peer, &node.kafka].map(String::as_str);
-            let addresses = addresses.into_iter().chain(node.http_alias());
-            for address in addresses.filter(|address| *address != no_listener()) {
-                if let Err(error) = TcpListener::bind(address) {
-                    let message = format!("node {} cannot listen on {address}: {error}", node.id);
-                    return Err(Failure::new(Exit::Conflict, message).hint(
-                        "is another demo running? --any-port --data DIR starts a new cluster on \
-                         free ports",
-                    ));
+        let mut reservations = Reservations::default();
+        let mut wanted = Vec::new();
+        for node in &mut self.nodes {
+            let owner = format!("node {}", node.id);
+            if let Some(alias) = node.http_alias()
+                && let Err(error) = reservations.reserve(alias)
+                && !is_any
+            {
+                return Err(port_conflict(&owner, alias, &error, is_new));
+            }
+            wanted.push((owner.clone(), &mut node.http, is_any));
+            wanted.push((owner.clone(), &mut node.peer, is_any));
+            if node.kafka != no_listener() {
+                // A local Kafka broker often has the default port.
+                wanted.push((owner, &mut node.kafka, is_any || is_new));
+            }
+        }
+        wanted.push(("the demo".to_owned(), &mut self.http, true));
+        // Free ports are chosen last, so that none of them is a saved port of another listener.
+        let mut missing = Vec::new();
+        for (owner, address, may_replace) in wanted {
+            match (!address.is_empty()).then(|| reservations.reserve(address)) {
+                Some(Ok(())) => {}
+                Some(Err(error)) if !may_replace => {
+                    return Err(port_conflict(&owner, address, &error, is_new));
                 }
+                Some(Err(_)) | None => missing.push((owner, address)),
             }
         }
-        Ok(())
+        let to_failure = |error| Failure::new(Exit::Failed, format!("no free port: {error}"));
+        for (owner, address) in missing {
+            let free = reservations.reserve_any().map_err(to_failure)?.to_string();
+            if !address.is_empty() {
+                self.replacements
+                    .push(format!("{address} is in use, so {owner} listens on {free}"));
+            }
+            *address = free;
+        }
+        reservations.unlock(&self.http).map_err(to_failure)?;
+        Ok((self, reservations))
     }
 
-    /// Returns a free address that no node of the plan uses.
-    pub(super) fn unused_address(&self) -> io::Result<SocketAddr> {
-        loop {
-            let address = free_port()?.local_addr()?;
-            let text = address.to_string();
-            let mut used = self.nodes.iter().flat_map(|node| {
-                [&node.http, &node.peer, &node.kafka].into_iter().chain(&node.proxied_peer)
-            });
-            if used.all(|other| *other != text) {
-                return Ok(address);
-            }
-        }
+    pub(super) fn node(&self, id: u64) -> Option<&NodePlan> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    pub(super) fn ids(&self) -> Vec<u64> {
+        self.nodes.iter().map(|node| node.id).collect()
+    }
+
+    /// Returns the HTTP address of every node.
+    pub(super) fn http_addresses(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| node.http.clone()).collect()
     }
 
     /// Formats the nodes as the value of `--initial`.
@@ -215,35 +288,62 @@ impl Plan {
     }
 }
 
+fn port_conflict(owner: &str, address: &str, error: &io::Error, is_new: bool) -> Failure {
+    let remedy = if is_new { "uses free ports" } else { "replaces the ports that are in use" };
+    Failure::new(Exit::Conflict, format!("{owner} cannot listen on {address}: {error}"))
+        .hint(format!("is another demo running? --any-port {remedy}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::collections::BTreeSet;
+    use std::net::TcpListener;
 
     #[test]
-    fn a_kafka_port_that_is_in_use_is_replaced() {
-        // The port of the ninth node, which no other test needs.
-        let default_address = "127.0.0.1:17092";
-        if let Ok(_listener) = TcpListener::bind(default_address) {
-            let last = Plan::allocate(9, Ports::Default).unwrap().nodes.pop().unwrap();
-            assert_ne!(last.kafka, default_address);
-            assert_eq!(last.http, "127.0.0.1:16080");
+    fn a_port_in_use_is_replaced_only_where_that_is_allowed() {
+        type Field = fn(&mut Plan) -> &mut String;
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let used = listener.local_addr().unwrap().to_string();
+        let cases: [(Field, Ports, bool, bool); 7] = [
+            (|plan| &mut plan.nodes[0].http, Ports::Default, true, false),
+            (|plan| &mut plan.nodes[0].http, Ports::Any, false, true),
+            (|plan| &mut plan.nodes[0].peer, Ports::Default, false, false),
+            (|plan| &mut plan.nodes[0].peer, Ports::Any, false, true),
+            (|plan| &mut plan.nodes[0].kafka, Ports::Default, true, true),
+            (|plan| &mut plan.nodes[0].kafka, Ports::Default, false, false),
+            (|plan| &mut plan.http, Ports::Default, false, true),
+        ];
+        for (field, ports, is_new, is_replaced) in cases {
+            let mut plan = Plan::new(1, Ports::Any);
+            field(&mut plan).clone_from(&used);
+            match plan.reserve(ports, is_new) {
+                Ok((mut plan, _)) => {
+                    assert!(is_replaced && *field(&mut plan) != used, "{plan:?}");
+                    assert!(plan.replacements[0].starts_with(&used));
+                }
+                Err(failure) => {
+                    assert!(!is_replaced && failure.message.contains(&used), "{failure:?}");
+                    assert_eq!(failure.exit, Exit::Conflict);
+                    assert!(failure.hint.unwrap().contains("--any-port"));
+                }
+            }
         }
     }
 
     #[test]
     fn default_ports_of_nodes_are_1000_apart() {
-        let plan = Plan::allocate(3, Ports::Default).unwrap();
+        let plan = Plan::new(3, Ports::Default);
         let http: Vec<&str> = plan.nodes.iter().map(|node| node.http.as_str()).collect();
         assert_eq!(http, ["127.0.0.1:8080", "127.0.0.1:9080", "127.0.0.1:10081"]);
         assert_eq!(plan.initial_members(), "1=127.0.0.1:7001,2=127.0.0.1:8001,3=127.0.0.1:9001");
-        let addresses: BTreeSet<String> = Plan::allocate(9, Ports::Default)
-            .unwrap()
+        let addresses: BTreeSet<String> = Plan::new(9, Ports::Default)
             .nodes
             .into_iter()
             .flat_map(|node| [node.http, node.peer, node.kafka])
+            .chain([STABLE_HTTP.to_owned()])
             .collect();
-        assert_eq!(addresses.len(), 27, "all ports are distinct");
+        assert_eq!(addresses.len(), 28, "all ports are distinct");
     }
 
     #[test]
@@ -258,22 +358,9 @@ mod tests {
     #[test]
     fn a_restart_reuses_the_previous_ports() {
         let data = tempfile::tempdir().unwrap();
-        let plan = Plan::load_or_create(data.path(), Some(3), Ports::Any).unwrap();
-        assert_eq!(Plan::load_or_create(data.path(), None, Ports::Default).unwrap(), plan);
+        let plan = Plan::load_or_create(data.path(), Some(3), Ports::Any).unwrap().0;
+        assert_eq!(Plan::load_or_create(data.path(), None, Ports::Default).unwrap().0, plan);
         let failure = Plan::load_or_create(data.path(), Some(5), Ports::Any).unwrap_err();
         assert_eq!(failure.exit, Exit::Conflict);
-    }
-
-    #[test]
-    fn the_error_for_a_port_in_use_names_the_port() {
-        let data = tempfile::tempdir().unwrap();
-        let plan = Plan::load_or_create(data.path(), Some(1), Ports::Any).unwrap();
-        let http = &plan.nodes.first().unwrap().http;
-        let _listener = TcpListener::bind(http).unwrap();
-        assert!(!Plan::are_ports_free(data.path()));
-        let failure = Plan::load_or_create(data.path(), None, Ports::Any).unwrap_err();
-        assert_eq!(failure.exit, Exit::Conflict);
-        assert!(failure.message.contains(http), "{}", failure.message);
-        assert!(failure.hint.unwrap().contains("--any-port"));
     }
 }

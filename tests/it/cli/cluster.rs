@@ -178,13 +178,14 @@ fn a_restarted_demo_keeps_its_data() {
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let servers = demo.servers.clone();
     let demo = Demo::start_in(demo.stop());
-    assert_eq!(demo.servers, servers);
+    // Another test may take a port between the two runs, and the demo then replaces that port.
+    assert!(servers.split(',').any(|server| demo.servers.contains(server)), "{servers}");
     assert_eq!(demo.json(&["cluster", "info"])["cluster_id"], cluster["cluster_id"]);
     assert_eq!(demo.stdout_of(&["consume", "kept", "--no-follow"]), "still here\n");
 }
 
 #[test]
-fn the_error_for_a_port_in_use_names_the_port() {
+fn a_second_demo_in_one_directory_is_refused() {
     let demo = Demo::start();
     let second = ottla().args(["demo", "--data"]).arg(demo.data.path()).output().unwrap();
     assert_eq!(second.status.code(), Some(5), "{second:?}");

@@ -12,6 +12,8 @@ pub struct Demo {
     pub process: Child,
     pub nodes: Vec<Value>,
     pub servers: String,
+    /// The HTTP address that survives any node.
+    pub stable: String,
     pub data: TempDir,
 }
 
@@ -26,8 +28,12 @@ impl Demo {
 
     /// Starts the demo with additional `ottla demo` flags.
     pub fn start_with(data: TempDir, flags: &[&str]) -> Self {
-        let is_new = std::fs::read_dir(data.path()).unwrap().next().is_none();
-        let mut process = ottla()
+        Self::start_from(ottla(), data, flags)
+    }
+
+    /// Starts the demo with the environment of `command`.
+    pub fn start_from(mut command: Command, data: TempDir, flags: &[&str]) -> Self {
+        let mut process = command
             .args(["demo", "--any-port", "--format", "json", "--data"])
             .arg(data.path())
             .args(flags)
@@ -37,19 +43,13 @@ impl Demo {
             .unwrap();
         let mut ready = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut ready).unwrap();
-        // Another test can take a port after the demo has chosen it and before its node binds it.
-        if ready.is_empty() && is_new && has_lost_a_port(data.path()) {
-            process.wait().unwrap();
-            std::fs::remove_dir_all(data.path()).unwrap();
-            std::fs::create_dir(data.path()).unwrap();
-            return Self::start_with(data, flags);
-        }
         let ready: Value = serde_json::from_str(&ready)
             .unwrap_or_else(|error| panic!("the demo printed {ready:?}: {error}"));
         let nodes = ready["nodes"].as_array().unwrap().clone();
         let http: Vec<&str> = nodes.iter().map(|node| node["http"].as_str().unwrap()).collect();
         let servers = http.join(",");
-        Self { process, nodes, servers, data }
+        let stable = ready["http"].as_str().unwrap().to_owned();
+        Self { process, nodes, servers, stable, data }
     }
 
     /// Returns an `ottla` command that is configured to use this cluster.
@@ -115,13 +115,6 @@ impl Demo {
 pub fn notes(output: &Output) -> String {
     let stderr = String::from_utf8_lossy(&output.stderr);
     stderr.split_inclusive('\n').filter(|line| !line.starts_with("waiting for ")).collect()
-}
-
-/// Returns whether the log of a node in `data` reports a port that is in use.
-fn has_lost_a_port(data: &std::path::Path) -> bool {
-    let files = std::fs::read_dir(data).unwrap();
-    let mut logs = files.filter_map(|file| std::fs::read_to_string(file.unwrap().path()).ok());
-    logs.any(|log| log.contains("Address already in use"))
 }
 
 impl Drop for Demo {

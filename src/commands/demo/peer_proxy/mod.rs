@@ -1,13 +1,17 @@
-//! A TCP proxy that adds network delay in front of a node's peer port.
+//! A TCP proxy in front of a node's peer port, which adds network delay or isolates nodes.
 //!
-//! - Bytes and the end of a stream arrive in order, half a round trip after they were sent.
-//!   Connecting is not delayed.
+//! - Bytes and the end of a stream arrive in order. Connecting is neither delayed nor held.
 //! - The proxy refuses connections while the node does, because that is how its peers learn that it
 //!   has exited.
 
-mod link;
+mod delay;
+mod isolation;
+mod socket_owner;
 
-use link::Link;
+pub(crate) use socket_owner::{CAN_ISOLATE, check_isolation};
+
+use super::state::NodeStatuses;
+use delay::Link;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,30 +21,81 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// The maximum number of connections through one proxy. Further connections are closed at once.
-const LINKS_MAX: usize = 128;
+const LINKS_MAX: usize = 512;
 /// The interval between checks for whether a node listens again.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
+/// What a proxy does to its connections.
+pub(super) enum Effect {
+    /// Delays each direction by half a round trip.
+    Delay { round_trip: Duration },
+    /// Holds the connections to `node` while it or their source is isolated.
+    Isolate { node: u64, statuses: NodeStatuses },
+}
+
+/// Requests a check of whether the node still listens. The proxy drops the item after the check.
+///
+/// A peer reconnects as soon as it sees the end of a stream. If the node has exited, the port must
+/// be closed by then, so a link waits for this check before it closes.
+type CheckRequests = mpsc::Sender<oneshot::Sender<()>>;
+
+/// The open connections of a proxy, which are closed on drop.
+struct Links {
+    effect: Effect,
+    delayed: Vec<Link>,
+    isolatable: JoinSet<()>,
+}
+
+impl Links {
+    /// Forwards a connection. A failure closes it, and the peer retries.
+    fn add(&mut self, mut peer: TcpStream, upstream: TcpStream, checks: CheckRequests) {
+        self.delayed.retain(Link::is_open);
+        while self.isolatable.try_join_next().is_some() {}
+        if self.delayed.len() + self.isolatable.len() >= LINKS_MAX {
+            return;
+        }
+        let (checked_tx, checked_rx) = oneshot::channel();
+        match &self.effect {
+            Effect::Delay { round_trip } => {
+                let before_close = move || {
+                    checks.blocking_send(checked_tx).ok();
+                    checked_rx.blocking_recv().ok();
+                };
+                self.delayed
+                    .extend(Link::start(peer, upstream, *round_trip / 2, before_close).ok());
+            }
+            Effect::Isolate { node, statuses } => {
+                let (node, statuses) = (*node, statuses.clone());
+                self.isolatable.spawn(async move {
+                    isolation::forward(&mut peer, upstream, node, statuses).await.ok();
+                    checks.send(checked_tx).await.ok();
+                    checked_rx.await.ok();
+                });
+            }
+        }
+    }
+}
+
 /// A running proxy, which closes its port and its connections on drop.
 #[derive(Debug)]
-pub(super) struct DelayProxy {
+pub(super) struct PeerProxy {
     _task: JoinSet<()>,
 }
 
-impl DelayProxy {
+impl PeerProxy {
     /// Forwards the connections of `listener` to `node`.
     pub(super) fn start(
         listener: TcpListener,
         node: SocketAddr,
-        round_trip: Duration,
+        effect: Effect,
     ) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut listener = listener;
-            let mut links = Vec::new();
+            let mut links = Links { effect, delayed: Vec::new(), isolatable: JoinSet::new() };
             loop {
-                serve(listener, node, round_trip / 2, &mut links).await;
+                serve(listener, node, &mut links).await;
                 listener = listen_when_up(address, node).await;
             }
         });
@@ -49,8 +104,8 @@ impl DelayProxy {
 }
 
 /// Accepts connections until the node refuses one.
-async fn serve(listener: TcpListener, node: SocketAddr, delay: Duration, links: &mut Vec<Link>) {
-    let (closing_tx, mut closing_rx) = mpsc::channel::<oneshot::Sender<()>>(LINKS_MAX);
+async fn serve(listener: TcpListener, node: SocketAddr, links: &mut Links) {
+    let (closing_tx, mut closing_rx) = mpsc::channel(LINKS_MAX);
     loop {
         tokio::select! {
             accepted = listener.accept() => {
@@ -62,20 +117,7 @@ async fn serve(listener: TcpListener, node: SocketAddr, delay: Duration, links: 
                     drop(listener);
                     return;
                 };
-                // A peer reconnects as soon as it sees the end of a stream. If the node has exited,
-                // the port must be closed by then, so the link waits until this task has checked
-                // the node and dropped the sender.
-                let closing = closing_tx.clone();
-                let before_close = move || {
-                    let (checked_tx, checked_rx) = oneshot::channel();
-                    closing.blocking_send(checked_tx).ok();
-                    checked_rx.blocking_recv().ok();
-                };
-                links.retain(Link::is_open);
-                if links.len() < LINKS_MAX {
-                    // A failure closes the connection, and the peer retries.
-                    links.extend(Link::start(peer, upstream, delay, before_close).ok());
-                }
+                links.add(peer, upstream, closing_tx.clone());
             }
             Some(_checked) = closing_rx.recv() => {
                 if TcpStream::connect(node).await.is_err() {
@@ -115,10 +157,11 @@ mod tests {
     }
 
     /// Returns a proxy for `node`, and the peer's and the node's end of a connection through it.
-    async fn connect(node: &TcpListener) -> (DelayProxy, TcpStream, TcpStream) {
+    async fn connect(node: &TcpListener) -> (PeerProxy, TcpStream, TcpStream) {
         let listener = listen();
         let address = listener.local_addr().unwrap();
-        let proxy = DelayProxy::start(listener, node.local_addr().unwrap(), ROUND_TRIP).unwrap();
+        let effect = Effect::Delay { round_trip: ROUND_TRIP };
+        let proxy = PeerProxy::start(listener, node.local_addr().unwrap(), effect).unwrap();
         let peer = TcpStream::connect(address).await.unwrap();
         (proxy, peer, node.accept().await.unwrap().0)
     }
