@@ -51,7 +51,6 @@ fn every_documented_command_parses() {
 /// output must contain.
 const SCRIPTS: &[(&[&str], &str)] = &[
     (&["README.md"], r#"\"count\":2"#),
-    (&["docs/start/tutorial.md"], "milk"),
     (&["docs/develop/http.md"], "retry: 1000"),
     (&["docs/develop/http-consumers.md"], r#""lag":"#),
     (&["docs/develop/queues.md"], r#"{"results":["ok"]}"#),
@@ -78,10 +77,15 @@ const FIRST_LINE: &str =
 /// Adapts a documented command to the test. Returns `None` for the commands that build the binary,
 /// start the demo and select the cluster, because the test does that itself.
 fn adapt(command: &str) -> Option<String> {
-    if ["cargo ", "ottla demo", "export OTTLA"].iter().any(|prefix| command.starts_with(prefix)) {
+    let skipped = ["cargo ", "ottla demo -", "export OTTLA"];
+    if command == "ottla demo" || skipped.iter().any(|prefix| command.starts_with(prefix)) {
         return None;
     }
     Some(match command {
+        "ottla demo heal" => format!("{command} --timeout 5m"),
+        _ if command.starts_with("ottla demo isolate") && !cfg!(target_os = "linux") => {
+            command.replace("isolate", "pause")
+        }
         "ottla top" => "ottla top --once".to_owned(),
         _ if command.starts_with("curl -N") => format!("{{ {command} || true; }} | head -n 1"),
         _ if command.contains("--follow") || command.contains("--watch") => {
@@ -165,6 +169,7 @@ fn the_examples_work() {
     let data = format!("{}/", demo.data.path().display());
     let replacements = [
         ("localhost:8080", http(0)),
+        ("localhost:7080", &demo.stable),
         ("localhost:9080", http(1)),
         ("localhost:10081", http(2)),
         ("other.example:8080", &other.servers),
@@ -180,6 +185,36 @@ fn the_examples_work() {
             run_script(&script(pages), setup, &replacements, &[("OTTLA_SERVER", &demo.servers)]);
         assert!(output.contains(expected), "{pages:?}: {expected}: {output}");
     }
+}
+
+/// These pages need a cluster of their own, because leaders keep moving after their faults.
+#[test]
+fn the_tutorial_and_the_demo_examples_work() {
+    let demo = Demo::start();
+    let mut commands = script(&["docs/start/tutorial.md", "docs/start/demo.md"]);
+    commands.retain(|command| !command.contains("ottla chaos"));
+    let replacements = [("localhost:7080", demo.stable.as_str())];
+    let output = run_script(&commands, "", &replacements, &[("OTTLA_SERVER", &demo.stable)]);
+    for expected in ["\nmilk\n", "killed node", "\nsoup\n", "started node", "led payments-0"] {
+        assert!(output.contains(expected), "{expected}: {output}");
+    }
+}
+
+#[test]
+#[ignore = "run by .ci/nightly"]
+fn the_program_of_the_tutorial_passes_only_after_its_correction() {
+    let page = read("docs/start/tutorial.md");
+    let blocks: Vec<&str> = page.split("```").filter_map(|it| it.strip_prefix("bash\n")).collect();
+    let [program, header] = blocks[..] else { panic!("{blocks:?}") };
+    let command = commands(&page).into_iter().find(|it| it.starts_with("ottla chaos")).unwrap();
+    let run = |program: &str| {
+        let commands = [format!("{command} && echo 'exit 0' || echo \"exit $?\"")];
+        run_script(&commands, r#"echo "$PROGRAM" > shop.sh"#, &[], &[("PROGRAM", program)])
+    };
+    let output = run(program);
+    assert!(output.contains("Idempotency-Key") && output.ends_with("exit 1\n"), "{output}");
+    let output = run(&program.replace("    -d ", &format!("{header}    -d ")));
+    assert!(output.ends_with("exit 0\n"), "{output}");
 }
 
 #[test]
