@@ -26,7 +26,7 @@ pub(crate) struct PendingAction {
     pub(crate) done: oneshot::Sender<Result<(), Failure>>,
 }
 
-/// What a connection needs from the demo.
+/// The state that the control connections share.
 #[derive(Clone)]
 pub(in crate::commands::demo) struct ControlServer {
     /// The status at the start, with an absolute data directory.

@@ -18,14 +18,17 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The maximum number of connections through one proxy. Further connections are closed at once.
 const LINKS_MAX: usize = 512;
 /// The interval between checks for whether a node listens again.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+/// The timeout for connecting to the node. After a long pause its backlog is full, and TCP's
+/// retries would stall the proxy for up to a minute after the node has resumed.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a proxy does to its connections.
+/// The effect of a proxy on its connections.
 pub(super) enum Effect {
     /// Delays each direction by half a round trip.
     Delay { round_trip: Duration },
@@ -113,14 +116,17 @@ async fn serve(listener: TcpListener, node: SocketAddr, links: &mut Links) {
                     sleep(PROBE_INTERVAL).await;
                     continue;
                 };
-                let Ok(upstream) = TcpStream::connect(node).await else {
+                let Ok(connected) = timeout(CONNECT_TIMEOUT, TcpStream::connect(node)).await else {
+                    continue;
+                };
+                let Ok(upstream) = connected else {
                     drop(listener);
                     return;
                 };
                 links.add(peer, upstream, closing_tx.clone());
             }
             Some(_checked) = closing_rx.recv() => {
-                if TcpStream::connect(node).await.is_err() {
+                if let Ok(Err(_)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(node)).await {
                     drop(listener);
                     return;
                 }
@@ -146,7 +152,6 @@ mod tests {
     use super::*;
     use std::time::Instant;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::time::timeout;
 
     const ROUND_TRIP: Duration = Duration::from_millis(20);
 
