@@ -22,7 +22,7 @@ function consume(remaining) {
     for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, resolve)
     consumer.on(consumer.events.CRASH, ({ payload }) => payload.restart || reject(payload.error))
 
-    async function eachBatch({ batch }) {
+    async function eachBatch({ batch, commitOffsetsIfNecessary }) {
       const messages = batch.messages.slice(0, remaining)
       if (messages.length === 0) return
       remaining -= messages.length
@@ -35,7 +35,8 @@ function consume(remaining) {
       try {
         // Committing after processing gives at-least-once delivery. The offset is that of the next record.
         const offset = String(BigInt(messages.at(-1).offset) + 1n)
-        await consumer.commitOffsets([{ topic, partition: batch.partition, offset }])
+        // If this fails after a rebalance, the client rejoins. With consumer.commitOffsets it crashes.
+        await commitOffsetsIfNecessary({ topics: [{ topic, partitions: [{ partition: batch.partition, offset }] }] })
       } finally {
         if (remaining === 0) resolve()
       }
