@@ -35,6 +35,15 @@ BUILD = {
 }
 
 
+def build_samples(build: Path, language: str) -> None:
+    script = BUILD[language]
+    # A copy keeps the build's output out of the source tree.
+    shutil.rmtree(build / language, ignore_errors=True)
+    shutil.copytree(EXAMPLES / language, build / language, ignore=shutil.ignore_patterns(".venv", "node_modules", "target"))
+    built = subprocess.run(script, shell=True, cwd=build / language, capture_output=True, text=True, check=False)
+    assert built.returncode == 0, f"{script} failed:\n{built.stdout}{built.stderr}"
+
+
 def command(build: Path, language: str, protocol: str, role: str) -> list[str]:
     folder = build / language
     java_class = f"samples.{role[:-1].title()}{protocol.title()}"
@@ -198,12 +207,8 @@ def check_long_lines(node: str, address: str, name: str, producer: list[str]) ->
 def main() -> None:
     build = Path(sys.argv[1]).resolve()
     node = json.loads(Path(sys.argv[2]).read_text())["nodes"][0]
-    for language, script in BUILD.items():
-        # A copy keeps the build's output out of the source tree.
-        shutil.rmtree(build / language, ignore_errors=True)
-        shutil.copytree(EXAMPLES / language, build / language, ignore=shutil.ignore_patterns(".venv", "node_modules", "target"))
-        built = subprocess.run(script, shell=True, cwd=build / language, capture_output=True, text=True, check=False)
-        assert built.returncode == 0, f"{script} failed:\n{built.stdout}{built.stderr}"
+    for language in BUILD:
+        build_samples(build, language)
         for protocol in ("http", "kafka"):
             name = f"{language}-{protocol}-{uuid.uuid4().hex[:8]}"
             producer, consumer = (command(build, language, protocol, role) for role in ("producer", "consumer"))

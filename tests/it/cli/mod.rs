@@ -1,10 +1,13 @@
 //! Tests of the `ottla` commands.
 
 pub mod bench;
+#[cfg(target_os = "linux")]
+mod chaos;
 pub mod cluster;
 pub mod config;
 pub mod connection_errors;
 pub mod delivery;
+mod demo;
 pub mod dev;
 pub mod files;
 pub mod groups;
